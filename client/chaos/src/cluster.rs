@@ -1,6 +1,6 @@
 //! The cluster under test: its nodes, their fault API, and waits for its recovery.
 //!
-//! Invariant: connecting changes nothing, and succeeds only if every node accepts faults from this caller.
+//! Invariant: connecting changes nothing, and [`Cluster::connect`] succeeds only if every node accepts faults from this caller.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Between the two statuses that show whether replicas keep up.
 const STATUS_PAUSE: Duration = Duration::from_millis(300);
 
-/// A running cluster that accepts faults.
+/// A running cluster.
 pub struct Cluster {
     pub(crate) client: Client,
     /// Sorted by zone and name.
@@ -34,6 +34,8 @@ pub struct Cluster {
     pub(crate) durability: Durability,
     pub(crate) has_archive: bool,
     pub(crate) version: u32,
+    /// Whether a node tells this caller its faults.
+    pub(crate) lists_faults: bool,
     id: String,
     /// The one endpoint in front of all nodes, if it is known.
     pub(crate) endpoint: Option<Port>,
@@ -93,6 +95,15 @@ pub(crate) fn unstalled(begun: Instant, limit: Duration) -> Duration {
 impl Cluster {
     /// Finds the nodes, and waits until all of them have caught up.
     pub async fn connect(client: Client, token: Option<String>) -> anyhow::Result<Cluster> {
+        Cluster::connect_for(client, token, true).await
+    }
+
+    /// The same. Unless the run `injects` faults, the nodes need not accept any.
+    pub(crate) async fn connect_for(
+        client: Client,
+        token: Option<String>,
+        injects: bool,
+    ) -> anyhow::Result<Cluster> {
         let status = client.cluster_status().await?;
         let mut cluster = Cluster {
             client,
@@ -100,20 +111,21 @@ impl Cluster {
             durability: Durability::default(),
             has_archive: status.archive.is_some(),
             version: 0,
+            lists_faults: injects,
             id: String::new(),
             endpoint: None,
             token,
         };
         // A refusal is reported without waiting for the other nodes.
-        cluster.admit(&status).await?;
-        let status = cluster.wait_whole().await;
+        cluster.admit(&status, injects).await?;
+        let status = cluster.wait_whole(None).await;
         let status = status.context("the cluster must be healthy (see `tristream status`)")?;
-        cluster.admit(&status).await?;
+        cluster.admit(&status, injects).await?;
         ensure!(zones(&cluster.nodes).len() == 3, "chaos needs nodes in three zones");
         Ok(cluster)
     }
 
-    async fn admit(&mut self, status: &Status) -> anyhow::Result<()> {
+    async fn admit(&mut self, status: &Status, injects: bool) -> anyhow::Result<()> {
         let key = self.client.access().map(|access| access.signer());
         let nodes = status.nodes.iter().filter(|node| node.alive).map(|node| Node {
             name: node.name().to_owned(),
@@ -126,21 +138,30 @@ impl Cluster {
         (self.version, self.id) = (status.cluster_version, status.cluster.clone());
         self.durability = Durability::from_wire(&status.durability);
         for node in &self.nodes {
-            // Healing a fault that does not exist takes the same permission as injecting one.
-            let (name, response) = (&node.name, self.heal(node, u64::MAX).await);
+            let (name, token) = (&node.name, self.token.as_deref());
+            let response = match injects {
+                // Healing a fault that does not exist takes the same permission as injecting one.
+                true => self.heal(node, u64::MAX).await,
+                false => node.port.faults(Method::GET, "", token, String::new()).await,
+            };
             let Response { status, body, .. } = response.with_context(|| {
                 format!(
                     "chaos must run where it can reach {name} (with compose, use `docker compose \
                      run --rm chaos`)"
                 )
             })?;
+            if !injects {
+                self.lists_faults |= status == 200;
+                continue;
+            }
             let why = body["error"].as_str().map_or_else(|| body.to_string(), str::to_owned);
             ensure!(
                 !tristream_cli::are_faults_disabled(&body),
                 "faults are disabled on {name}. Restart the cluster in one of these ways:\n  \
                  docker compose --env-file deploy/faults.env up -d   (or with \
                  TRISTREAM_ENABLE_FAULTS=1 in .env)\n  tristream up --enable-faults\n  \
-                 tristream node --enable-faults ...   (on every machine)"
+                 tristream node --enable-faults ...   (on every machine)\nOr pass --load-only, and \
+                 cause the faults yourself."
             );
             ensure!(
                 !matches!(status, 401 | 403),
@@ -234,13 +255,13 @@ impl Cluster {
         ids.map(|it| it.id).max().with_context(|| format!("{} has not joined", node.name))
     }
 
-    /// Waits until every group has a leader and three replicas that keep up.
-    pub(crate) async fn wait_whole(&self) -> anyhow::Result<Status> {
+    /// Waits until every group has a leader and three replicas that keep up, apart from those in the zone `except`.
+    pub(crate) async fn wait_whole(&self, except: Option<&str>) -> anyhow::Result<Status> {
         eventually(async || {
             let earlier = self.client.cluster_status().await?;
             sleep(STATUS_PAUSE).await;
             let now = self.client.cluster_status().await?;
-            first_shortfall(&earlier, &now, None).map_or(Ok(now), |why| bail!(why))
+            first_shortfall(&earlier, &now, except).map_or(Ok(now), |why| bail!(why))
         })
         .await
     }
@@ -289,9 +310,15 @@ impl Cluster {
     }
 
     /// Waits until the leaders of a stream that nobody writes to have committed all of their entries.
-    pub(crate) async fn wait_committed(&self, stream: &str) -> anyhow::Result<()> {
+    pub(crate) async fn wait_committed(
+        &self,
+        stream: &str,
+        except: Option<&str>,
+    ) -> anyhow::Result<()> {
         eventually(async || {
-            for group in self.wait_whole().await?.groups.iter().filter(|it| it.stream == stream) {
+            for group in
+                self.wait_whole(except).await?.groups.iter().filter(|it| it.stream == stream)
+            {
                 let mut ends = group.replicas.iter().map(|it| it.matched + it.lag);
                 ensure!(ends.all(|end| end <= group.committed), "some records are not committed");
             }

@@ -18,6 +18,7 @@ use tristream_client::StreamStatus;
 use tristream_client::domain::StreamName;
 
 use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
+use crate::plan::power_loss;
 use crate::plan::scenarios::{SCENARIOS, Scenario};
 use crate::plan::schedule::Plan;
 use crate::plan::script::Script;
@@ -31,7 +32,11 @@ use crate::verdict::Report;
 const HELP: &str = "\
 The cluster must run with faults enabled. The command writes only to a stream and a table of its
 own, but its faults interrupt every client of the cluster. Ctrl-C heals the faults, and they expire
-if the command dies. A node that dies without a fault fails the run.
+if the command dies. A node that dies without a fault fails the run. The default run ends with a
+power loss at all nodes, if all of them are set to quorum-fsync.
+
+With --load-only, you cause the faults with any tool, and they need not be enabled. Ctrl-C then ends
+the load and goes on to the verdict. The exit status is 2 if your faults prevent the final checks.
 
 The exit status is 0 if every fault hit, every tested promise held and every expectation was met, 1
 if not, 2 if the run could not begin, and 130 if it was interrupted without a violation.
@@ -40,8 +45,10 @@ Examples:
   tristream chaos
   tristream chaos --scenario list
   tristream chaos --scenario leader-crash
+  tristream chaos --load-only
   tristream chaos --faults-only --watch orders --minutes 10";
 
+const INCONCLUSIVE: u8 = 2;
 const INTERRUPTED: u8 = 130;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Every record stays in memory, so a longer run writes and reshards more slowly.
@@ -54,8 +61,6 @@ const RECOVER_WITHIN_MAX: Duration = Duration::from_secs(240);
 const ENDPOINT_WAIT: Duration = Duration::from_secs(10);
 /// The port of the first node of `tristream up`, and that of its endpoint.
 const UP_PORTS: (&str, u16) = ("4567", 4560);
-/// The cluster version of the first release with the fault `power_loss`.
-const POWER_LOSS_VERSION: u32 = 9;
 const UNCHANGED: &str = "nothing was changed";
 
 /// Arguments of `tristream chaos`.
@@ -63,7 +68,7 @@ const UNCHANGED: &str = "nothing was changed";
 #[command(after_help = HELP)]
 pub struct Arguments {
     /// How long to inject faults: at most 60, or 1440 with --faults-only. Each kind comes at least
-    /// once. The default is 1, or one pass of a scenario.
+    /// once. The default is 1, 3 with --load-only, or one pass of a scenario.
     #[arg(long, value_parser = minutes)]
     minutes: Option<f64>,
     /// Determines the faults and the records. By default a random one, which is printed.
@@ -75,6 +80,10 @@ pub struct Arguments {
     /// Only inject faults, to test your own application. No stream is created.
     #[arg(long, conflicts_with_all = ["report", "recover_within"])]
     faults_only: bool,
+    /// Inject nothing: run the clients and the checks, and measure the outages that you cause, such
+    /// as with `docker kill` or an upgrade.
+    #[arg(long, conflicts_with_all = ["faults_only", "scenario", "watch"])]
+    load_only: bool,
     /// With --faults-only, follow this stream from every zone without writing, and report its gaps,
     /// equal records, order and consumer lag.
     #[arg(long, value_name = "STREAM", requires = "faults_only")]
@@ -134,7 +143,12 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Some("list") => return list(arguments.json).map(|()| ExitCode::SUCCESS),
         name => name.map(script).transpose()?,
     };
-    let minutes = arguments.minutes.unwrap_or(if script.is_some() { 0.0 } else { 1.0 });
+    let (plan, usual) = match script.clone() {
+        Some(script) => (Plan::Script(script), 0.0),
+        None if arguments.load_only => (Plan::LoadOnly, 3.0),
+        None => (Plan::Random, 1.0),
+    };
+    let minutes = arguments.minutes.unwrap_or(usual);
     ensure!(
         arguments.faults_only || minutes <= LOAD_MINUTES_MAX,
         "--minutes is at most {LOAD_MINUTES_MAX} without --faults-only"
@@ -143,24 +157,18 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let seed = seed.unwrap_or_else(|| rand::random::<u32>().into());
     let length = MINUTE.mul_f64(minutes);
     let mut signals = StopSignals::listen()?;
-    screen::say("checking that the cluster is healthy and accepts faults");
+    let accepts = if arguments.load_only { "" } else { " and accepts faults" };
+    screen::say(format!("checking that the cluster is healthy{accepts}"));
     let cluster = tokio::select! {
         cluster = connect(arguments, script.as_ref()) => cluster.context(UNCHANGED)?,
         () = signals.next() => return Ok(INTERRUPTED.into()),
     };
-    let load = (!arguments.faults_only).then(|| load(arguments, seed, length, script.as_ref()));
-    let load = load.transpose().context(UNCHANGED)?;
     let (nodes, durability) = (cluster.nodes.len(), cluster.durability);
+    let load =
+        (!arguments.faults_only).then(|| load(arguments, seed, length, script.as_ref(), nodes));
+    let load = load.transpose().context(UNCHANGED)?;
     screen::say(format!("{nodes} nodes, durability {durability}, seed {seed}"));
-    let streams = cluster.client.list_streams().await.unwrap_or_default();
-    for stream in streams.iter().filter(|it| it.status != StreamStatus::Deleting).map(|it| &it.name)
-    {
-        if stream.as_str().starts_with("chaos-") {
-            screen::say(format!(
-                "if {stream} is left from an earlier run, see `tristream stream delete {stream}`"
-            ));
-        }
-    }
+    mention_leftovers(&cluster).await;
     let mut watch = None;
     if let Some(stream) = &arguments.watch {
         let begun = Watch::begin(&cluster, stream).await;
@@ -169,17 +177,22 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if arguments.faults_only && script.as_ref().is_some_and(Script::has_expectations) {
         screen::say("the scenario's expectations are not checked with --faults-only");
     }
-    let plan = script.map_or(Plan::Random, Plan::Script);
     let mut run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
     run.recover_within = load.as_ref().map(|_| arguments.recover_within.unwrap_or(RECOVER_WITHIN));
-    run.allows_deaths = arguments.allow_deaths;
+    run.allows_deaths = arguments.allow_deaths || arguments.load_only;
+    if matches!(run.plan, Plan::Random) && load.is_some() {
+        run.announce_power_loss().await.context(UNCHANGED)?;
+    }
     let stop = run.stop.clone();
     let abandoned = async {
         signals.next().await;
         stop.cancel();
-        screen::say("healing the faults; press Ctrl-C again to quit at once");
+        let doing = if arguments.load_only { "ending the load" } else { "healing the faults" };
+        screen::say(format!("{doing}; press Ctrl-C again to quit at once"));
         signals.next_urgent().await;
-        screen::say("any remaining fault expires by itself");
+        if !arguments.load_only {
+            screen::say("any remaining fault expires by itself");
+        }
         if let Some(Load { stream, .. }) = &load {
             screen::say(format!("delete the stream with `tristream stream delete {stream}`"));
             screen::say(format!("to delete the table, {}", how_to_delete_table(stream)));
@@ -214,8 +227,21 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     Ok(match report.is_clean() {
         true if report.interrupted => INTERRUPTED.into(),
         true => ExitCode::SUCCESS,
+        false if report.why_undecided().is_some() => INCONCLUSIVE.into(),
         false => ExitCode::FAILURE,
     })
+}
+
+async fn mention_leftovers(cluster: &Cluster) {
+    let streams = cluster.client.list_streams().await.unwrap_or_default();
+    for stream in streams.iter().filter(|it| it.status != StreamStatus::Deleting).map(|it| &it.name)
+    {
+        if stream.as_str().starts_with("chaos-") {
+            screen::say(format!(
+                "if {stream} is left from an earlier run, see `tristream stream delete {stream}`"
+            ));
+        }
+    }
 }
 
 fn list(as_json: bool) -> anyhow::Result<()> {
@@ -255,14 +281,14 @@ async fn connect(arguments: &Arguments, script: Option<&Script>) -> anyhow::Resu
         screen::say(format!("waiting: {error}"));
         sleep(Duration::from_secs(1)).await;
     };
-    let mut cluster = Cluster::connect(client, token.read()?).await?;
+    let mut cluster = Cluster::connect_for(client, token.read()?, !arguments.load_only).await?;
     script.iter().try_for_each(|script| script.check(&cluster.nodes, !faults_only))?;
     ensure!(
         cluster.has_archive || !script.is_some_and(Script::needs_archive),
         "the scenario needs an archive: start the cluster with --archive"
     );
     ensure!(
-        cluster.version >= POWER_LOSS_VERSION || !script.is_some_and(Script::needs_power_loss),
+        cluster.version >= power_loss::VERSION || !script.is_some_and(Script::needs_power_loss),
         "to lose their unsynced writes, all nodes need version 0.9.0 or later"
     );
     if !faults_only {
@@ -301,6 +327,7 @@ fn load(
     seed: u64,
     length: Duration,
     script: Option<&Script>,
+    nodes: usize,
 ) -> anyhow::Result<Load> {
     let stream = format!("chaos-{seed}-{:08x}", rand::random::<u32>());
     let report = arguments.report.clone().map_or_else(|| default_report(seed), Ok)?;
@@ -322,12 +349,17 @@ fn load(
     command
         .extend(arguments.recover_within.map(|it| format!(" --recover-within {}s", it.as_secs())));
     command.extend(arguments.allow_deaths.then_some(" --allow-deaths"));
+    command.extend(arguments.load_only.then_some(" --load-only"));
     let mut load = Load::new(stream.parse()?, history, command);
     load.keeps_reports = arguments.report.is_none();
     let length = length + script.map(Script::length).unwrap_or_default();
     let slower = |pause: Duration| pause.mul_f64(length.div_duration_f64(FULL_PACE_MAX).max(1.0));
     load.pace.pause = slower(load.pace.pause);
     load.reshard_pause = script.is_none().then(|| slower(Duration::from_secs(3)));
+    if arguments.load_only {
+        // Each node should lead a shard when it fails, and no pause should be that of a reshard.
+        (load.shards, load.reshard_pause) = (load.shards.max(nodes.try_into()?), None);
+    }
     (load.keeps_history, load.report) = (arguments.history.is_some(), Some(report));
     Ok(load)
 }

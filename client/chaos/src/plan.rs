@@ -4,6 +4,7 @@
 
 pub(crate) mod expect;
 pub(crate) mod fault;
+pub(crate) mod power_loss;
 pub(crate) mod promises;
 pub(crate) mod scenarios;
 pub(crate) mod schedule;

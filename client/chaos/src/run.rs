@@ -7,6 +7,7 @@ mod deaths;
 mod inject;
 pub(crate) mod injected;
 pub(crate) mod leaders;
+mod load_only;
 mod monitor;
 pub(crate) mod observations;
 pub(crate) mod outcome;
@@ -28,7 +29,7 @@ use tristream_checker::recording::FaultNote;
 use tristream_client::domain::StreamName;
 use tristream_client::recording::Note;
 
-use crate::cluster::{Cluster, RECOVERY_LIMIT};
+use crate::cluster::{Cluster, Node, RECOVERY_LIMIT};
 use crate::load::producers::Pace;
 use crate::plan::schedule::Plan;
 use crate::run::injected::Injected;
@@ -95,10 +96,14 @@ pub struct Run<'a> {
     pub(crate) recover_within: Option<Duration>,
     /// Whether the user kills nodes during the run.
     pub(crate) allows_deaths: bool,
+    /// Whether a power loss follows the plan, if the cluster allows one.
+    ends_with_power_loss: bool,
+    /// The nodes that the user has not brought back by the end of the load. The rest of the run does without them.
+    absent: RefCell<Vec<Node>>,
     pub(crate) monitor: RefCell<Monitor>,
     /// The times at which every replica had caught up.
     pub(crate) whole_at: RefCell<Vec<u64>>,
-    /// The clients that have ended early, each with the reason.
+    /// The clients that have ended early and the promises that cannot be tested, each with the reason.
     pub(crate) skipped: RefCell<BTreeMap<&'static str, String>>,
 }
 
@@ -127,10 +132,20 @@ impl<'a> Run<'a> {
             events,
             recover_within,
             allows_deaths: false,
+            ends_with_power_loss: false,
+            absent: RefCell::default(),
             monitor,
             whole_at,
             skipped,
         }
+    }
+
+    pub(crate) fn is_load_only(&self) -> bool {
+        matches!(self.plan, Plan::LoadOnly)
+    }
+
+    fn is_absent(&self, node: &str) -> bool {
+        self.absent.borrow().iter().any(|it| it.name == node)
     }
 
     /// The time for several calls of each client after the recovery.

@@ -127,6 +127,9 @@ pub struct Report {
     /// The URL of the endpoint, if only its clients waited too long.
     pub(crate) suspect_endpoint: Option<String>,
     pub(crate) watch: Option<Findings>,
+    pub(crate) load_only: bool,
+    /// Why the user's faults kept the run from completing its checks.
+    pub(crate) inconclusive: Option<String>,
 }
 
 impl Report {
@@ -169,6 +172,8 @@ impl Report {
             deaths: Vec::new(),
             suspect_endpoint: None,
             watch: None,
+            load_only: false,
+            inconclusive: None,
         }
     }
 
@@ -183,6 +188,7 @@ impl Report {
     /// Whether nothing is wrong.
     pub fn is_clean(&self) -> bool {
         self.promises.iter().all(|promise| promise.holds)
+            && self.inconclusive.is_none()
             && !self.has_failed()
             && !self.has_unmet_expectation()
             && !self.has_unexplained_violation()
@@ -191,6 +197,16 @@ impl Report {
     /// Whether records were lost as the level allows, and nothing else is wrong.
     pub fn has_only_lost(&self) -> bool {
         self.losses.lost > 0 && !self.has_unexplained_violation() && !self.has_failed()
+    }
+
+    /// Why there is no verdict, unless something was found wrong all the same.
+    pub(crate) fn why_undecided(&self) -> Option<&str> {
+        self.inconclusive.as_deref().filter(|_| self.failed_checks.is_empty() && !self.has_failed())
+    }
+
+    /// The user's faults in a run of `--load-only`, without the harmless ones.
+    pub(crate) fn outages(&self) -> impl Iterator<Item = &Foreign> {
+        self.foreign_faults.iter().filter(|it| self.load_only && !it.zones.is_empty())
     }
 
     pub(crate) fn has_unmet_expectation(&self) -> bool {

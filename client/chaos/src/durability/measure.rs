@@ -51,7 +51,7 @@ pub(super) async fn row(
     let (cluster, stream) = (Box::pin(cluster).await?, "durability".parse()?);
     client.create_stream(&stream, Some(SHARDS)).await?;
     cluster.wait_active(&stream).await?;
-    cluster.wait_whole().await?;
+    cluster.wait_whole(None).await?;
 
     let shards = (0..SHARDS).map(|shard| time_puts(&cluster, &stream, shard));
     let mut times = try_join_all(shards).await?.concat();
@@ -109,7 +109,7 @@ async fn loss(
     }
     producers.stop().await?;
     run.recover().await?;
-    cluster.wait_committed(stream).await?;
+    cluster.wait_committed(stream, None).await?;
     phases::read_back([("reader", cluster.nodes[0].port.clone())], stream, &run.history).await?;
     let Losses { acked, lost, .. } = with(&run.history, |it| Losses::of(it, cluster.durability));
     screen::say(format!("  {name}: {lost} of {acked} acknowledged records lost"));

@@ -142,9 +142,14 @@ impl Producers {
     }
 
     /// The producers with fewer than `count` successful calls since this time of the history, each with its last error.
-    pub(crate) fn unserved(&self, since_ms: u64, count: usize) -> Vec<String> {
+    pub(crate) fn unserved(
+        &self,
+        since_ms: u64,
+        count: usize,
+        is_due: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
         let mut unserved = Vec::new();
-        for (name, calls) in self.calls.lock().iter() {
+        for (name, calls) in self.calls.lock().iter().filter(|(name, _)| is_due(name)) {
             let recent = calls.iter().rev().take_while(|(span, _)| span.start >= since_ms);
             if recent.clone().filter(|(_, error)| error.is_none()).count() < count {
                 let error = recent.filter_map(|(_, error)| error.as_deref()).next();

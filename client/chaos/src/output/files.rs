@@ -45,7 +45,8 @@ impl Report {
             all_puts: true,
             expires: false,
         };
-        let failures = self.failures.iter().map(|what| Note::Failed { what: what.clone() });
+        let failures = self.failures.iter().chain(&self.inconclusive);
+        let failures = failures.map(|what| Note::Failed { what: what.clone() });
         failures.chain(self.losses.notes()).chain([Note::Run(head)])
     }
 

@@ -45,8 +45,17 @@ impl Report {
             rows.push((it.at_ms, row([&at, hit, &leaders, &pause, &wait, &failed, &what])));
         }
         for it in &self.foreign_faults {
-            let what = format!("FOREIGN, until {}: {}", seconds(it.until_ms), it.what);
-            rows.push((it.at_ms, row([&seconds(it.at_ms), "", "", "", "", "", &what])));
+            let times = [Some(it.at_ms), it.failover_ms, it.gap_ms.or(it.pause_ms), it.wait_ms];
+            let [at, leaders, pause, wait] = times.map(time);
+            let failed = it.failed_calls.map_or("-".to_owned(), |calls| calls.to_string());
+            let until = if it.ended { seconds(it.until_ms) } else { "the end".to_owned() };
+            let what = match self.load_only {
+                true => format!("{}, until {until}", it.what),
+                false => format!("FOREIGN, until {until}: {}", it.what),
+            };
+            let at = format!("{}{at}", if it.precision_ms.is_some() { '~' } else { '<' });
+            let hit = if it.silent.is_some() { "yes" } else { "-" };
+            rows.push((it.at_ms, row([&at, hit, &leaders, &pause, &wait, &failed, &what])));
         }
         rows.sort_by_key(|(at_ms, _)| *at_ms);
         let pause = if self.watch.is_some() { "GAP IN ARRIVALS" } else { "LONGEST PAUSE" };
@@ -56,7 +65,19 @@ impl Report {
             row(["AT", "HIT", "NEW LEADERS", pause, "LONGEST WAIT", "FAILED CALLS", "FAULT"])
         )?;
         rows.iter().try_for_each(|(_, row)| writeln!(f, "{row}"))?;
-        if !self.foreign_faults.is_empty() {
+        if let Some(ms) = self.foreign_faults.iter().filter_map(|it| it.precision_ms).max() {
+            writeln!(
+                f,
+                "~ A probe observed this start. The fault may have begun up to {ms} ms earlier."
+            )?;
+        }
+        if self.foreign_faults.iter().any(|it| it.precision_ms.is_none()) {
+            writeln!(
+                f,
+                "< The node reported it at this time. The fault may have begun seconds earlier."
+            )?;
+        }
+        if !self.foreign_faults.is_empty() && !self.load_only {
             writeln!(
                 f,
                 "warning: this run did not cause the FOREIGN faults, and the rows with * include \
@@ -83,6 +104,7 @@ impl Report {
             lines.iter().try_for_each(|line| writeln!(f, "{line}"))?;
         }
         match &self.not_healed {
+            None if self.untested.contains_key(HEALS) => {}
             None => writeln!(f, "{HEALS:<24} holds")?,
             Some(why) => writeln!(f, "{HEALS:<24} BROKEN: {why}")?,
         }
@@ -113,6 +135,17 @@ impl Report {
         };
         let (hit, all) = (self.events.iter().filter(|it| it.hit).count(), self.events.len());
         let cause = match self.is_clean() {
+            true if self.load_only => {
+                let outages = match self.outages().count() {
+                    0 => "no outage was".to_owned(),
+                    1 => "1 outage was".to_owned(),
+                    count => format!("{count} outages were"),
+                };
+                return format!("PASSED: {outages} observed, and {tested} and held.");
+            }
+            false if let Some(why) = self.why_undecided() => {
+                return format!("INCONCLUSIVE: {why}.");
+            }
             true if all == 0 => return "No fault was injected.".into(),
             true if self.interrupted => {
                 format!("INTERRUPTED: {hit} of {all} faults had hit, and nothing was found wrong")

@@ -3,6 +3,7 @@
 pub(crate) const SURVIVE: &str = "acked_records_survive";
 pub(crate) const DURABLE: &str = "acks_are_durable";
 pub(crate) const HEALS: &str = "heals_when_calm";
+pub(crate) const COPIES: &str = "three_copies_again";
 pub(crate) const SERVES: &str = "serves_during_faults";
 
 // The clients that may be skipped.
@@ -37,7 +38,7 @@ pub(crate) const PROMISES: [(&str, Needs); 17] = [
     ("groups_deliver_in_order", Needs::Client(GROUP)),
     ("batches_repeat_whole", Needs::Client(GROUP)),
     ("old_epochs_are_fenced", Needs::Client(GROUP)),
-    ("three_copies_again", Needs::Other("no node returned the cluster's status")),
+    (COPIES, Needs::Other("no node returned the cluster's status")),
     (HEALS, Needs::Nothing),
     ("told_never_falls", Needs::Other("only the simulation sees inside the nodes")),
 ];

@@ -31,12 +31,15 @@ pub enum Plan {
     RandomWithWipes,
     /// A script lists them.
     Script(Script),
+    /// The user causes them, and the run only observes.
+    #[doc(hidden)]
+    LoadOnly,
 }
 
 impl Plan {
     /// The step that ends a round in a cluster with an archive.
     pub(crate) fn archive_outage(&self) -> Option<Step> {
-        let is_random = !matches!(self, Plan::Script(_));
+        let is_random = matches!(self, Plan::Random | Plan::RandomWithWipes);
         is_random.then(|| vec![Fault::archive_outage(Duration::from_secs(3))])
     }
 
@@ -49,7 +52,7 @@ impl Plan {
         if AIMED.contains(&kind) {
             fault.targets[0].0 = Target::Leader;
         }
-        (!matches!(self, Plan::Script(_))).then(|| vec![fault])
+        matches!(self, Plan::Random | Plan::RandomWithWipes).then(|| vec![fault])
     }
 
     pub(crate) fn round(&self, rng: &mut SmallRng, nodes: &[Node], is_first: bool) -> Vec<Step> {
@@ -57,6 +60,7 @@ impl Plan {
         match self {
             Plan::Script(script) => return script.steps.clone(),
             Plan::RandomWithWipes => kinds.push(Kind::Wipe),
+            Plan::LoadOnly => return Vec::new(),
             Plan::Random => {}
         }
         // A run begins with both cuts of a leader, before other faults slow the puts. They show what a lower durability loses.

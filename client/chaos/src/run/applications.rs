@@ -59,13 +59,15 @@ impl Run<'_> {
     /// Waits until every single client has been served again.
     pub(crate) async fn wait_served(&self, producers: &Producers) -> anyhow::Result<()> {
         let begun = self.now_ms();
+        let can_be_served = |name: &str| self.node_of(name).is_none_or(|it| !self.is_absent(&it));
         within(self.served_again_within(), async || {
-            let unserved = producers.unserved(begun, CALLS_AFTER);
+            let unserved = producers.unserved(begun, CALLS_AFTER, can_be_served);
             ensure!(unserved.is_empty(), "these producers still fail: {}", unserved.join("; "));
             Ok(())
         })
         .await?;
-        let readers = Vec::from_iter(Live::READERS.into_iter().chain(self.consumers()));
+        let consumers = self.consumers().filter(|name| can_be_served(name));
+        let readers = Vec::from_iter(Live::READERS.into_iter().chain(consumers));
         let calm = begun..self.now_ms();
         within(self.served_again_within(), async || {
             let is_due = |wait: &Span| wait.end == OPEN && calm.contains(&wait.start);
@@ -92,16 +94,24 @@ impl Run<'_> {
     /// What the producers and the consumers have gone through until now.
     pub(crate) fn experiences(&self, producers: &Producers) -> Vec<Experience> {
         let (mut all, now) = (producers.experiences(), self.now_ms());
-        all.iter_mut().for_each(|it| it.node = it.name.strip_prefix(AT).map(str::to_owned));
+        all.iter_mut().for_each(|it| it.node = self.node_of(&it.name));
         all.extend(self.consumers().map(|name| {
             let waits = with(&self.history, |history| deliveries(history, name)).into_iter();
             // Nobody can be sent a record that a lower durability has lost.
             let waits = waits.filter(|wait| wait.end < OPEN || self.cluster.durability.is_full());
             let waits = waits.map(|wait| wait.start..wait.end.min(now)).collect();
-            let node = self.cluster.subscribers_port().1.cloned();
+            let node = self.node_of(name);
             Experience { name: name.to_owned(), node, waits, failures: Vec::new() }
         }));
         all
+    }
+
+    /// The node on which a client stays, if it does.
+    fn node_of(&self, client: &str) -> Option<String> {
+        match client {
+            subscriber::NAME => self.cluster.subscribers_port().1.cloned(),
+            _ => client.strip_prefix(AT).map(str::to_owned),
+        }
     }
 
     /// The readers whose waits count: the subscriber unless it was skipped, and the poller if there is an endpoint.

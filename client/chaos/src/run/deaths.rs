@@ -20,6 +20,9 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 impl Run<'_> {
     /// Asks a node for its faults, and notes whether it has died since the last time.
     pub(crate) async fn look_at(&self, node: &Node) -> Option<Listing> {
+        if !self.cluster.lists_faults {
+            return None;
+        }
         let asked_ms = self.now_ms();
         let listing = timeout(PATIENCE, self.cluster.faults(node)).await.ok()?.ok()?;
         if let Some(process) = &listing.process {
@@ -57,7 +60,9 @@ impl Run<'_> {
     fn note_death(&self, node: &Node, after_ms: u64, back_ms: Option<u64>) {
         let death =
             Death { node: node.name.clone(), after_ms, back_ms, allowed: self.allows_deaths };
-        self.say(&death.words());
+        if !self.is_load_only() {
+            self.say(&death.words());
+        }
         self.monitor.borrow_mut().deaths.push(death);
     }
 }

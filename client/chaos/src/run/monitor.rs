@@ -21,10 +21,19 @@ use crate::run::observations::{Foreign, Monitor, troubled_zones};
 use crate::span::{OPEN, seconds};
 
 const PAUSE: Duration = Duration::from_millis(200);
+/// The pause and the patience of the probes when they are all that times the faults.
+const CLOSELY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// A pause that ends later than this is a stall.
 const STALL_MS: u64 = 700;
 /// Stands for the ID of a fault that a node cannot list, because it is down or paused.
 const HALTED: u64 = u64::MAX;
+
+/// One look at a node.
+#[derive(Clone, Copy)]
+struct Probe {
+    asked_ms: u64,
+    health: Health,
+}
 
 impl Monitor {
     fn is_own(&self, node: &Node, id: u64, since_ms: u64) -> bool {
@@ -47,7 +56,7 @@ impl Run<'_> {
     /// Observes until it is dropped.
     pub(crate) async fn monitor(&self) -> Infallible {
         let nodes = join_all(self.cluster.nodes.iter().map(|node| self.monitor_node(node)));
-        tokio::join!(self.monitor_stalls(), nodes).0
+        tokio::join!(self.monitor_stalls(), self.monitor_leaders(), nodes).0
     }
 
     async fn monitor_stalls(&self) -> Infallible {
@@ -64,63 +73,135 @@ impl Run<'_> {
         }
     }
 
-    async fn monitor_node(&self, node: &Node) {
-        // The node's faults by ID, each with its place among the foreign ones.
-        let mut known = BTreeMap::<u64, Option<usize>>::new();
-        loop {
-            let asked_ms = self.now_ms();
-            let (health, listed) =
-                tokio::join!(node.port.health("/readyz?node", PATIENCE), self.look_at(node));
-            let passes = health == Health::Serving;
-            self.monitor.borrow_mut().note_health(node, passes, asked_ms, self.now_ms());
-            // After this pause, a stall that explains a timeout has been noted.
-            sleep(PAUSE).await;
-            let was_stalled =
-                self.monitor.borrow().stalls.last().is_some_and(|it| it.end > asked_ms);
-            let faults: BTreeMap<u64, Value> = match (listed, health) {
-                (Some(all), _) => {
-                    all.faults.into_iter().filter_map(|it| Some((it["id"].as_u64()?, it))).collect()
+    async fn monitor_leaders(&self) {
+        let mut leaders = self.leaders.subscribe();
+        leaders.mark_changed();
+        while leaders.changed().await.is_ok() {
+            let (now, log) = (leaders.borrow(), &mut self.monitor.borrow_mut().leaders);
+            now.keys().for_each(|shard| _ = log.entry(shard.clone()).or_default());
+            for (shard, changes) in log {
+                let leader = now.get(shard).cloned().flatten();
+                if changes.last().is_none_or(|(_, last)| *last != leader) {
+                    changes.push((self.now_ms(), leader));
                 }
-                (_, Health::Gone | Health::Silent) if !was_stalled => {
-                    let kept = known.keys().filter(|_| health == Health::Silent);
-                    kept.chain([&HALTED]).map(|id| (*id, Value::Null)).collect()
-                }
-                _ => continue,
-            };
-            for (_, place) in known.extract_if(.., |id, _| !faults.contains_key(id)) {
-                place.inspect(|place| self.foreign_fault_ends(*place, asked_ms));
-            }
-            for (id, fault) in faults {
-                known.entry(id).or_insert_with(|| {
-                    let is_own = self.monitor.borrow().is_own(node, id, asked_ms);
-                    (!is_own).then(|| self.foreign_fault_begins(node, &fault, asked_ms))
-                });
             }
         }
     }
 
-    fn foreign_fault_begins(&self, node: &Node, fault: &Value, at_ms: u64) -> usize {
-        let words = fault["words"].as_str().unwrap_or("the node does not respond");
-        let what = screen::harmless(&format!("{}: {words}", node.name));
-        self.say(&format!("warning: this run did not cause this fault: {what}"));
-        let foreign = &mut self.monitor.borrow_mut().foreign;
-        let kind = match fault["fault"].as_str() {
-            None => FaultKind::Silent,
-            Some("partition") => FaultKind::Cut,
-            Some(_) => FaultKind::Other,
+    async fn monitor_node(&self, node: &Node) {
+        // The node's faults by ID, each with its place among the foreign ones.
+        let (mut known, mut last) = (BTreeMap::<u64, Option<usize>>::new(), None::<Probe>);
+        let (pause, patience) = if self.is_load_only() { CLOSELY } else { (PAUSE, PATIENCE) };
+        loop {
+            let asked_ms = self.now_ms();
+            let check = || node.port.health("/readyz?node", patience);
+            let (mut health, listed) = tokio::join!(check(), self.look_at(node));
+            if health == Health::Gone && self.is_load_only() && !known.contains_key(&HALTED) {
+                // A stall that is too short to be noted can still make one connection time out.
+                health = check().await;
+            }
+            let (passes, answered_ms) = (health == Health::Serving, self.now_ms());
+            self.monitor.borrow_mut().note_health(node, passes, asked_ms, answered_ms);
+            // After this pause, a stall that explains a timeout has been noted.
+            sleep(pause).await;
+            let was_stalled =
+                self.monitor.borrow().stalls.last().is_some_and(|it| it.end > asked_ms);
+            let is_silent = matches!(health, Health::Gone | Health::Silent) && listed.is_none();
+            let mut faults: BTreeMap<u64, Value> = match listed {
+                Some(all) => {
+                    let ours = all.faults.into_iter().filter(|it| self.could_be_hit_by(it));
+                    ours.filter_map(|it| Some((it["id"].as_u64()?, it))).collect()
+                }
+                None if was_stalled || !is_silent && !self.is_load_only() => continue,
+                None => {
+                    let kept = known.keys().filter(|id| health != Health::Gone && **id != HALTED);
+                    kept.map(|id| (*id, Value::Null)).collect()
+                }
+            };
+            // A tool that cuts only the links between the nodes shows in nothing but their health checks.
+            let is_unexplained = last.is_none_or(|it| it.health == Health::Serving)
+                && !was_stalled
+                && faults.values().all(|it| troubled_zones(node, it).is_empty());
+            let is_out =
+                self.is_load_only() && !passes && (is_unexplained || known.contains_key(&HALTED));
+            faults.extend((is_silent || is_out).then_some((HALTED, Value::Null)));
+            for (_, place) in known.extract_if(.., |id, _| !faults.contains_key(id)) {
+                place.inspect(|place| self.foreign_fault_ends(*place, answered_ms));
+            }
+            let probe = Probe { asked_ms, health };
+            for (id, fault) in faults {
+                known.entry(id).or_insert_with(|| {
+                    let is_own = self.monitor.borrow().is_own(node, id, asked_ms);
+                    (!is_own).then(|| self.foreign_fault_begins(node, &fault, probe, last))
+                });
+            }
+            last = Some(probe);
+        }
+    }
+
+    /// A fault that is confined to another stream neither counts nor excuses anything.
+    fn could_be_hit_by(&self, fault: &Value) -> bool {
+        self.stream
+            .as_ref()
+            .zip(fault["stream"].as_str())
+            .is_none_or(|(own, its)| own.as_str() == its)
+    }
+
+    fn foreign_fault_begins(
+        &self,
+        node: &Node,
+        fault: &Value,
+        probe: Probe,
+        last: Option<Probe>,
+    ) -> usize {
+        let only_fails = fault.is_null() && probe.health == Health::Unhealthy;
+        let (kind, words) = match fault["words"].as_str() {
+            None if only_fails => (FaultKind::Other, "the node fails its health check"),
+            None => (FaultKind::Silent, "the node does not respond"),
+            Some(words) if fault["fault"] == "partition" => (FaultKind::Cut, words),
+            Some(words) => (FaultKind::Other, words),
         };
-        let (id, zones) = (format!("foreign-{}", foreign.len()), vec![node.name.clone()]);
-        with(&self.history, |it| {
-            it.note(Note::FaultBegins { id, kind, zones, what: what.clone() })
+        let (what, at_ms) = (screen::harmless(&format!("{}: {words}", node.name)), probe.asked_ms);
+        self.say(&match self.is_load_only() {
+            true => format!("{what} (observed from {})", seconds(at_ms)),
+            false => format!("warning: this run did not cause this fault: {what}"),
         });
-        let (zones, silent) =
-            (troubled_zones(node, fault), fault.is_null().then(|| node.name.clone()));
-        foreign.push(Foreign { at_ms, until_ms: OPEN, what, zones, silent });
+        let foreign = &mut self.monitor.borrow_mut().foreign;
+        let (id, zones) = (self.note_id(foreign.len()), vec![node.name.clone()]);
+        let note = Note::FaultBegins { id, kind, zones, what: what.clone() };
+        with(&self.history, |it| it.note_at(Duration::from_millis(at_ms), note));
+        foreign.push(Foreign {
+            at_ms,
+            until_ms: OPEN,
+            what,
+            node: node.name.clone(),
+            precision_ms: last.filter(|_| !only_fails).map(|last| at_ms - last.asked_ms),
+            zones: troubled_zones(node, fault),
+            silent: fault.is_null().then(|| node.name.clone()),
+            ..Foreign::default()
+        });
         foreign.len() - 1
     }
 
     fn foreign_fault_ends(&self, place: usize, at_ms: u64) {
-        self.monitor.borrow_mut().foreign[place].until_ms = at_ms;
-        with(&self.history, |it| it.note(Note::FaultEnds { id: format!("foreign-{place}") }));
+        let mut monitor = self.monitor.borrow_mut();
+        monitor.foreign[place].until_ms = at_ms;
+        with(&self.history, |it| it.note(Note::FaultEnds { id: self.note_id(place) }));
+        if self.is_load_only() {
+            let fault = &monitor.foreign[place];
+            let mut words = format!(
+                "  {} is back to normal after {}",
+                fault.node,
+                seconds(at_ms - fault.at_ms)
+            );
+            let failover = monitor.failover_ms(fault).map(seconds);
+            words.extend(failover.map(|time| format!("; its shards had new leaders after {time}")));
+            self.say(&words);
+        }
+    }
+
+    /// The report sets foreign faults apart, but those of `--load-only` are its subject.
+    fn note_id(&self, place: usize) -> String {
+        format!("{}-{place}", if self.is_load_only() { "observed" } else { "foreign" })
     }
 }

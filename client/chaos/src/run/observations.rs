@@ -6,10 +6,13 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::cluster::Node;
+use crate::run::injected::Injected;
 use crate::span::{OPEN, Span, overlap, seconds};
 
 /// Messages or disks that are no slower than this excuse nothing.
 const HARMLESS_DELAY_MS: u64 = 100;
+/// The effects of a fault whose beginning is unknown are measured from this much earlier.
+const NOTICED_WITHIN_MS: u64 = 3_000;
 
 /// What has been observed so far.
 #[derive(Default)]
@@ -21,6 +24,8 @@ pub(crate) struct Monitor {
     /// By node: its lineage, and when it was last seen.
     pub(crate) lineages: BTreeMap<String, (u32, u64)>,
     pub(crate) deaths: Vec<Death>,
+    /// By shard: each change of its leader. A closed shard has none.
+    pub(crate) leaders: BTreeMap<String, Vec<(u64, Option<String>)>>,
 }
 
 /// The part of one of this run's faults at one node.
@@ -34,11 +39,24 @@ pub(crate) struct Own {
 }
 
 /// A fault that this run did not inject.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Foreign {
+    /// When the first probe that met it was sent.
     pub(crate) at_ms: u64,
     pub(crate) until_ms: u64,
     pub(crate) what: String,
+    pub(crate) node: String,
+    /// Whether it was over before the run.
+    pub(crate) ended: bool,
+    /// How long before `at_ms` it may have begun. `None` if it was there at the first probe, or if the node first had to
+    /// notice it.
+    pub(crate) precision_ms: Option<u64>,
+    // These mean what they do for an injected fault.
+    pub(crate) failover_ms: Option<u64>,
+    pub(crate) pause_ms: Option<u64>,
+    pub(crate) wait_ms: Option<u64>,
+    pub(crate) failed_calls: Option<u64>,
+    pub(crate) gap_ms: Option<u64>,
     #[serde(skip)]
     pub(crate) zones: Vec<String>,
     /// The node, if all that is known is that it does not respond.
@@ -46,7 +64,42 @@ pub(crate) struct Foreign {
     pub(crate) silent: Option<String>,
 }
 
+impl Monitor {
+    /// How long it took until other nodes led all shards of the fault's node, if they did before its end.
+    pub(super) fn failover_ms(&self, fault: &Foreign) -> Option<u64> {
+        let mut latest = None;
+        for changes in self.leaders.values() {
+            let (before, after) =
+                changes.split_at(changes.partition_point(|(at, _)| *at <= fault.onset_ms()));
+            if before.last().is_some_and(|(_, leader)| leader.as_ref() == Some(&fault.node)) {
+                let next =
+                    after.iter().find(|(_, it)| it.as_ref().is_some_and(|it| *it != fault.node));
+                latest = latest.max(Some(next.filter(|(at, _)| *at <= fault.until_ms)?.0));
+            }
+        }
+        latest.map(|at| at.saturating_sub(fault.at_ms))
+    }
+}
+
+/// For each fault, the time from its earliest beginning until the first of any kind that begins after its end.
+pub(crate) fn foreign_windows(faults: &[Foreign], events: &[Injected]) -> Vec<Span> {
+    let all = faults.iter().map(|it| (it.onset_ms(), it.span()));
+    let all = all.chain(events.iter().map(|it| (it.onset_ms(), it.at_ms..it.until_ms)));
+    let window = |fault: &Foreign| {
+        let ends = all.clone().map(|(_, span)| span.end).filter(|end| *end < fault.at_ms);
+        let later = all.clone().filter(|(_, span)| span.start > fault.until_ms);
+        let next = later.map(|(onset, _)| onset).fold(OPEN, u64::min);
+        ends.fold(fault.onset_ms(), u64::max)..next.max(fault.until_ms)
+    };
+    faults.iter().map(window).collect()
+}
+
 impl Foreign {
+    /// When clients could first notice it.
+    fn onset_ms(&self) -> u64 {
+        self.at_ms.saturating_sub(self.precision_ms.unwrap_or(NOTICED_WITHIN_MS))
+    }
+
     pub(crate) fn span(&self) -> Span {
         self.at_ms..self.until_ms
     }
@@ -99,6 +152,47 @@ impl Death {
                 format!("{node} died without a fault after {after}, and was back at {back}")
             }
             None => format!("{node} disappeared after {after}, and did not return"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn a_failover_ends_with_the_last_shard_of_the_node() {
+        let led =
+            |first: &str, at| vec![(0, Some(first.into())), (105, None), (at, Some("c".into()))];
+        let shards = [("0", led("a", 130)), ("1", led("a", 120)), ("2", led("b", 190))];
+        let leaders = shards.map(|(shard, changes)| (shard.to_owned(), changes)).into();
+        let monitor = Monitor { leaders, ..Monitor::default() };
+        for (node, until_ms, took) in [("a", OPEN, Some(20)), ("a", 125, None), ("c", OPEN, None)] {
+            let (node, precision_ms) = (node.into(), Some(10));
+            let fault = Foreign { node, at_ms: 110, until_ms, precision_ms, ..Foreign::default() };
+            assert_eq!(monitor.failover_ms(&fault), took);
+        }
+    }
+
+    #[test]
+    fn a_window_covers_its_fault_and_no_separate_one() {
+        let mut rng = SmallRng::seed_from_u64(1);
+        for _ in 0..2_000 {
+            let faults = [(); 4].map(|()| {
+                let (at_ms, precision_ms) =
+                    (rng.random_range(0..60), rng.random::<bool>().then_some(3));
+                let until_ms = at_ms + rng.random_range(1..20);
+                Foreign { at_ms, until_ms, precision_ms, ..Foreign::default() }
+            });
+            for (fault, window) in faults.iter().zip(foreign_windows(&faults, &[])) {
+                assert!(window.start <= fault.at_ms && fault.until_ms <= window.end);
+                let is_apart =
+                    |it: &&Foreign| it.until_ms < fault.at_ms || fault.until_ms < it.at_ms;
+                assert!(faults.iter().filter(is_apart).all(|it| overlap(&it.span(), &window) == 0));
+            }
         }
     }
 }

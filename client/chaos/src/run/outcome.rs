@@ -12,6 +12,9 @@ pub(crate) struct Outcome {
     pub(crate) foreign_faults: Vec<Foreign>,
     pub(crate) deaths: Vec<Death>,
     pub(crate) storm_ms: u128,
+    /// When the final checks of `--load-only` began, and why they could not be completed.
+    pub(crate) calm_ms: u64,
+    pub(crate) inconclusive: Option<String>,
     pub(crate) interrupted: bool,
     pub(crate) failures: Vec<String>,
     pub(crate) not_healed: Option<String>,

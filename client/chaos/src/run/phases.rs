@@ -8,13 +8,17 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 use tristream_checker::history::{Shared, with};
+use tristream_client::wire::ClusterStatusResponse as Status;
 
 use crate::cluster::{Node, RECOVERY_LIMIT, eventually};
 use crate::load::live::{Live, POLLER};
 use crate::load::producers::{PADDING_LARGE, PADDING_SMALL, Producers};
 use crate::load::subscriber::{self, Subscriber};
 use crate::load::{PutClient, phases, reading};
+use crate::plan::power_loss;
+use crate::plan::promises::DURABLE;
 use crate::plan::schedule::Plan;
+use crate::run::observations::Foreign;
 use crate::run::outcome::Outcome;
 use crate::run::testbed::Real;
 use crate::run::{Load, Run, failure, leaders, reshards};
@@ -68,27 +72,52 @@ impl Run<'_> {
             "{count} producers, {readers} readers and a consumer group use the new stream {name}"
         ));
         let testbed = Real::new(self, &load.stream);
+        let mut monitor = Box::pin(self.monitor());
         let (mut outcome, recovered) = tokio::select! {
             ended = Box::pin(self.faults_and_calm(load, &testbed, producers, live)) => ended,
             never = Box::pin(testbed.work(subscriber)) => match never {},
-            never = self.monitor() => match never {},
+            never = &mut monitor => match never {},
         };
         self.add_foreign_faults(&mut outcome);
         outcome.failures.extend(testbed.failures.take());
         let poller = cluster.endpoint.as_ref().map(|_| POLLER);
         let readers = Live::READERS.into_iter().chain([subscriber::NAME]).chain(poller);
         with(history, |history| readers.for_each(|reader| history.reader_ends(reader)));
-        testbed.clean_up().await;
-        let recovered = recovered.and(self.wait_active(&name).await);
-        let limit = if recovered.is_ok() { RECOVERY_LIMIT } else { RECOVERY_LIMIT / 6 };
-        let census = cluster.census(&name, limit).await;
-        with(history, |history| history.replicas.census = census);
-        self.enter("reading back");
-        let read = Box::pin(self.read_back(&name)).await;
-        outcome.is_read = read.is_ok();
-        outcome.not_healed = failure(recovered.and(read));
+        let audit = async {
+            testbed.clean_up().await;
+            self.audit(&name, recovered, &mut outcome.is_read).await
+        };
+        outcome.not_healed = tokio::select! {
+            healed = Box::pin(audit) => failure(healed),
+            // The user's faults may go on.
+            never = monitor, if self.is_load_only() => match never {},
+        };
+        if self.is_load_only() {
+            self.add_foreign_faults(&mut outcome);
+            self.excuse_outages(&mut outcome);
+        }
         Box::pin(self.add_deaths(&mut outcome)).await;
         Ok(outcome)
+    }
+
+    /// Counts the replicas and reads everything back, even if the recovery has failed.
+    async fn audit(
+        &self,
+        stream: &str,
+        recovered: anyhow::Result<()>,
+        is_read: &mut bool,
+    ) -> anyhow::Result<()> {
+        self.ensure_two_zones()?;
+        let recovered = recovered.and(self.wait_active(stream).await);
+        if self.absent.borrow().is_empty() {
+            let limit = if recovered.is_ok() { RECOVERY_LIMIT } else { RECOVERY_LIMIT / 6 };
+            let census = self.cluster.census(stream, limit).await;
+            with(&self.history, |history| history.replicas.census = census);
+        }
+        self.enter("reading back");
+        let read = Box::pin(self.read_back(stream)).await;
+        *is_read = read.is_ok();
+        recovered.and(read)
     }
 
     /// Injects the faults, and stops the clients once all are served again. The last result says whether they were.
@@ -120,22 +149,39 @@ impl Run<'_> {
     }
 
     fn add_foreign_faults(&self, outcome: &mut Outcome) {
-        outcome.foreign_faults.clone_from(&self.monitor.borrow().foreign);
-        outcome
-            .foreign_faults
-            .iter_mut()
-            .for_each(|it| it.until_ms = it.until_ms.min(self.now_ms()));
+        let (monitor, now) = (self.monitor.borrow(), self.now_ms());
+        let ended = |it: &Foreign| Foreign {
+            until_ms: it.until_ms.min(now),
+            ended: it.until_ms <= now,
+            failover_ms: monitor.failover_ms(it),
+            ..it.clone()
+        };
+        outcome.foreign_faults = monitor.foreign.iter().map(ended).collect();
     }
 
-    async fn wait_whole(&self) -> anyhow::Result<()> {
-        self.cluster.wait_whole().await?;
+    fn present(&self) -> Vec<&Node> {
+        self.cluster.nodes.iter().filter(|node| !self.is_absent(&node.name)).collect()
+    }
+
+    fn absent_zone(&self) -> Option<String> {
+        self.absent.borrow().first().map(|node| node.zone.clone())
+    }
+
+    async fn wait_whole(&self) -> anyhow::Result<Status> {
+        let status = self.cluster.wait_whole(self.absent_zone().as_deref()).await?;
         self.whole_at.borrow_mut().push(self.now_ms());
-        Ok(())
+        Ok(status)
     }
 
     async fn faults(&self) -> Outcome {
+        if self.is_load_only() {
+            return self.await_users_faults().await;
+        }
         let begun = Instant::now();
-        let ended = self.rounds(begun + self.length).await;
+        let mut ended = self.rounds(begun + self.length).await;
+        if ended.is_ok() && self.ends_with_power_loss && !self.stop.is_cancelled() {
+            ended = Box::pin(self.power_loss()).await;
+        }
         let mut events = self.events.take();
         events.sort_by_key(|event| event.at_ms);
         Outcome {
@@ -170,20 +216,43 @@ impl Run<'_> {
         }
     }
 
+    /// Adds a power loss to the end of the run and says so, or says why there will be none.
+    pub(crate) async fn announce_power_loss(&mut self) -> anyhow::Result<()> {
+        if let Some(why) = power_loss::obstacle(&self.cluster.client.cluster_status().await?) {
+            (self.narrate)(&format!("{DURABLE} will not be tested: {why}"));
+            self.skipped.get_mut().insert(DURABLE, why);
+        } else {
+            (self.narrate)("the last fault will be a power loss at all nodes");
+            self.ends_with_power_loss = true;
+        }
+        Ok(())
+    }
+
+    async fn power_loss(&self) -> anyhow::Result<()> {
+        // A node may have restarted with other settings since the run began.
+        if let Some(why) = power_loss::obstacle(&self.wait_whole().await?) {
+            self.skipped.borrow_mut().insert(DURABLE, why);
+            return Ok(());
+        }
+        self.say(&format!("to test {DURABLE}, all nodes now lose power and their unsynced writes"));
+        self.inject(&power_loss::fault(self.seed)).await
+    }
+
     pub(crate) async fn recover(&self) -> anyhow::Result<()> {
+        self.ensure_two_zones()?;
         self.say("the faults are over; waiting for every replica to catch up");
-        try_join_all(self.cluster.nodes.iter().map(Node::wait_ready)).await?;
+        try_join_all(self.present().into_iter().map(Node::wait_ready)).await?;
         self.wait_whole().await?;
         if self.cluster.has_archive {
             self.say("waiting for the archive to catch up");
-            eventually(async || self.cluster.write_point(&self.cluster.nodes[0]).await).await?;
+            eventually(async || self.cluster.write_point(self.present()[0]).await).await?;
         }
         Ok(())
     }
 
     /// Waits until every node says that the stream is active.
     async fn wait_active(&self, stream: &str) -> anyhow::Result<()> {
-        for Node { name, port, .. } in &self.cluster.nodes {
+        for Node { name, port, .. } in self.present() {
             eventually(async || {
                 ensure!(
                     reading::is_active(port, stream).await?,
@@ -197,11 +266,12 @@ impl Run<'_> {
     }
 
     async fn read_back(&self, stream: &str) -> anyhow::Result<()> {
-        let nodes = self.cluster.first_of_each_zone(READERS_PER_ZONE);
+        let mut nodes = self.cluster.first_of_each_zone(READERS_PER_ZONE);
+        nodes.retain(|node| !self.is_absent(&node.name));
         self.say(&format!("reading everything back from each of {} nodes", nodes.len()));
         if !self.cluster.durability.is_full() {
             // The last records were acknowledged before their commit, and are not lost if they are still on their way.
-            self.cluster.wait_committed(stream).await?;
+            self.cluster.wait_committed(stream, self.absent_zone().as_deref()).await?;
         }
         let readers = nodes.iter().map(|node| (&*node.name.clone().leak(), node.port.clone()));
         phases::read_back(readers, stream, &self.history).await

@@ -18,6 +18,7 @@ use crate::load::reading::{Children, Page, call, follow_all, shards};
 use crate::port::{Port, operation};
 use crate::run::Run;
 use crate::run::injected::windows;
+use crate::run::observations::foreign_windows;
 use crate::run::outcome::Outcome;
 use crate::run::tally::Tally;
 
@@ -101,6 +102,11 @@ impl Watch {
         let tally = self.tally.take();
         for (window, event) in windows(&outcome.events).into_iter().zip(&mut outcome.events) {
             event.gap_ms =
+                tally.longest_gap(begun_ms + window.start..begun_ms + window.end.min(end_ms));
+        }
+        let windows = foreign_windows(&outcome.foreign_faults, &outcome.events);
+        for (window, fault) in windows.into_iter().zip(&mut outcome.foreign_faults) {
+            fault.gap_ms =
                 tally.longest_gap(begun_ms + window.start..begun_ms + window.end.min(end_ms));
         }
         outcome.watch = Some(tally.findings(&self.stream, begun_ms));

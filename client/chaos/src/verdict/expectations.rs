@@ -92,7 +92,7 @@ impl Expect {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::verdict::verdict;

@@ -16,9 +16,11 @@ use crate::plan::schedule::Plan;
 use crate::port::Port;
 use crate::run::applications::uses_endpoint;
 use crate::run::injected::windows;
+use crate::run::observations::foreign_windows;
 use crate::run::outcome::Outcome;
 use crate::run::{Run, reshards};
 use crate::span::{OPEN, Span};
+use crate::verdict::availability::Conditions;
 use crate::verdict::pauses::Pauses;
 use crate::verdict::{Report, verdict};
 
@@ -75,6 +77,8 @@ impl Report {
             foreign_faults: outcome.foreign_faults,
             deaths: outcome.deaths,
             watch: outcome.watch,
+            load_only: run.is_load_only(),
+            inconclusive: outcome.inconclusive,
             ..Report::new(run.seed, run.cluster.durability, outcome.events)
         };
         report.failures.extend(outcome.failures);
@@ -103,16 +107,7 @@ impl Report {
             self.reshards = reshards::done(history);
             (self.acked, self.unknown) = (history.acked(), history.unknown());
             self.silence_ms = history.longest_silence(None).as_millis();
-            let pauses = Pauses::of(history);
-            for (window, event) in windows(&self.events).iter().zip(&mut self.events) {
-                event.pause_ms = Some(pauses.longest(window.start, event.until_ms, window.end));
-                event.wait_ms = Some(conditions.longest_wait(clients, window));
-                event.failed_calls = Some(conditions.failed_calls(clients, window));
-                let failover = event.failover_ms.map_or(event.until_ms, |ms| event.at_ms + ms);
-                event.stalled_ms = conditions.stalled(&(event.at_ms..failover));
-            }
-            self.wait_ms = Some(conditions.longest_wait(clients, &(0..OPEN)));
-            self.failed_calls = Some(conditions.failed_calls(clients, &(0..OPEN)));
+            self.measure(&Pauses::of(history), &conditions, clients);
 
             let mut verdicts = losses::verdicts(history, level, of_history);
             let hits = || self.events.iter().filter(|it| it.hit && it.kind != Kind::Split);
@@ -123,7 +118,8 @@ impl Report {
                 durability(history, &verdicts[0], &Vec::from_iter(times))
             });
             verdicts.push(if anywhere.broken > 0 { anywhere } else { everywhere });
-            let faults: Vec<Span> = hits().map(|it| it.at_ms..it.until_ms).collect();
+            let mut faults: Vec<Span> = hits().map(|it| it.at_ms..it.until_ms).collect();
+            faults.extend(self.outages().map(|it| it.span()));
             let limit = run.recover_within.map(|limit| limit.as_millis() as u64);
             let served = limit.map(|limit| conditions.check(clients, &faults, limit));
             if served
@@ -135,11 +131,15 @@ impl Report {
             verdicts.extend(served);
             verdicts.push(verdict(HEALS, 1, self.not_healed.iter().cloned().collect()));
             for (name, needs) in PROMISES {
-                let is_tested = |it: &Verdict| it.checked > 0 || needs == Needs::Nothing;
+                let obstacle = run.skipped.borrow().get(name).cloned();
+                let is_tested = |it: &Verdict| {
+                    obstacle.is_none() && (it.checked > 0 || needs == Needs::Nothing)
+                };
                 let Some(verdict) =
                     verdicts.extract_if(.., |it| it.promise == name).find(is_tested)
                 else {
-                    self.untested.insert(name, why_untested(needs, run));
+                    self.untested
+                        .insert(name, obstacle.unwrap_or_else(|| why_untested(needs, run)));
                     continue;
                 };
                 // Records that could not be read are not known to be lost, so the recording judges them instead.
@@ -152,6 +152,25 @@ impl Report {
                 self.add(verdict, history);
             }
         });
+    }
+
+    /// Fills in the columns of each fault, and those of the whole run.
+    fn measure(&mut self, pauses: &Pauses, conditions: &Conditions, clients: &[Experience]) {
+        for (window, event) in windows(&self.events).iter().zip(&mut self.events) {
+            event.pause_ms = Some(pauses.longest(window.start, event.until_ms, window.end));
+            event.wait_ms = Some(conditions.longest_wait(clients, window));
+            event.failed_calls = Some(conditions.failed_calls(clients, window));
+            let failover = event.failover_ms.map_or(event.until_ms, |ms| event.at_ms + ms);
+            event.stalled_ms = conditions.stalled(&(event.at_ms..failover));
+        }
+        let windows = foreign_windows(&self.foreign_faults, &self.events);
+        for (window, fault) in windows.iter().zip(&mut self.foreign_faults) {
+            fault.pause_ms = Some(pauses.longest(window.start, fault.until_ms, window.end));
+            fault.wait_ms = Some(conditions.longest_wait(clients, window));
+            fault.failed_calls = Some(conditions.failed_calls(clients, window));
+        }
+        self.wait_ms = Some(conditions.longest_wait(clients, &(0..OPEN)));
+        self.failed_calls = Some(conditions.failed_calls(clients, &(0..OPEN)));
     }
 
     fn add(&mut self, verdict: Verdict, history: &mut History) {

@@ -78,6 +78,13 @@ impl History {
         self.note_by(LAB, note);
     }
 
+    /// Something happened at an earlier time, and has only now been noticed.
+    #[doc(hidden)]
+    pub fn note_at(&mut self, at: Duration, note: Note) {
+        let after = self.events.partition_point(|noted| noted.at <= at);
+        self.notes.asides.push(Aside { after, at, by: LAB, note });
+    }
+
     /// A reader reads no more.
     pub fn reader_ends(&mut self, reader: &'static str) {
         self.note_by(reader, Note::End);

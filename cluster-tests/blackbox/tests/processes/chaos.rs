@@ -6,6 +6,7 @@
 mod command;
 mod deaths;
 mod endpoint;
+mod load_only;
 mod statements;
 mod verdicts;
 

@@ -32,7 +32,8 @@ function facts() {
 const commandLine = command => html('code', {}, command.split(' ').map((word, i) => [i && ' ', html('bdi', {}, word)]));
 
 function commands() {
-  const lead = { chaos: 'The same faults again: ', simulate: 'The same run again: ' }[kind] ?? 'Recorded by: ';
+  const repeated = head.runs[0]?.command.includes('--load-only') ? 'load' : 'faults';
+  const lead = { chaos: `The same ${repeated} again: `, simulate: 'The same run again: ' }[kind] ?? 'Recorded by: ';
   const lines = [...new Set(head.runs.map(run => run.command))].map(command => html('p', {}, lead, commandLine(command)));
   return [lines, head.more_runs && html('p', {}, `And by ${counted(head.more_runs, 'more command')}.`)];
 }
@@ -96,6 +97,6 @@ setChildren(byId('durability'), html('b', {}, 'Durability is turned down to ', h
 setChildren(byId('head'), facts(), commands(), head.shortest && shortest(head.shortest), head.losses.length && losses());
 setChildren(byId('breaches'), titled('Promises that are broken', ruled('broken')), proof.application && application(proof.application),
   titled('Failures', head.failures.map(failure => entry('broken', 'The run failed', html('p', {}, failure)))));
-const held = proof.application ? 'Promises that the cluster kept, whatever the application did' : 'Promises that held';
-setChildren(byId('promises'), titled(held, ruled('held')), titled('Not tested by this run', ruled('not_applicable')));
+const heldTitle = proof.application ? 'Promises that the cluster kept, whatever the application did' : 'Promises that held';
+setChildren(byId('promises'), titled(heldTitle, ruled('held')), titled('Not tested by this run', ruled('not_applicable')));
 draw();

@@ -78,7 +78,7 @@ async fn streams_that_only_share_a_name_are_refused() -> anyhow::Result<()> {
     run(&cluster, "put chaos old --history h.jsonl", 0).await?;
     // Streams are told apart by the second of their creation.
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    run(&cluster, "stream delete chaos --yes", 0).await?;
+    run(&cluster, "stream delete chaos", 0).await?;
     let create = async || Ok(run(&cluster, "stream create chaos --shards 1 --wait", 0).await.ok());
     admin::wait("the new stream", PROCESS_LIMIT, create).await?;
     for line in ["put chaos new --history h.jsonl", READ] {

@@ -1,0 +1,59 @@
+//! The power loss that ends a default run. Pure.
+//!
+//! Invariant: it is planned only for a cluster that promises to lose nothing by it, because it hits every stream.
+
+use std::time::Duration;
+
+use tristream_client::domain::Durability;
+use tristream_client::wire::ClusterStatusResponse as Status;
+
+use crate::plan::fault::{Fault, Kind, Target};
+
+/// The cluster version of the first release with the fault `power_loss`.
+pub(crate) const VERSION: u32 = 9;
+
+/// One zone returns late, so that a record on only its disk is lost too.
+pub(crate) fn fault(seed: u64) -> Fault {
+    let lasts = |zone| Duration::from_secs(if seed % 3 == zone as u64 { 5 } else { 1 });
+    let targets = (0..3).map(|zone| (Target::Zone(zone), lasts(zone))).collect();
+    Fault { at: Duration::from_secs(2), ..Fault::new(Kind::PowerLoss, targets) }
+}
+
+/// Why this cluster gets none.
+pub(crate) fn obstacle(status: &Status) -> Option<String> {
+    let (version, full) = (status.cluster_version, Durability::default().to_string());
+    if version < VERSION {
+        return Some(format!(
+            "a power loss needs cluster version {VERSION}, and this is {version}: upgrade every node"
+        ));
+    }
+    // The level of the whole status also says `quorum-fsync` if the nodes disagree.
+    let node = status.nodes.iter().find(|node| node.alive && node.durability != full)?;
+    Some(format!(
+        "{} is set to {}, so a power loss could take records of any stream (--scenario power-loss causes one anyway)",
+        node.name(),
+        node.durability
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use tristream_client::wire::NodeStatus;
+
+    use super::*;
+
+    #[test]
+    fn it_needs_full_durability_on_every_node_and_a_recent_version() {
+        let levels = ["quorum-fsync", "quorum-memory", "leader-memory", ""];
+        for (case, cluster_version) in (0..64).flat_map(|it| [(it, 8), (it, 9), (it, 10)]) {
+            let nodes = [case % 4, case / 4 % 4, case / 16].map(|level: usize| NodeStatus {
+                alive: true,
+                durability: levels[level].into(),
+                ..Default::default()
+            });
+            let (nodes, durability) = (nodes.into(), levels[0].into());
+            let status = Status { nodes, cluster_version, durability, ..Default::default() };
+            assert_eq!(obstacle(&status).is_none(), case == 0 && cluster_version > 8, "{status:?}");
+        }
+    }
+}
