@@ -254,6 +254,10 @@ impl Run<'_> {
             self.say(&format!("  unless {name} accepts the fault token, it returns in {left} s"));
             // A killed node accepts this only once its next process runs.
             while Instant::now() < end && !self.cluster.end_halt(node).await {
+                // Its confirmation is a datagram, which may come too late, and a running node sends no other.
+                if node.port.health("/healthz", EARLY).await == Health::Serving {
+                    break;
+                }
                 sleep(POLL_PAUSE).await;
             }
         }
