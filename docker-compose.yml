@@ -8,14 +8,13 @@
 # Applications and browsers use http://127.0.0.1:4560, which survives the loss of a node. Ports 4567 to 4569, and 6567 to
 # 6569 for TLS, reach one node each. The Rust client and the `tristream` command on the host use the peer ports, 5567 to
 # 5569. Keep those on 127.0.0.1: see docs/guides/rust.md.
+#
+# Each service extends one of deploy/compose/base.yml, which has its entrypoint and the volumes that all nodes share.
 
 # Only az-a builds or downloads the image. The name `tristream` in a registry is not ours.
 x-image: &image
   image: &image-name "${TRISTREAM_IMAGE:-tristream:latest}"
   pull_policy: never
-
-# For `sh -c`: runs a script of the checkout, even one with the line endings of Windows.
-x-script: &script 'eval "$$(tr -d "\r" <"$$0")"'
 
 x-node: &node
   # A small init as process 1 passes signals on and reaps.
@@ -45,6 +44,10 @@ x-environment: &environment
   TRISTREAM_TLS_NAMES: "az-a,az-b,az-c,${TRISTREAM_TLS_NAMES:-}"
   # Streams to create before the nodes are healthy: `TRISTREAM_STREAMS=orders:4,clicks docker compose up -d`.
   TRISTREAM_STREAMS: "${TRISTREAM_STREAMS:-}"
+  # The region of those streams. Choose it before the first start: see docs/reference/configuration.md.
+  TRISTREAM_REGION: "${TRISTREAM_REGION:-}"
+  # With 1, CreateStream and DeleteStream respond only when they have finished.
+  TRISTREAM_WAIT_FOR_STREAMS: "${TRISTREAM_WAIT_FOR_STREAMS:-}"
   # Web pages that may use the cluster in addition to local ones, and host names for the console:
   # `TRISTREAM_ALLOW_ORIGIN=https://app.example docker compose up -d`.
   TRISTREAM_ALLOW_ORIGIN: "${TRISTREAM_ALLOW_ORIGIN:-}"
@@ -81,8 +84,6 @@ x-tool: &tool
   init: true
   networks: [cluster]
   healthcheck: { disable: true }
-  # `as-owner` switches to the user who owns this directory on the host.
-  user: root
   working_dir: /checkout
   environment:
     TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
@@ -99,61 +100,49 @@ x-tool: &tool
 services:
   az-a:
     <<: *node
+    extends: { file: deploy/compose/base.yml, service: node-that-gets-the-image }
+    image: *image-name
     # `docker network disconnect` and `connect` lose the service's name, but Docker registers the host name again.
     hostname: az-a
-    image: *image-name
-    # This path is deploy/image/service.yml with TRISTREAM_IMAGE, and otherwise deploy/image/source/service.yml. The outer
-    # variable hides `:+` from docker-compose 1.29, which always gets the second file and builds only a missing image.
-    extends:
-      file: "deploy/image/source/_${NEVER_SET:-${TRISTREAM_IMAGE:+/../}}/../service.yml"
-      service: image
     environment:
       <<: *environment
       TRISTREAM_AZ: az-a
-    ports: ["127.0.0.1:4567:4567", "127.0.0.1:6567:6567", "127.0.0.1:${TRISTREAM_PEER_PORT_A:-5567}:5567"]
+    ports:
+      - "127.0.0.1:${TRISTREAM_KINESIS_PORT_A:-4567}:4567"
+      - "127.0.0.1:${TRISTREAM_PEER_PORT_A:-5567}:5567"
+      - "127.0.0.1:${TRISTREAM_TLS_PORT_A:-6567}:6567"
     volumes:
       - az-a:/var/lib/tristream
-      - tls:/var/lib/tristream-tls
-      # Docker fills a new volume from the image, and fails if two containers create the same subdirectory at once. So this
-      # volume takes only its owner and mode, from an empty directory.
-      - secrets:/var/lib/tristream-secrets:nocopy
-      - secrets:/var/lib/tristream-empty
-      - worker-key:/var/lib/tristream-secrets/worker
-      - archive:/var/lib/tristream-archive
   az-b:
     <<: [*node, *image]
+    extends: { file: deploy/compose/base.yml, service: node }
     hostname: az-b
     environment:
       <<: *environment
       TRISTREAM_AZ: az-b
-    ports: ["127.0.0.1:4568:4567", "127.0.0.1:6568:6567", "127.0.0.1:${TRISTREAM_PEER_PORT_B:-5568}:5567"]
+    ports:
+      - "127.0.0.1:${TRISTREAM_KINESIS_PORT_B:-4568}:4567"
+      - "127.0.0.1:${TRISTREAM_PEER_PORT_B:-5568}:5567"
+      - "127.0.0.1:${TRISTREAM_TLS_PORT_B:-6568}:6567"
     volumes:
       - az-b:/var/lib/tristream
-      - tls:/var/lib/tristream-tls
-      - secrets:/var/lib/tristream-secrets:nocopy
-      - secrets:/var/lib/tristream-empty
-      - worker-key:/var/lib/tristream-secrets/worker
-      - archive:/var/lib/tristream-archive
   az-c:
     <<: [*node, *image]
+    extends: { file: deploy/compose/base.yml, service: node }
     hostname: az-c
     environment:
       <<: *environment
       TRISTREAM_AZ: az-c
-    ports: ["127.0.0.1:4569:4567", "127.0.0.1:6569:6567", "127.0.0.1:${TRISTREAM_PEER_PORT_C:-5569}:5567"]
+    ports:
+      - "127.0.0.1:${TRISTREAM_KINESIS_PORT_C:-4569}:4567"
+      - "127.0.0.1:${TRISTREAM_PEER_PORT_C:-5569}:5567"
+      - "127.0.0.1:${TRISTREAM_TLS_PORT_C:-6569}:6567"
     volumes:
       - az-c:/var/lib/tristream
-      - tls:/var/lib/tristream-tls
-      - secrets:/var/lib/tristream-secrets:nocopy
-      - secrets:/var/lib/tristream-empty
-      - worker-key:/var/lib/tristream-secrets/worker
-      - archive:/var/lib/tristream-archive
   endpoint:
     <<: [*node, *image]
+    extends: { file: deploy/compose/base.yml, service: haproxy }
     hostname: endpoint
-    # `as-service` switches to the user of the nodes.
-    user: root
-    entrypoint: [sh, -c, *script, /etc/tristream/as-service, haproxy, -db, -f, /etc/tristream/haproxy.cfg]
     healthcheck:
       test: [CMD, curl, --fail, --silent, --noproxy, "*", "http://127.0.0.1:4560/readyz?node"]
       timeout: 10s
@@ -162,13 +151,8 @@ services:
       - ./deploy:/etc/tristream:ro,z
   worker-1: &worker
     <<: [*node, *image]
-    user: root
-    entrypoint: [sh, -c, *script, /etc/tristream/as-service, tristream]
+    extends: { file: deploy/compose/base.yml, service: worker }
     command: [worker]
-    # A worker has no port, and exits if it cannot start. It is healthy if it keeps running and can reach a node.
-    healthcheck:
-      test: [CMD-SHELL, "for az in a b c; do curl -fs -m 3 --noproxy '*' az-$$az:4567/healthz && exit; done; exit 1"]
-      timeout: 10s
     environment:
       TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
       TRISTREAM_WORKER_CONFIG: /etc/tristream/worker.toml
@@ -181,21 +165,21 @@ services:
   worker-2: *worker
   chaos:
     <<: *tool
+    extends: { file: deploy/compose/base.yml, service: chaos }
     # After `docker stop`, it heals its faults and goes on to its verdict.
     stop_grace_period: 2m
-    entrypoint: [sh, -c, *script, /checkout/deploy/as-owner, tristream, chaos]
   shell:
     <<: *tool
-    entrypoint: [sh, -c, *script, /checkout/deploy/as-owner]
+    extends: { file: deploy/compose/base.yml, service: shell }
     command: [bash]
   lab:
+    extends: { file: deploy/compose/base.yml, service: lab }
     # The first `run` builds this image. Its own profile keeps `up` and the other tools from building it.
     build: { context: ., dockerfile: deploy/lab/Dockerfile }
     profiles: [lab]
     init: true
     networks: [cluster]
     working_dir: /checkout
-    entrypoint: [sh, -c, *script, /checkout/deploy/as-owner, tristream-lab]
     # For `docker compose run --rm --service-ports lab model --explore`.
     ports: ["127.0.0.1:3000:3000"]
     volumes:

@@ -1,5 +1,5 @@
 # Without TRISTREAM_IMAGE, every `up` builds the checkout, which takes seconds if nothing has changed.
 services:
   image:
-    build: ../../..
+    build: ../../../..
     pull_policy: build
