@@ -421,7 +421,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         What::Token => {
             let words = token.context(
                 "there is no fault token: start the nodes with TRISTREAM_ENABLE_FAULTS=1, and give them and \
-                 this command the same TRISTREAM_FAULT_TOKEN_FILE",
+                 this command the same TRISTREAM_FAULT_TOKEN_FILE (with compose, run it in `docker compose run \
+                 --rm shell`)",
             )?;
             vec![Done { json: json!({ "token": words }), words }]
         }

@@ -20,6 +20,7 @@ mod moves;
 pub mod pid_file;
 mod put;
 mod queue;
+mod reach;
 mod recording;
 mod recover;
 pub mod remove;

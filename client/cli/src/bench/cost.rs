@@ -64,13 +64,7 @@ impl Cost {
 
 /// The Kinesis ports of the nodes that respond, among which is the one that was asked.
 pub(super) async fn addresses(client: &Client) -> Result<Vec<Port>, tristream_client::Error> {
-    let status = client.cluster_status().await?;
-    Ok(status
-        .nodes
-        .into_iter()
-        .filter(|node| node.alive)
-        .map(|node| Port::of(client, node.kinesis))
-        .collect())
+    Ok(crate::reach::advertised(client, &client.cluster_status().await?))
 }
 
 async fn of_node(port: &Port) -> Option<f64> {

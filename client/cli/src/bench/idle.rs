@@ -42,6 +42,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let bench = async |ground: &Ground<'_>| {
         let nodes = addresses(&ground.control).await;
         let nodes = nodes.map_err(|error| explain(error, &args.endpoints))?;
+        crate::reach::any(&nodes).await?;
         sleep(SETTLE).await;
         let (before, began) = (Used::now(&nodes).await, Instant::now());
         sleep(Duration::from_secs(args.seconds.into())).await;

@@ -106,6 +106,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Report> {
     let nodes = addresses(&ground.control).await;
     let nodes = nodes.map_err(|error| explain(error, &args.endpoints))?;
+    if args.http {
+        crate::reach::any(&nodes).await?;
+    }
     let client = args.endpoints.client()?;
     let mut connected = Vec::new();
     for number in 0..args.calls {

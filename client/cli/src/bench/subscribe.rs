@@ -114,6 +114,7 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
     // A stream has no room for a consumer at each node of a large cluster.
     for node in nodes.iter().take(CONSUMERS_MAX) {
         let port = Port::of(&native, node.kinesis.clone());
+        crate::reach::any(std::slice::from_ref(&port)).await?;
         let consumer = register(&port, ground, node.name()).await?;
         let answer = subscribe(&port, &consumer).await?;
         let note = seat(format!("SubscribeToShard, {}", node.name()));

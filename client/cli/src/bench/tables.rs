@@ -48,6 +48,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let nodes = addresses(&args.endpoints.client()?).await;
     let nodes = nodes.map_err(|error| explain(error, &args.endpoints))?;
+    crate::reach::any(&nodes).await?;
     let first = nodes.first().ok_or_else(|| anyhow!("the cluster names no node"))?;
     let (table, mut signals) =
         (format!("bench-{:08x}", rand::random::<u32>()), StopSignals::listen()?);

@@ -18,7 +18,7 @@ use crate::{credentials, secrets, text_file};
 
 /// How a user provides access.
 const HOW: &str = "specify the cluster's secrets directory with --secrets DIR, or its ca.pem with \
-                   --ca FILE and a key with AWS_PROFILE";
+                   --ca FILE and a key with AWS_PROFILE; with compose, use `docker compose run --rm shell`";
 
 /// The flags are not `PathBuf`s, because a variable may be set and empty.
 #[derive(Clone, Debug, Default, clap::Args)]

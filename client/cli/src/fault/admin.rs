@@ -73,6 +73,7 @@ impl Admin<'_> {
         let client = self.endpoints.quick_client()?;
         let status = client.cluster_status().await;
         let status = status.map_err(|error| explain(error, self.endpoints))?;
+        crate::reach::nodes(&client, &status).await?;
         Ok(status.nodes.iter().map(|node| Node::of(&client, node)).collect())
     }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::json;
-use tristream_proto::wire::IssueTokenResponse;
 use tristream_proto::wire::issue_token_request::Purpose;
+use tristream_proto::wire::{ClusterStatusResponse, IssueTokenResponse};
 
 use super::{Common, Session};
-use crate::screen;
+use crate::{reach, screen};
 
 const HELP: &str = "\
 On a secured cluster, open the link within a minute. The session has the permissions of your key.";
@@ -31,6 +31,15 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let public =
         args.public_url.as_deref().filter(|url| !url.is_empty()).map(public).transpose()?;
     let session = Session::open(args.common)?;
+    let status = session.client.cluster_status().await;
+    let status = match status {
+        Err(error) if error.is_unreachable() => return Err(session.explain(error)),
+        other => other,
+    };
+    let public = match public {
+        None if let Ok(status) = &status => endpoint_instead(&session, status).await,
+        given => given,
+    };
     let link = if session.client.access().is_some() {
         let issued = session.client.issue_token(Purpose::Login, Duration::ZERO).await;
         let issued = issued.map_err(|error| session.explain(error))?;
@@ -47,13 +56,24 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         });
         link
     } else {
-        let status = session.client.cluster_status().await.map_err(|it| session.explain(it))?;
+        let status = status.map_err(|it| session.explain(it))?;
         let node = status.nodes.iter().find(|node| node.alive);
         let node = node.context("no node is alive: see `tristream status`")?;
         public.map_or_else(|| format!("http://{}/console/", node.kinesis), |(link, _)| link)
     };
     session.print(json!({ "url": link }), [link])?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The link at the public endpoint, if this machine reaches no node directly.
+async fn endpoint_instead(
+    session: &Session,
+    status: &ClusterStatusResponse,
+) -> Option<(String, bool)> {
+    let ports = reach::cluster(&session.client, status).await;
+    let port = ports.inspect_err(|error| screen::say(format!("warning: {error}"))).ok()?.pop()?;
+    let is_node = status.nodes.iter().any(|node| node.kinesis == port.address);
+    public(&format!("http://{}", port.address)).ok().filter(|_| !is_node)
 }
 
 /// The link that logs in, and whether it uses TLS or loopback.

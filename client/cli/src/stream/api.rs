@@ -85,9 +85,8 @@ impl Api {
 
     /// The API of the nodes that are alive.
     pub(crate) async fn of(client: &Client) -> anyhow::Result<Api> {
-        let nodes = client.cluster_status().await?.nodes.into_iter();
-        let ports = nodes.filter(|node| node.alive).map(|node| Port::of(client, node.kinesis));
-        Ok(Api { ports: ports.collect(), scope: None })
+        let ports = crate::reach::cluster(client, &client.cluster_status().await?).await?;
+        Ok(Api { ports, scope: None })
     }
 
     /// Whether calls are signed with a key of the cluster, which then has a secret.
