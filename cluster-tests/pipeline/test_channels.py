@@ -101,6 +101,7 @@ def test_a_channel_is_described_updated_tagged_listed_and_deleted(o):
     made = api.create_channel(**settings("life"), Tags={"a": "1"})["ChannelDescription"]
     arn, source = made["ChannelARN"], made["StreamConfigurationList"][0]
     assert (made["ChannelStatus"], len(attempts), summary()["ChannelCount"]) == ("CREATING", 2, 1)
+    assert api.describe_limits()["ChannelCount"] == len(api.list_channels()["ChannelSummaries"])
     assert source["StreamCreationTimestamp"] == summary()["StreamCreationTimestamp"]
     changes = {S3: {"DataFreshnessInSeconds": 900}}
     changes["LoggingConfiguration"] = {"CloudWatchLogs": {"Enabled": True}}

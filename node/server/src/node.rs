@@ -50,6 +50,7 @@ pub struct Options {
     reported: Option<watch::Receiver<Result<(), String>>>,
     core_only: bool,
     trusts_all_sdks: bool,
+    waits_for_streams: bool,
     proxy_port: Option<(String, http::Proxies)>,
     keyed_proxy: Option<http::Proxies>,
     archive: Option<tristream_archive::Settings>,
@@ -81,6 +82,12 @@ impl Options {
     #[doc(hidden)]
     pub fn trusting_all_sdks(self, trusts_all_sdks: bool) -> Options {
         Options { trusts_all_sdks, ..self }
+    }
+
+    /// Whether CreateStream and DeleteStream respond only when they have finished.
+    #[doc(hidden)]
+    pub fn waiting_for_streams(self, waits_for_streams: bool) -> Options {
+        Options { waits_for_streams, ..self }
     }
 
     /// Delays every message to another zone, if faults are enabled.
@@ -139,6 +146,7 @@ impl Node {
             core_only,
             archive,
             trusts_all_sdks,
+            waits_for_streams,
             zone_delay,
         } = options;
         config.validate()?;
@@ -227,6 +235,7 @@ impl Node {
         let mut server = http::Server::new(api, reported.clone(), metrics.clone(), entropy, limits)
             .with_descriptors(descriptors_max)
             .trusting_all_sdks(trusts_all_sdks)
+            .waiting_for_streams(waits_for_streams)
             .with_guard(guard.clone());
         if let Some(faults) = &faults {
             server = server.with_faults(faults.clone(), config.fault_token.clone());

@@ -174,6 +174,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let options = args.proxy.apply(Options::reporting(reported), args.config.as_deref())?;
     let options = options.with_archive(args.archive.of_node(args.config.as_deref())?);
     let options = options.trusting_all_sdks(args.dedupe_all_sdks);
+    let options = options.waiting_for_streams(args.streams.wait_for_streams);
     let zone_delay = args.zone_delay.of_node(args.config.as_deref(), allows_faults)?;
     let options = options.with_zone_delay(zone_delay);
     let started = tokio::select! {

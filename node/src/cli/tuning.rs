@@ -8,7 +8,7 @@ use clap::{ValueEnum, ValueHint};
 use tristream_api::http::Origins;
 use tristream_base::quotas::{self, Figures, Quotas};
 use tristream_cli::when;
-use tristream_proto::domain::{Durability, is_account};
+use tristream_proto::domain::{Durability, is_account, is_region};
 use tristream_server::config::Config;
 
 /// The flags.
@@ -18,6 +18,12 @@ pub(super) struct Tuning {
     /// cluster has stored, or 000000000000 in a new cluster.
     #[arg(long, env = "TRISTREAM_ACCOUNT", value_name = "ID", value_parser = account)]
     pub(super) account: Option<String>,
+    /// Region of the streams that --stream and the tristream commands create. By default the one that
+    /// the cluster has stored, or us-east-1 in a new cluster; AWS_REGION is never used. Choose it before
+    /// the first start: a later change moves the existing streams for good, but not their groups,
+    /// tables and jobs.
+    #[arg(long, env = "TRISTREAM_REGION", value_name = "REGION", value_parser = region)]
+    pub(super) region: Option<String>,
     /// Allow web pages from this origin (https://app.example) or host name (app.example) to use the
     /// API, and serve the console under that host name. `*` allows every page on the internet.
     /// Repeat the flag, or separate entries with commas. Pages from localhost and private addresses
@@ -160,6 +166,10 @@ fn account(text: &str) -> Result<String, String> {
     account.ok_or_else(|| "an account ID has 12 digits".to_owned())
 }
 
+fn region(text: &str) -> Result<String, &'static str> {
+    is_region(text).then(|| text.to_owned()).ok_or("expected a region such as eu-west-1")
+}
+
 fn kms_endpoint(text: &str) -> Result<String, &'static str> {
     tristream_base::kms::parse_endpoint(text).map(|_| text.to_owned())
 }
@@ -186,6 +196,7 @@ impl Tuning {
         Tuning {
             quotas: Some(config.quotas.clone()),
             account: Some(config.account.clone()),
+            region: Some(config.region.clone()),
             allow_origin: Some(config.allow_origins.clone()),
             dedupe: Some(config.deduplicate.into()),
             durability: Some(config.durability),
@@ -217,6 +228,7 @@ impl Tuning {
         let all = [
             ("--quotas", "quotas", self.quotas.as_ref().and_then(quotas)),
             ("--account", "account", self.account.clone().map(toml::Value::String)),
+            ("--region", "region", self.region.clone().map(toml::Value::String)),
             ("--allow-origin", "allow_origins", self.origins().map(toml::Value::from)),
             ("--dedupe", "deduplicate", self.dedupe.map(switch)),
             ("--durability", "durability", self.durability.map(|level| level.name().into())),
@@ -252,6 +264,7 @@ impl Tuning {
         let Tuning { quotas, dedupe, retention_override, on_demand_window, .. } = self;
         let Tuning { enable_faults, fault_token, http_idle, .. } = self;
         config.account = self.account.clone().unwrap_or_else(|| config.account.clone());
+        config.region = self.region.clone().unwrap_or_else(|| config.region.clone());
         config.enable_faults = enable_faults.map_or(config.enable_faults, Switch::is_on);
         config.fault_token = fault_token.clone().or(config.fault_token.take());
         if let Some(origins) = self.origins() {

@@ -219,14 +219,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         .with_context(|| format!("cannot write to {}", layout.dir.display()))?;
     let mut revive = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
     let mut worker = (!args.no_worker).then(|| worker::Worker::prepare(&layout)).transpose()?;
-    let mut up = Up::start(
-        layout,
-        tls,
-        endpoint,
-        is_secure,
-        &args.streams.streams(),
-        args.rejoin.as_deref(),
-    )?;
+    let mut up =
+        Up::start(layout, tls, endpoint, is_secure, &args.streams, args.rejoin.as_deref())?;
     let outcome = tokio::select! {
         outcome = up.watch(args.respawn, &mut revive, worker.as_mut()) => outcome,
         () = signals.next() => Ok(()),

@@ -108,6 +108,7 @@ pub struct Server {
     /// Whether the node failed its health check a moment ago.
     pub(super) is_unhealthy: watch::Sender<bool>,
     pub(super) trusts_all_sdks: bool,
+    pub(super) waits_for_streams: bool,
     pub(super) metrics: Arc<Metrics>,
     pub(super) entropy: Arc<dyn Entropy>,
     pub(super) guard: Arc<Guard>,
@@ -160,6 +161,7 @@ impl Server {
             standing: Box::new(standing),
             is_unhealthy: watch::Sender::new(true),
             trusts_all_sdks: false,
+            waits_for_streams: false,
             api,
             ready,
             metrics,
@@ -193,6 +195,12 @@ impl Server {
     #[doc(hidden)]
     pub fn trusting_all_sdks(self, trusts_all_sdks: bool) -> Server {
         Server { trusts_all_sdks, ..self }
+    }
+
+    /// Whether CreateStream and DeleteStream respond only when they have finished.
+    #[doc(hidden)]
+    pub fn waiting_for_streams(self, waits_for_streams: bool) -> Server {
+        Server { waits_for_streams, ..self }
     }
 
     /// Admits requests by `guard`.

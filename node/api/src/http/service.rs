@@ -40,6 +40,9 @@ where
     if server.trusts_all_sdks {
         parts.extensions.insert(TrustsAllSdks);
     }
+    if server.waits_for_streams {
+        parts.extensions.insert(kinesis::settled::WaitsForStreams);
+    }
     let destination = Destination::of(server.services, &parts, &id);
     let body_end = Instant::now() + server.limits.body_wait;
     // A span costs 2 % of a put, so events of higher levels name the request themselves.

@@ -23,14 +23,13 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Starts the node of `place` with this program. Its output goes to its log file. `flag` is `--join` or `--rejoin`.
+    /// Starts the node of `place` with this program. Its output goes to its log file.
     /// The memory of the machine is divided among `nodes`.
     pub(super) fn spawn(
         place: &Place,
         nodes: usize,
         streams: &InitialStreams,
-        is_secure: bool,
-        flag: Option<&str>,
+        flags: impl Iterator<Item = &'static str>,
     ) -> anyhow::Result<Child> {
         let log = File::options()
             .create(true)
@@ -43,8 +42,7 @@ impl Child {
             .args(["node", "--detailed-exit-status"])
             .arg("--config")
             .arg(&place.config)
-            .args(flag)
-            .args(is_secure.then_some("--secure"))
+            .args(flags)
             .env("NO_COLOR", "1")
             .env_remove("TRISTREAM_PROXY_LISTEN")
             .env_remove(zone_delay::VARIABLE)

@@ -14,8 +14,9 @@ use crate::cli::listen;
 use crate::cli::tuning::Tuning;
 
 /// Keys that a flag must not change once a node has data, each with the harm that it would do.
-const FIXED: [(&str, &str); 2] = [
+const FIXED: [(&str, &str); 3] = [
     ("account", "the existing streams would no longer be visible"),
+    ("region", "the existing streams would no longer be visible in their region"),
     ("retention_override_seconds", "stored records could be deleted"),
 ];
 

@@ -27,6 +27,7 @@ use super::tls::TlsPorts;
 use super::{advice, arrival, probe, security, size, worker};
 use crate::cli::exit::Refusal;
 use crate::cli::halts::STOPPED;
+use crate::cli::streams::StreamFlag;
 
 /// Longest wait until three nodes are ready, and what each additional node adds to it.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -52,6 +53,7 @@ pub(super) struct Up {
     tls: Option<TlsPorts>,
     endpoint: Option<Endpoint>,
     is_secure: bool,
+    waits_for_streams: bool,
     settings: Vec<SavedSettings>,
     nodes: Vec<Running>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -84,7 +86,7 @@ impl Up {
         tls: Option<TlsPorts>,
         endpoint: Option<Endpoint>,
         is_secure: bool,
-        streams: &InitialStreams,
+        flags: &StreamFlag,
         rejoin: Option<&str>,
     ) -> anyhow::Result<Up> {
         layout.places.iter().try_for_each(|place| own_halt::release(&place.dir))?;
@@ -94,12 +96,13 @@ impl Up {
             tls,
             endpoint,
             is_secure,
+            waits_for_streams: flags.wait_for_streams,
             settings,
             nodes: vec![],
             events: FuturesUnordered::new(),
         };
         for at in 0..up.layout.places.len() {
-            let started = up.spawn(at, streams, rejoin);
+            let started = up.spawn(at, &flags.streams(), rejoin);
             if let Err(error) = started {
                 up.kill(rustix::process::Signal::KILL);
                 return Err(error);
@@ -142,8 +145,13 @@ impl Up {
             place,
             self.layout.places.len(),
             streams,
-            self.is_secure,
-            is_lost.then_some(flag),
+            [
+                is_lost.then_some(flag),
+                self.is_secure.then_some("--secure"),
+                self.waits_for_streams.then_some("--wait-for-streams"),
+            ]
+            .into_iter()
+            .flatten(),
         )?;
         let running = Running {
             pid: Some(child.pid),

@@ -189,6 +189,7 @@ async fn limits_count_the_streams_of_the_caller() {
             "OpenShardCount": 3,
             "OnDemandStreamCount": 1,
             "OnDemandStreamCountLimit": 50,
+            "ChannelCount": 0,
             "ChannelCountLimit": 1000,
         })
     );

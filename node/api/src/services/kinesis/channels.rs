@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value as Json, json};
-use tristream_aws::{Exception, shape};
+use tristream_aws::{Exception, partition, shape};
 use tristream_jobs::{Job, channel};
 use tristream_router::access::{Need, Part, Resource};
-use tristream_router::consumer_groups::jobs::channel_status;
+use tristream_router::consumer_groups::jobs::{channel_status, count as count_jobs};
 use tristream_router::router;
 use tristream_security::policy::Fact;
 use tristream_state::metadata::{StreamMode, StreamStatus};
@@ -225,6 +225,14 @@ pub(super) async fn count(api: &Api, stream: &Stream) -> Option<usize> {
     let Some(router) = api.streams.router() else { return Some(0) };
     let found = tokio::time::timeout(COUNT_TIME, router.channel_of(stream)).await;
     Some(usize::from(found.ok()?.ok()?.is_some()))
+}
+
+/// The `ChannelCount` of the caller's account and region, unless the tables are unavailable.
+pub(super) async fn count_all(api: &Api) -> Option<usize> {
+    let Some(router) = api.streams.router() else { return Some(0) };
+    let Api { region, account, .. } = api;
+    let prefix = format!("arn:{}:kinesis:{region}:{account}:", partition::of(region));
+    tokio::time::timeout(COUNT_TIME, count_jobs(router, &prefix)).await.ok()?.ok()
 }
 
 /// Refuses a change that a channel of the stream blocks.

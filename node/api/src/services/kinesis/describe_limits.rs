@@ -8,7 +8,9 @@ use super::{Api, Error, Members, Reply, Stream};
 
 /// Describes the limits of the account in the region.
 pub(super) async fn run(api: &Api, _: Members) -> Result<Reply, Error> {
-    let view = api.streams.fresh_view().await.view;
+    let fresh = api.streams.fresh_view().await;
+    let channels = if fresh.is_confirmed { super::channels::count_all(api).await } else { None };
+    let view = fresh.view;
     let own = api.own_streams(&view);
     let of = |mode: StreamMode| own.iter().filter(move |stream| stream.mode == mode);
     let open = |stream: &Stream| stream.map.open().count();
@@ -18,6 +20,7 @@ pub(super) async fn run(api: &Api, _: Members) -> Result<Reply, Error> {
         .with("OnDemandStreamCount", of(StreamMode::OnDemand).count())
         // A stream on demand begins with that many shards, so no more streams find room.
         .with("OnDemandStreamCountLimit", view.shards_max() / SHARDS_DEFAULT as usize)
+        .with_some("ChannelCount", channels)
         .with("ChannelCountLimit", JOBS_MAX)
         .into())
 }

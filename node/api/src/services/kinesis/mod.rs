@@ -54,6 +54,7 @@ mod record_lists;
 mod request;
 mod resource;
 mod retention;
+pub(crate) mod settled;
 mod shapes;
 mod streams;
 mod subscription;

@@ -13,7 +13,9 @@ use tristream_aws::{Exception, Members, Protocol, event_stream};
 
 use super::access::Named;
 use super::injected::{Injected, LostResponse};
-use super::{Attempt, Call, Error, MODEL, Operation, Put, Reply, channels, is_put, put_body};
+use super::{
+    Attempt, Call, Error, MODEL, Operation, Put, Reply, channels, is_put, put_body, settled,
+};
 use crate::services::{Attempts, Done, NO_OPERATION, Request};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
@@ -87,6 +89,9 @@ pub async fn serve(request: Request<'_>) -> Done {
         return Refused::Exception(denied, protocol).done(name);
     }
     running.finish(reply.as_ref().err().map(|it| exception(it).name));
+    if reply.is_ok() && request.parts.extensions.get::<settled::WaitsForStreams>().is_some() {
+        settled::wait(&api, operation, &named).await;
+    }
     match reply {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());

@@ -267,6 +267,13 @@ impl ConsumerGroups {
     }
 }
 
+/// The number of jobs whose ARNs begin with `prefix`.
+#[doc(hidden)]
+#[boxed]
+pub async fn count(router: &Router, prefix: &str) -> Result<usize, Error> {
+    Ok(list(router).await?.iter().filter(|job| job.arn.starts_with(prefix)).count())
+}
+
 async fn list(router: &Router) -> Result<Vec<Job>, Error> {
     let mut jobs = Vec::new();
     let add = |item: &Value| {
