@@ -10,12 +10,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tonic::codegen::StdError;
@@ -33,6 +35,8 @@ use crate::signer::Signer;
 
 /// Nodes accept any region in the signature of a native call.
 const REGION: &str = "native";
+const WARN_AFTER: Duration = Duration::from_secs(5);
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// What a client needs to call a secured cluster. See [`Client::connect_secure`](crate::Client::connect_secure).
 #[derive(Clone)]
@@ -41,6 +45,9 @@ pub struct Access {
     credentials: Arc<Credentials>,
     signer: Signer,
     role: Option<HeaderValue>,
+    reload: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
+    /// While no certificate has been accepted since one was refused: when to warn next.
+    warn_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Access {
@@ -80,6 +87,15 @@ impl Access {
         Access { signer, ..self }
     }
 
+    /// Asks `authority` for the text of `ca.pem` at each new connection. If that is unusable, the first one applies.
+    #[doc(hidden)]
+    pub fn reloading(
+        self,
+        authority: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) -> Access {
+        Access { reload: Some(Arc::new(authority)), ..self }
+    }
+
     /// The signer, which provides the current key for each call.
     #[doc(hidden)]
     pub fn signer(&self) -> Signer {
@@ -102,18 +118,31 @@ impl Access {
             .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec()];
         let (tls, signer) = (Arc::new(config).into(), Signer::fixed(credentials.clone()));
-        Ok(Access { tls, credentials: Arc::new(credentials), signer, role: None })
+        Ok(Access {
+            tls,
+            credentials: Arc::new(credentials),
+            signer,
+            role: None,
+            reload: None,
+            warn_at: Arc::default(),
+        })
     }
 
     /// Performs the TLS handshake.
     pub(crate) async fn encrypt(&self, connection: Connection) -> io::Result<Connection> {
         let name = ServerName::try_from(NATIVE_SERVER_NAME).map_err(io::Error::other)?;
-        let error = match self.tls.connect(name, connection).await {
-            Ok(encrypted) => return Ok(Box::new(encrypted)),
+        let authority = self.reload.as_ref().and_then(|reload| reload());
+        let current = authority.and_then(|it| Access::new(&it, self.credentials().clone()).ok());
+        let error = match current.as_ref().unwrap_or(self).tls.connect(name, connection).await {
+            Ok(encrypted) => {
+                *self.warn_at.lock() = None;
+                return Ok(Box::new(encrypted));
+            }
             Err(error) => error,
         };
         Err(io::Error::other(match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(_)) => {
+                self.warn_if_lasting();
                 format!(
                     "{}: it belongs to another cluster, its cluster is not secured, or ca.pem is out of date",
                     crate::error::FOREIGN_CERTIFICATE
@@ -125,6 +154,17 @@ impl Access {
             }
             _ => format!("the TLS handshake failed: {error}"),
         }))
+    }
+
+    /// Readers and producers retry without end, so they would otherwise stall in silence.
+    fn warn_if_lasting(&self) {
+        let (mut warn_at, now) = (self.warn_at.lock(), Instant::now());
+        if now >= *warn_at.get_or_insert(now + WARN_AFTER) {
+            *warn_at = Some(now + WARN_EVERY);
+            tracing::warn!(
+                "the nodes' certificates do not match ca.pem: after a rotation of the secret, hand out the new ca.pem"
+            );
+        }
     }
 
     #[allow(clippy::disallowed_methods, reason = "a node compares the signature with real time")]

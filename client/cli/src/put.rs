@@ -120,7 +120,16 @@ async fn put_one(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
         recording.shards(&*describe(client, args).await?)?;
         recording.invoke(1, &record)?;
     }
-    let outcome = client.put(&args.stream, record).await;
+    let outcome = async {
+        if recording.is_none() {
+            crate::stream::say_meant(
+                &args.stream,
+                &client.describe_stream(&args.stream).await?.name,
+            );
+        }
+        client.put(&args.stream, record).await
+    };
+    let outcome = outcome.await;
     if let Some(recording) = &mut recording {
         recording.outcome(1, &outcome)?;
     }
@@ -139,6 +148,7 @@ async fn put_one(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
 
 async fn describe(client: &Client, args: &Args) -> anyhow::Result<Arc<StreamDescription>> {
     let described = client.describe_stream(&args.stream).await;
+    let described = described.inspect(|it| crate::stream::say_meant(&args.stream, &it.name));
     described.map_err(|error| explain(error, &args.endpoints))
 }
 

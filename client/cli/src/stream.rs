@@ -173,6 +173,16 @@ enum Command {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = args.endpoints.client()?;
+    if let Command::Describe { name, .. }
+    | Command::Shards { name, .. }
+    | Command::Record { name, .. }
+    | Command::Split { name, .. }
+    | Command::Merge { name, .. }
+    | Command::Scale { name, .. }
+    | Command::Mode { name, .. } = &args.command
+    {
+        say_meant(name, &meant(&client, name).await.map_err(|it| explain(it, &args.endpoints))?);
+    }
     let done = match args.command {
         Command::Create(args) => create::run(&client, args).await,
         Command::Settings(args) => settings::run(&client, args).await,
@@ -205,9 +215,26 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// The full name of the stream that a name means. A refusal is left to the command's own call, which needs other rights.
+pub(crate) async fn meant(client: &Client, name: &StreamName) -> Result<StreamName, Error> {
+    match client.describe_stream(name).await {
+        Ok(stream) => Ok(stream.name.clone()),
+        Err(error @ Error::Unavailable(_)) => Err(error),
+        Err(_) => Ok(name.clone()),
+    }
+}
+
+/// Says which stream a command takes, if the user has not named it in full.
+pub(crate) fn say_meant(name: &StreamName, meant: &StreamName) {
+    if name != meant {
+        screen::say(format!("tristream: {name} means the stream {meant}"));
+    }
+}
+
 async fn delete(client: &Client, name: &StreamName) -> anyhow::Result<()> {
+    let meant = meant(client, name).await?;
     client.delete_stream(name).await?;
-    screen::say(format!("stream {name} is being deleted"));
+    screen::say(format!("stream {meant} is being deleted"));
     Ok(())
 }
 

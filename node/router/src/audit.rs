@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tristream_proto::wire;
 
+pub(crate) use event::RESOURCES;
 pub use event::{Class, Event, Identity, Refusal};
 
 /// Repeats are summed over this time.

@@ -10,6 +10,7 @@
 //!  evaluate   combines statements into a decision, and explains it
 //!  deleted    ends the grants to a user or role that is deleted
 //!  templates  ready-made policies
+//!  warnings   what cannot work in a valid policy
 //! ```
 
 mod condition;
@@ -23,6 +24,7 @@ mod statement;
 mod templates;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -421,7 +421,7 @@ pub(crate) fn bucket_name(arn: &Fields<'_>) -> Result<String, Invalid> {
 }
 
 /// The name of the role in `RoleARN`, without its path.
-fn role(fields: &Fields<'_>) -> Result<String, Invalid> {
+pub(crate) fn role(fields: &Fields<'_>) -> Result<String, Invalid> {
     Ok(fields.at("RoleARN").arn("iam", "role/")?.rsplit('/').next().unwrap_or_default().to_owned())
 }
 

@@ -7,10 +7,14 @@ use serde_json::Value;
 use tristream_proto::domain::{Incarnation, StreamName, Timestamp};
 
 use crate::catalog::{Catalog, Name};
-use crate::delivery::{Delivery, Processor};
+use crate::delivery::{Delivery, Processor, role};
 use crate::extras::Extras;
 use crate::mapping::{Mapping, OnFailure};
 use crate::{Fields, Invalid, channel};
+
+/// Follows the ID in `call` once the roles of the buckets have been checked for `iam:PassRole`. No caller chooses that field,
+/// and a release that skips the check overwrites it.
+const ROLES_PASSED: &str = " with roles";
 
 /// A delivery, a channel or a mapping.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,6 +121,42 @@ impl Job {
         Ok(is_extended)
     }
 
+    /// The roles that a delivery names for its bucket and for its backup, where they are not its main role.
+    #[doc(hidden)]
+    pub fn bucket_roles(&self) -> [Option<String>; 2] {
+        let (Kind::Delivery { destination, configuration, .. }, Ok(Plan::Delivery(plan))) =
+            (&self.kind, self.plan())
+        else {
+            return [None, None];
+        };
+        let of =
+            |name| role(&Fields::new(configuration).at(name)).ok().filter(|it| *it != plan.role);
+        let bucket = of("S3Configuration").filter(|_| destination != "ExtendedS3");
+        let is_apart = configuration["S3BackupMode"] == "Enabled";
+        let backup = if is_apart { of("S3BackupConfiguration") } else { bucket.clone() };
+        [bucket, backup]
+    }
+
+    /// Records that its writer may pass the [roles of its buckets](Job::bucket_roles), which apply from then on.
+    #[doc(hidden)]
+    pub fn pass_roles(&mut self) {
+        if self.bucket_roles() != [None, None] {
+            self.call = format!("{}{ROLES_PASSED}", self.last_call());
+        }
+    }
+
+    /// The ID of the call that last wrote it.
+    #[doc(hidden)]
+    pub fn last_call(&self) -> &str {
+        self.call.trim_end_matches(ROLES_PASSED)
+    }
+
+    /// Replaces that ID.
+    #[doc(hidden)]
+    pub fn set_call(&mut self, id: String) {
+        self.call = id + &self.call[self.last_call().len()..];
+    }
+
     /// The native consumer group that has its checkpoints.
     pub fn group(&self) -> String {
         match self.kind {
@@ -219,18 +259,38 @@ impl Plan {
 
     /// The actions, each with an ARN, that its second role needs outside the cluster.
     pub fn permissions(&self, job: &Job, catalog: &Catalog) -> Vec<(&'static str, String)> {
-        let put = |bucket: &str, prefix: &str| {
-            ("s3:PutObject", job.arn_of("s3", &format!("{bucket}/{prefix}*")))
+        self.permissions_by_role(job, catalog)
+            .into_iter()
+            .map(|(_, action, arn)| (action, arn))
+            .collect()
+    }
+
+    /// The same, each with the role of its bucket if that replaces the second role.
+    #[doc(hidden)]
+    pub fn permissions_by_role(
+        &self,
+        job: &Job,
+        catalog: &Catalog,
+    ) -> Vec<(Option<String>, &'static str, String)> {
+        let put = |role: &Option<String>, bucket: &str, prefix: &str| {
+            (role.clone(), "s3:PutObject", job.arn_of("s3", &format!("{bucket}/{prefix}*")))
         };
         let extras = job.extras().unwrap_or_default();
         match self {
             Plan::Delivery(delivery) => {
                 let buckets = [&delivery.bucket].into_iter().chain(&delivery.backup);
-                let prefixes = buckets
-                    .flat_map(|it| [&it.prefix, &it.error_prefix].map(|prefix| (it, prefix)));
-                let puts = prefixes.map(|(bucket, prefix)| put(&bucket.name, prefix.fixed_part()));
-                let errors =
-                    extras.channel.map(|it| put(&it.error_bucket, it.error_prefix.fixed_part()));
+                let roles = if job.call.ends_with(ROLES_PASSED) {
+                    job.bucket_roles()
+                } else {
+                    [None, None]
+                };
+                let puts = buckets.zip(&roles).flat_map(|(it, role)| {
+                    [&it.prefix, &it.error_prefix]
+                        .map(|prefix| put(role, &it.name, prefix.fixed_part()))
+                });
+                let errors = extras
+                    .channel
+                    .map(|it| put(&None, &it.error_bucket, it.error_prefix.fixed_part()));
                 let puts = puts.chain(errors);
                 let deliver = |resource: String| {
                     Some(("tristream:Deliver", job.arn_of("tristream", &resource)))
@@ -247,15 +307,16 @@ impl Plan {
                     Name::Table(database, table) => deliver(format!("database/{database}/{table}")),
                     Name::Bucket(_) | Name::Schema(_) => None,
                 });
-                let keys = extras.kms_key.into_iter().chain(extras.backup_kms_key);
-                puts.chain(others).chain(keys.map(|key| ("kms:GenerateDataKey", key))).collect()
+                let keys = [extras.kms_key, extras.backup_kms_key].into_iter().zip(roles.clone());
+                let keys = keys.filter_map(|(key, role)| Some((role, "kms:GenerateDataKey", key?)));
+                puts.chain(others.map(|(action, arn)| (None, action, arn))).chain(keys).collect()
             }
             Plan::Mapping(Mapping { on_failure: Some(OnFailure::Bucket(bucket)), .. }) => {
-                vec![put(bucket, "aws/lambda/")]
+                vec![put(&None, bucket, "aws/lambda/")]
             }
             Plan::Mapping(_) => Vec::from_iter(extras.failure_queue.map(|arn| {
                 let is_topic = arn.split(':').nth(2) == Some("sns");
-                (if is_topic { "sns:Publish" } else { "sqs:SendMessage" }, arn)
+                (None, if is_topic { "sns:Publish" } else { "sqs:SendMessage" }, arn)
             })),
         }
     }

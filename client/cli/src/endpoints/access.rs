@@ -5,10 +5,14 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, DirEntry};
+use std::future::ready;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context;
-use tristream_client::Access;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tristream_client::{Access, Signer};
 use tristream_proto::sigv4::Credentials;
 use tristream_security::Secrets;
 
@@ -16,6 +20,8 @@ use super::Endpoints;
 use crate::credentials::{Environment, Source, Sts};
 use crate::{credentials, secrets, text_file};
 
+/// How long a root key is used before its directory is read again.
+const REREAD_AFTER: Duration = Duration::from_millis(100);
 /// How a user provides access.
 const HOW: &str = "specify the cluster's secrets directory with --secrets DIR, or its ca.pem with \
                    --ca FILE and a key with AWS_PROFILE; with compose, use `docker compose run --rm shell`";
@@ -52,10 +58,14 @@ impl Endpoints {
             let key = source.own_key().context("a cluster accepts no web identity")?;
             let access = Access::new(&text_file::read(&file)?, key.credentials)
                 .map(|it| it.with_signer(credentials::signer(source)));
-            return access.map(Some).with_context(|| format!("cannot use --ca {}", file.display()));
+            let access = access.with_context(|| format!("cannot use --ca {}", file.display()))?;
+            // A pipe can be read only once.
+            return Ok(Some(
+                access.reloading(move || file.is_file().then(|| text_file::read(&file).ok())?),
+            ));
         }
         let Some(dir) = self.secrets_dir() else { return Ok(None) };
-        secrets::find(&dir)?.as_ref().map(root_access).transpose()
+        secrets::find(&dir)?.map(|first| following(dir, &first)).transpose()
     }
 
     /// The secrets directory of the cluster, which need not exist. With `--ca`, that of `up` is not implied.
@@ -113,6 +123,22 @@ impl Endpoints {
 /// Trusts all of the secrets, and signs with [`root_key`].
 pub(crate) fn root_access(secrets: &Secrets) -> anyhow::Result<Access> {
     Ok(Access::new(&secrets::pem(secrets)?, root_key(secrets))?)
+}
+
+/// Like [`root_access`], and follows a rotation of the secrets in `dir`.
+fn following(dir: PathBuf, first: &Secrets) -> anyhow::Result<Access> {
+    let read = move || secrets::find(&dir).ok().flatten();
+    let (authority, cached) = (read.clone(), Mutex::new((Instant::now(), root_key(first))));
+    let signer = Signer::new(move |_| {
+        let (since, key) = &mut *cached.lock();
+        if since.elapsed() >= REREAD_AFTER
+            && let Some(secrets) = read()
+        {
+            (*since, *key) = (Instant::now(), root_key(&secrets));
+        }
+        Box::pin(ready(Ok((key.clone(), Default::default()))))
+    });
+    Ok(root_access(first)?.with_signer(signer).reloading(move || secrets::pem(&authority()?).ok()))
 }
 
 /// The root key of the oldest secret, which every node has during a rotation.

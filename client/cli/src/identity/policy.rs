@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use serde_json::json;
 use tristream_proto::domain::StreamName;
 use tristream_proto::wire::change_access_request::Change;
-use tristream_proto::wire::{Attachment, CheckAccessRequest, NamedPolicy};
+use tristream_proto::wire::{Attachment, CheckAccessRequest, NamedPolicy, User};
 use tristream_security::policy::{self, Kind, Policy};
 
 use super::{Common, Listing, Session, listed};
@@ -85,7 +85,8 @@ struct Create {
     /// A file with the policy; `-` is standard input.
     #[arg(group = "source")]
     file: Option<PathBuf>,
-    /// Allow writing to a stream: a name, which may have the wildcards * and ?, or an ARN.
+    /// Allow writing to a stream: a name, which may have the wildcards * and ?, or an ARN. A plain
+    /// name belongs to the account of the policy's users, or else to that of the cluster.
     #[arg(long, value_name = "STREAM", group = "source")]
     producer: Option<String>,
     /// Allow reading a stream, which is specified in the same way.
@@ -142,6 +143,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Command::Attach(pair) => {
             let words = format!("policy {} is attached to {}", pair.policy, pair.user);
+            let listing = session.list().await?;
+            let user = listing.user(&pair.user)?;
+            warn_if_foreign(&listing.policy(&pair.policy)?.document, user, &listing);
             session.apply(Change::Attach(pair.check(&session).await?), words).await
         }
         Command::Detach(pair) => {
@@ -159,12 +163,17 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
     let (name, listing) = (&args.name, session.list().await?);
-    let document = args.document(&listing.0.account)?;
-    Policy::parse(&document, Kind::Identity)
+    let has_it = |user: &&User| args.attach.contains(&user.name) || user.policies.contains(name);
+    let users = Vec::from_iter(listing.0.users.iter().filter(has_it));
+    let shared = users.first().filter(|first| users.iter().all(|it| it.account == first.account));
+    let document = args.document(shared.map_or(&listing.0.account, |user| &user.account))?;
+    let parsed = Policy::parse(&document, Kind::Identity)
         .map_err(|why| anyhow!("the policy is invalid: {}", screen::harmless(&why.to_string())))?;
     args.attach.iter().try_for_each(|user| listing.user(user).map(drop))?;
     let differs = listing.policy(name).is_ok_and(|existing| existing.document != document);
     ensure!(args.replace || !differs, "policy {name} already exists: add --replace to change it");
+    warn(&parsed);
+    users.iter().for_each(|user| warn_if_foreign(&document, user, &listing));
     let put = Change::PutPolicy(NamedPolicy { name: name.clone(), document });
     let mut changed = session.change(put).await?;
     for user in &args.attach {
@@ -178,6 +187,23 @@ async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
         false => format!("policy {name} is saved, and attached to {}", listed(&args.attach)),
     };
     session.confirm(json!({ "lagging": changed.lagging }), words)
+}
+
+/// Says what cannot work in a policy.
+pub(crate) fn warn(policy: &Policy) {
+    for warning in policy.warnings() {
+        screen::say(format!("warning: {}", screen::harmless(&warning)));
+    }
+}
+
+/// A template that was made for the cluster's account does not cover the streams of a user of another one.
+fn warn_if_foreign(document: &str, User { name, account, .. }: &User, listing: &Listing) {
+    let (home, covers) = (&listing.0.account, |it| document.contains(&format!(":*:{it}:stream/")));
+    if covers(home) && !covers(account) {
+        screen::say(format!(
+            "warning: the policy names streams of account {home}, but {name} belongs to {account}"
+        ));
+    }
 }
 
 impl Create {
@@ -194,7 +220,7 @@ impl Create {
     }
 }
 
-/// The ARN of a stream in a template. A plain name means any region of the cluster's own account.
+/// The ARN of a stream in a template. A plain name means any region of the account.
 fn stream_arn(stream: &str, own_account: &str) -> anyhow::Result<String> {
     if stream.starts_with("arn:") {
         return Ok(stream.to_owned());

@@ -188,11 +188,12 @@ impl Stream {
 
     /// The existing stream that the user means: a plain name also finds the only such stream of any account and region.
     pub(super) async fn find(client: &Client, name: &StreamName) -> anyhow::Result<Stream> {
-        let name = match name.scope() {
+        let meant = match name.scope() {
             Some(_) => name.clone(),
             None => client.describe_stream(name).await?.name.clone(),
         };
-        Ok(Stream::new(Api::of(client).await?, name))
+        super::say_meant(name, &meant);
+        Ok(Stream::new(Api::of(client).await?, meant))
     }
 
     /// The `StreamDescriptionSummary`.

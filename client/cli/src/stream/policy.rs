@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use serde_json::json;
 use tristream_client::Client;
 use tristream_proto::domain::StreamName;
+use tristream_security::policy::{Kind, Policy};
 
 use super::api::{Stream, text};
 use crate::{screen, text_file};
@@ -38,6 +39,7 @@ pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
     let (api, arn) = (&stream.api, stream.arn(args.consumer.as_deref()).await?);
     if let Some(policy) = policy {
         api.call("PutResourcePolicy", json!({ "ResourceARN": arn, "Policy": policy })).await?;
+        crate::identity::policy::warn(&Policy::parse_or_deny(&policy, Kind::Resource));
         if client.access().is_none() {
             screen::say("tristream: the policy is saved, but not enforced on an open cluster");
         }

@@ -22,15 +22,15 @@ const FOR_ANY_KEY: [&str; 3] = ["GetCallerIdentity", "Probe", "IssueToken"];
 const OF_THE_ACCOUNT: [&str; 5] =
     ["AccountSettings", "DescribeLimits", "ListStreams", "Queue", "Channel"];
 
-struct Door {
+pub(super) struct Door {
     /// Its `eventName`.
-    name: String,
-    request: Request,
+    pub(super) name: String,
+    pub(super) request: Request,
     /// Whether a key that is limited to the stream or table in the request may use it.
-    is_of_stream: bool,
+    pub(super) is_of_stream: bool,
 }
 
-enum Request {
+pub(super) enum Request {
     Http(Http),
     Grpc(String, Vec<u8>),
 }
@@ -42,7 +42,7 @@ struct Named {
     incarnation: u64,
 }
 
-fn source(path: &str) -> String {
+pub(super) fn source(path: &str) -> String {
     std::fs::read_to_string(binary::workspace_root().join(path)).unwrap()
 }
 
@@ -235,7 +235,7 @@ fn page_doors(named: &Named) -> Vec<Door> {
     pages.into_iter().map(door).collect()
 }
 
-async fn doors(cluster: &Cluster, stream: &'static str) -> Result<Vec<Door>> {
+pub(super) async fn doors(cluster: &Cluster, stream: &'static str) -> Result<Vec<Door>> {
     run(cluster, &format!("stream create {stream} --shards 1 --wait")).await?;
     let key = root(cluster);
     let start = json!({"StreamName": stream, "ShardId": "shardId-000000000000", "ShardIteratorType": "LATEST"});
@@ -279,7 +279,7 @@ fn expired(cluster: &Cluster, token: &str) -> (Credentials, String) {
 }
 
 /// What the node says, and whether it refuses.
-async fn knock(
+pub(super) async fn knock(
     cluster: &Cluster,
     grpc: &Grpc,
     door: &Door,

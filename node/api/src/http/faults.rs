@@ -77,7 +77,7 @@ impl FaultControl {
         }
         let call = head.server.guard.unverified(attempt);
         let Some((status, why)) = refusal else { return Ok(call) };
-        call.finish(|| Value::Null, Some("Unauthorized"));
+        call.finish(|| parameters(body), Some("Unauthorized"));
         Err(error(status, &why))
     }
 
@@ -108,6 +108,13 @@ impl FaultControl {
         let why = format!("only the node's own machine may change faults without a token: {how}");
         Some((StatusCode::UNAUTHORIZED, why))
     }
+}
+
+/// What the audit log shows of a request for a fault.
+pub(super) fn parameters(body: &[u8]) -> Value {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let text = |name| body.get(name).and_then(Value::as_str);
+    json!({"fault": text("fault").or(text("do")), "streamName": text("stream")})
 }
 
 pub(super) fn hash(text: &str) -> [u8; 32] {
@@ -163,7 +170,7 @@ where
         (_, "") => error(StatusCode::METHOD_NOT_ALLOWED, "the methods are GET, POST and DELETE"),
         _ => error(StatusCode::METHOD_NOT_ALLOWED, "the only method for a single fault is DELETE"),
     };
-    call.finish(|| Value::Null, error_code(&response));
+    call.finish(|| parameters(&body), error_code(&response));
     response
 }
 

@@ -248,7 +248,8 @@ async fn accept_all(server: Arc<Server>, door: Acceptor, greeter: Arc<Greeter>, 
             let (limits, accepted) = (&server.limits, Instant::now());
             let wait =
                 if greeter.requires_tls() { limits.handshake_wait } else { limits.head_wait };
-            let greeting = timeout_at(accepted + wait, greeter.greet(stream, from));
+            let greeting =
+                timeout_at(accepted + wait, greeter.greet(stream, from, limits.handshake_wait));
             let stop = at.stopping();
             let too_late = async {
                 stopped_for(&stop, shedding::GRACE).await;
@@ -297,7 +298,12 @@ impl Greeter {
     }
 
     /// The connection, once it has shown the port's protocol and completed the TLS handshake, if any.
-    async fn greet(&self, stream: Stream, from: SocketAddr) -> Option<(Stream, Client)> {
+    async fn greet(
+        &self,
+        stream: Stream,
+        from: SocketAddr,
+        handshake_wait: Duration,
+    ) -> Option<(Stream, Client)> {
         let (stream, relayed) = match &self.proxies {
             Some(proxies) => proxies.accept(stream, from.ip()).await?,
             None => (stream, None),
@@ -306,7 +312,10 @@ impl Greeter {
             relayed.unwrap_or(Remote { ip: Some(from.ip()), is_over_tls: self.requires_tls() });
         let stream = match self.tls.as_ref().filter(|_| remote.is_over_tls) {
             Some(tls) => {
-                tls.accept(self.signpost.check(stream, Protocol::Tls, from).await?, from).await
+                let handshake = async {
+                    tls.accept(self.signpost.check(stream, Protocol::Tls, from).await?, from).await
+                };
+                tokio::time::timeout(handshake_wait, handshake).await.ok()?
             }
             None => self.signpost.check(stream, Protocol::Http, from).await,
         };

@@ -102,7 +102,7 @@ impl<'a> JobCall<'a> {
 
     /// Whether an earlier attempt of this call has stored the job.
     pub(super) fn has_written(&self, job: &Job) -> bool {
-        job.call == format!("{:?}", self.id)
+        job.last_call() == format!("{:?}", self.id)
     }
 
     /// The caller's jobs of a service.
@@ -143,7 +143,13 @@ impl<'a> JobCall<'a> {
         }
         self.check_source(job).await?;
         if let (Plan::Delivery(delivery), Some(call)) = (&plan, self.caller.call) {
-            let roles = delivery.source.iter().map(|(_, role)| role).chain([&delivery.role]);
+            let of_buckets = job.bucket_roles();
+            let roles = delivery
+                .source
+                .iter()
+                .map(|(_, role)| role)
+                .chain([&delivery.role])
+                .chain(of_buckets.iter().flatten());
             let arn = |role| Resource::Other(job.arn_of("iam", &format!("role/{role}")));
             let needs: Vec<_> = roles.map(|role| Need::new("iam:PassRole", arn(role))).collect();
             call.permit(&needs).await?;
@@ -169,7 +175,7 @@ impl<'a> JobCall<'a> {
 
     /// Stores a job in place of `old`.
     pub(super) async fn put(&self, job: &mut Job, old: Option<&Job>) -> Result<(), Failure> {
-        job.call = format!("{:?}", self.id);
+        job.set_call(format!("{:?}", self.id));
         if self.jobs.put(job, old).await? {
             return Ok(());
         }
@@ -184,6 +190,7 @@ impl<'a> JobCall<'a> {
         if let Plan::Mapping(mapping) = self.check(&job).await? {
             self.check_failure_stream(&mapping).await?;
         }
+        job.pass_roles();
         self.put(&mut job, Some(old)).await.map(|()| job)
     }
 

@@ -47,6 +47,8 @@ pub struct Principal {
     pub(super) only_observes: bool,
     /// Whether it is a role that a worker has assumed.
     pub(super) runs_jobs: bool,
+    /// Who has signed the call, if it is a role that the call names.
+    pub(super) signer: Option<Box<Principal>>,
     /// Present if its key is temporary.
     pub(super) session: Option<Box<Session>>,
     /// The values of the policy condition keys for its call.
@@ -232,6 +234,7 @@ impl Guard {
             holder,
             only_observes: false,
             runs_jobs: false,
+            signer: None,
             session: None,
             facts: Facts::default(),
         })

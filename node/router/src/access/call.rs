@@ -1,12 +1,16 @@
 //! One call, from its admission through its permissions to its line in the audit log.
+//!
+//! Invariant: a call has one outcome in the log, which names the resources that its permissions were checked on.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, pending};
 use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tristream_aws::Exception;
 use tristream_aws::request::Credential;
@@ -22,11 +26,13 @@ use tristream_security::token::{Purpose, Token};
 use super::authenticate::{Holder, Principal, Proof, unconfirmed};
 use super::need::{Denial, READ, Terms};
 use super::{Class, Guard, Need, Remote, delivery, stored_tags};
-use crate::audit::{Event, Identity, Refusal};
+use crate::audit::{Event, Identity, RESOURCES, Refusal};
 use crate::router::{Error, Router};
 
 /// A longer access key ID is not audited, because it may be a secret in the wrong place.
 const AUDITED_KEY_BYTES_MAX: usize = 32;
+/// The most resources in one line of the audit log.
+const AUDITED_RESOURCES_MAX: usize = 8;
 /// The most resources of one call whose tags are read. No valid call names more.
 const TAGGED_MAX: usize = 100;
 /// The code prefixes of job errors whose messages never come from a record, a function or a destination.
@@ -63,7 +69,7 @@ pub struct Call {
     name: &'static str,
     class: Class,
     /// Left out where nothing can be audited, which keeps puts on an open cluster cheap.
-    trail: Option<Box<Trail>>,
+    trail: Option<Arc<Trail>>,
     terms: Terms,
 }
 
@@ -88,13 +94,17 @@ impl<F: Fn() -> Value> Drop for Running<'_, F> {
 }
 
 /// What only the audit log needs.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Trail {
     access_key: Option<String>,
     region: Option<String>,
     user_agent: Option<HeaderValue>,
     host: Vec<u8>,
     request_id: String,
+    /// Whether the outcome has been recorded.
+    is_settled: AtomicBool,
+    resources: Mutex<Vec<String>>,
+    notes: Mutex<Vec<(&'static str, Value)>>,
 }
 
 impl Guard {
@@ -157,12 +167,13 @@ impl Guard {
             // Check the service, because a secret that is sent as the key ID may contain a slash, which shifts the
             // fields of the scope.
             let key = credential.filter(|it| it.service == Some(service)).map(|it| it.access_key);
-            Box::new(Trail {
+            Arc::new(Trail {
                 access_key: key.filter(|it| it.len() <= AUDITED_KEY_BYTES_MAX).map(str::to_owned),
                 region: credential.and_then(|it| it.region).map(str::to_owned),
                 user_agent: parts.headers.get(USER_AGENT).cloned(),
                 host: sigv4::host(parts).unwrap_or_default().to_vec(),
                 request_id: request_id.to_owned(),
+                ..Trail::default()
             })
         });
         let remote = remote.client(&parts.headers, &self.parts.trusted_proxies);
@@ -215,9 +226,15 @@ impl Call {
 
     /// Refuses the call unless the policies allow all of its needs. During the trial it only audits that.
     pub async fn permit(&self, needs: &[Need]) -> Result<(), Exception> {
+        self.note_resources(needs);
         match (&self.principal, self.is_enforced()) {
             (Some(principal), true) if !self.guard.still_holds(principal, &self.guard.view()) => {
                 Err(self.refuse(unknown_key().text().unwrap_or_default()))
+            }
+            (Some(principal), true)
+                if !self.guard.keeps_role(&self.guard.view(), (principal, self.remote)) =>
+            {
+                Err(self.refuse("The caller may no longer assume this role."))
             }
             (Some(principal), true) => self.demand(principal, needs).await,
             (Some(principal), false) => {
@@ -235,6 +252,31 @@ impl Call {
             }
         }
         Ok(())
+    }
+
+    /// Whether [`Call::permit`] would pass with this node's present view. It audits nothing.
+    #[doc(hidden)]
+    pub fn allows(&self, need: &Need) -> bool {
+        let is_met = |principal| self.first_denial(principal, std::slice::from_ref(need)).is_none();
+        !self.is_enforced() || self.principal.as_ref().is_some_and(is_met)
+    }
+
+    /// Adds a parameter to the call's line in the audit log.
+    #[doc(hidden)]
+    pub fn note(&self, name: &'static str, value: Value) {
+        if let Some(trail) = &self.trail {
+            trail.notes.lock().push((name, value));
+        }
+    }
+
+    fn note_resources(&self, needs: &[Need]) {
+        let Some(trail) = self.trail.as_ref().filter(|_| self.is_audited()) else { return };
+        let (view, mut noted) = (self.guard.view(), trail.resources.lock());
+        for arn in needs.iter().map(|need| self.guard.arn_of(&view, &need.resource)) {
+            if arn != "*" && noted.len() < AUDITED_RESOURCES_MAX && !noted.contains(&arn) {
+                noted.push(arn);
+            }
+        }
     }
 
     /// Refuses a call on the stream of a delivery that a policy denies the caller.
@@ -256,6 +298,7 @@ impl Call {
         router: Option<&Router>,
         needs: &[Need],
     ) -> Result<(), Exception> {
+        self.note_resources(needs);
         self.permit(&[]).await?;
         let undecided: Vec<_> =
             needs.iter().filter(|need| !self.allows_with_any_tags(need)).collect();
@@ -315,7 +358,11 @@ impl Call {
     pub async fn is_invited(&self, account: &str, needs: &[Need]) -> Result<(), Exception> {
         let stand_in = || self.guard.stand_in(account, None);
         let principal = self.principal.clone().unwrap_or_else(stand_in);
-        Call { stage: Stage::Enforced, ..self.clone() }.demand(&principal, needs).await
+        let invited =
+            Call { stage: Stage::Enforced, ..self.clone() }.demand(&principal, needs).await;
+        // The call may go on in the caller's own account.
+        self.trail.iter().for_each(|trail| trail.is_settled.store(false, Ordering::Relaxed));
+        invited
     }
 
     /// Refuses the call for a reason that no policy can change.
@@ -342,15 +389,20 @@ impl Call {
                 let posture = postures.borrow_and_update().clone();
                 let view = views.borrow_and_update().clone();
                 let is_lost = !call.guard.still_holds(&principal, &view)
+                    || !call.guard.keeps_role(&view, (&principal, call.remote))
                     || call.first_denial(&principal, &needs).is_some();
                 if is_lost && posture.stage == Stage::Enforced {
                     return;
                 }
+                let now = call.guard.parts.clock.now();
+                let left =
+                    principal.session.as_ref().and_then(|it| it.expires.0.checked_sub(now.0));
+                let pause = Duration::from_millis(left.unwrap_or(u64::MAX).clamp(1, 60_000));
                 // Conditions on the time change without any event.
                 tokio::select! {
                     Ok(()) = postures.changed() => {}
                     Ok(()) = views.changed() => {}
-                    () = tokio::time::sleep(Duration::from_secs(60)) => {}
+                    () = tokio::time::sleep(pause) => {}
                 }
                 // The tags of a delivery are read again when the client repeats its call.
                 let caller = (&principal, call.remote);
@@ -379,15 +431,21 @@ impl Call {
         Running { call: self, parameters, error_code: Some("Interrupted") }
     }
 
-    /// Audits a call that was carried out, or has failed with `error_code`.
+    /// Audits a call that was carried out, or has failed with `error_code`. Only the first outcome counts.
     pub fn finish(&self, parameters: impl FnOnce() -> Value, error_code: Option<&'static str>) {
-        if self.is_audited() {
-            self.guard.parts.audit.record(Event {
-                parameters: parameters(),
-                error_code,
-                ..self.event()
-            });
+        let Some(trail) = self.trail.as_ref().filter(|_| self.is_audited()) else { return };
+        if trail.is_settled.swap(true, Ordering::Relaxed) {
+            return;
         }
+        let (mut parameters, resources) =
+            (parameters(), std::mem::take(&mut *trail.resources.lock()));
+        let resources = (!resources.is_empty()).then(|| (RESOURCES, resources.into()));
+        if parameters.is_null() || parameters.is_object() {
+            for (name, value) in trail.notes.lock().drain(..).chain(resources) {
+                parameters[name] = value;
+            }
+        }
+        self.guard.parts.audit.record(Event { parameters, error_code, ..self.event() });
     }
 
     /// Whether the need is met by policies that do not test the tags of its resource, which then need not be read.
@@ -437,6 +495,9 @@ impl Call {
             _ => exception.text().unwrap_or_default(),
         };
         let (message, is_trial) = (message.to_owned(), !self.is_enforced());
+        if let Some(trail) = &self.trail {
+            trail.is_settled.fetch_or(!is_trial, Ordering::Relaxed);
+        }
         let refusal = Some(Refusal { message, action, resource, is_trial });
         self.guard.parts.audit.record(Event {
             error_code: Some(exception.name),
@@ -446,10 +507,10 @@ impl Call {
     }
 
     fn event(&self) -> Event {
-        let Trail { access_key, region, user_agent, host, request_id } =
-            self.trail.as_deref().cloned().unwrap_or_default();
+        let trail = self.trail.clone().unwrap_or_default();
+        let Trail { access_key, region, user_agent, host, request_id, .. } = &*trail;
         let identity = match &self.principal {
-            None => Identity { kind: "Unknown", arn: None, access_key },
+            None => Identity { kind: "Unknown", arn: None, access_key: access_key.clone() },
             Some(principal) => Identity {
                 kind: match principal.holder {
                     Holder::Root => "Root",
@@ -474,9 +535,9 @@ impl Call {
             ),
             source_ip: self.remote.ip,
             is_over_tls: self.remote.is_over_tls,
-            user_agent: user_agent.map(|agent| text(agent.as_bytes())).unwrap_or_default(),
-            host: text(&host),
-            request_id,
+            user_agent: user_agent.as_ref().map(|agent| text(agent.as_bytes())).unwrap_or_default(),
+            host: text(host),
+            request_id: request_id.clone(),
             parameters: Value::Null,
             error_code: None,
             refusal: None,

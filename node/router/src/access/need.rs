@@ -285,6 +285,7 @@ impl Guard {
             holder: Holder::User(user.unwrap_or_default().to_owned()),
             only_observes: false,
             runs_jobs: false,
+            signer: None,
             session: None,
             facts: Facts::default(),
         }
@@ -319,6 +320,10 @@ impl Guard {
             tag_keys: &need.tag_keys,
         };
         evaluate(&request, &identity, policy.as_deref())
+    }
+
+    pub(super) fn arn_of(&self, view: &View, resource: &Resource) -> String {
+        self.describe(view, "", resource).arn.into_owned()
     }
 
     fn describe<'a>(&'a self, view: &'a View, account: &'a str, of: &'a Resource) -> Described<'a> {

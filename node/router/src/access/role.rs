@@ -1,7 +1,7 @@
 //! Roles. A role is a user whose name begins with `role/`. It has no key: a native call that is signed with another key
 //! names it in a header, and then has its permissions.
 //!
-//! Invariant: the call keeps the key that signed it, so revoking that key ends it.
+//! Invariant: the call keeps the key that signed it, so it ends with that key or its right to the role.
 
 use http::request::Parts;
 use tristream_aws::Exception;
@@ -36,13 +36,22 @@ impl Guard {
             let may = |need| self.decide(&view, (&signer, remote), &need).map_err(|it| it.message);
             may(Need::new(ASSUME, Resource::Other(role.arn.clone())))?;
             let runs_jobs = may(Need::of_cluster(WORK)).is_ok();
-            Ok::<_, String>(Principal { access_key: signer.access_key.clone(), runs_jobs, ..role })
+            let (access_key, signer) = (signer.access_key.clone(), Some(Box::new(signer.clone())));
+            Ok::<_, String>(Principal { access_key, signer, runs_jobs, ..role })
         };
         match assume() {
             Ok(role) => Ok(role),
             Err(_) if self.confirm().await => assume().map_err(|why| denied(&why)),
             Err(_) => Err(unconfirmed()),
         }
+    }
+
+    /// Whether the signer still has the rights with which its call took a role.
+    pub(super) fn keeps_role(&self, view: &View, (role, remote): (&Principal, Remote)) -> bool {
+        let Some(signer) = &role.signer else { return true };
+        let may = |need| self.decide(view, (signer, remote), &need).is_ok();
+        may(Need::new(ASSUME, Resource::Other(role.arn.clone())))
+            && (!role.runs_jobs || may(Need::of_cluster(WORK)))
     }
 
     /// Why an account has no such role, or why that role does not meet all `needs`.

@@ -92,6 +92,7 @@ impl Call {
         session
             .source
             .clone_from(caller.session.as_ref().map_or(&caller.access_key, |it| &it.source));
+        self.note("issuedAccessKeyId", session.id.as_str().into());
         Ok(session.seal(&guard.common_secret().ok_or_else(Exception::unavailable)?))
     }
 }

@@ -9,6 +9,8 @@ use tristream_proto::domain::Timestamp;
 use tristream_proto::wire;
 
 const TEXT_BYTES_MAX: usize = 512;
+/// The member of an event's parameters that holds the ARNs for its line's `resources`.
+pub(crate) const RESOURCES: &str = "resources";
 
 /// What a call does, which decides whether and how it is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +103,13 @@ impl Event {
             "tristream" => "tristream".to_owned(),
             service => format!("{service}.amazonaws.com"),
         };
+        let mut parameters = self.parameters.clone();
+        let checked = parameters.as_object_mut().and_then(|all| all.remove(RESOURCES));
+        let arns = checked.or_else(|| Some(json!([refusal?.resource.as_ref()?])));
+        let resources = arns
+            .as_ref()
+            .and_then(Value::as_array)
+            .map(|all| Value::from_iter(all.iter().map(|arn| json!({"ARN": arn}))));
         let mut line = json!({
             "eventVersion": "1.09",
             "eventTime": time.unwrap_or_default().format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
@@ -120,8 +129,8 @@ impl Event {
             "sourceIPAddress": self.source_ip,
             "userAgent": self.user_agent,
             "requestID": self.request_id,
-            "requestParameters": self.parameters,
-            "resources": refusal.and_then(|it| Some([json!({"ARN": it.resource.as_ref()?})])),
+            "requestParameters": parameters,
+            "resources": resources,
             "errorCode": self.error_code,
             "errorMessage": refusal.map(|refusal| &refusal.message),
             "additionalEventData": {

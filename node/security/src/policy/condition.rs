@@ -31,6 +31,7 @@ enum Key {
     CurrentTime,
     PrincipalArn,
     PrincipalAccount,
+    ResourceAccount,
     ResourceTag(Pattern),
     RequestTag(Pattern),
     TagKeys,
@@ -96,8 +97,14 @@ impl Condition {
         let parser = operand_parser(base)
             .filter(|_| base != "Null" || operator == base)
             .ok_or_else(unknown)?;
-        let key = Key::parse(name)
+        let mut key = Key::parse(name)
             .ok_or_else(|| format!("the condition key {name:?} is not supported"))?;
+        // Stored policies may have this key with any operator, and must remain valid.
+        if name.eq_ignore_ascii_case("aws:ResourceAccount")
+            && (base == "Null" || base.starts_with("String"))
+        {
+            key = Key::ResourceAccount;
+        }
         if base != "Null" && !key.accepts(base) {
             return Err(format!("the operator {operator} does not fit the type of {name}"));
         }
@@ -119,6 +126,10 @@ impl Condition {
         matches!(self.key, Key::ResourceTag(_))
     }
 
+    pub(super) fn is_never_evaluated(&self) -> bool {
+        matches!(self.key, Key::Fact(Fact::Other))
+    }
+
     pub(super) fn is_unknown(&self, request: &Request<'_>, facts: &Facts) -> bool {
         matches!(self.key, Key::Fact(fact) if facts.get(fact, request).is_err())
     }
@@ -135,6 +146,7 @@ impl Condition {
             Key::CurrentTime => Some(Value::Date(request.now.seconds().cast_signed())),
             Key::PrincipalArn => Some(Value::Text(request.principal_arn)),
             Key::PrincipalAccount => Some(Value::Text(request.principal_account)),
+            Key::ResourceAccount => Some(Value::Text(request.resource_account)),
             Key::Fact(fact) => match facts.get(*fact, request) {
                 Ok(Some(arn))
                     if denies != self.is_negated

@@ -30,7 +30,7 @@ pub enum Fact {
 }
 
 /// The services whose keys are all accepted, because policies for streams, deliveries and functions mention them.
-const SERVICES: &str = "cloudwatch dynamodb ec2 es firehose glue iam kinesis kms lambda logs s3 secretsmanager sns sqs sts";
+pub(super) const SERVICES: &str = "cloudwatch dynamodb ec2 es firehose glue iam kinesis kms lambda logs s3 secretsmanager sns sqs sts";
 /// The accepted keys that begin with `aws:`. Any other is more likely a mistake.
 const GLOBAL_KEYS: &str = "calledvia calledviafirst calledvialast epochtime multifactorauthage multifactorauthpresent principalisawsservice \
     principalorgid principalorgpaths principalservicename principaltag principaltype resourceaccount resourceorgid \

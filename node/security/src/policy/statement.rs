@@ -34,9 +34,11 @@ pub(super) struct Statement {
     /// Absent in an identity policy.
     principals: Option<Element<Principal>>,
     actions: Element<Pattern>,
+    /// The actions as the policy spells them.
+    pub(super) action_names: Vec<String>,
     /// Absent if the statement is about the resource that its policy is attached to.
     resources: Option<Element<ArnPattern>>,
-    conditions: Vec<Condition>,
+    pub(super) conditions: Vec<Condition>,
 }
 
 /// An element such as Action, or its negation such as NotAction.
@@ -125,6 +127,9 @@ impl Statement {
         })?;
         let actions = Element::parse(&members, "Action", |it, name| it.each(name, action))?;
         let actions = actions.ok_or("Action or NotAction is missing")?;
+        let spelled =
+            Element::parse(&members, "Action", |it, name| it.each(name, |it| Ok(it.to_owned())))?;
+        let action_names = spelled.map(|it| it.values).unwrap_or_default();
         let resources = Element::parse(&members, "Resource", |it, name| {
             it.each(name, |arn| ArnPattern::parse(&paths::resolve(arn, restricts(name))))
         })?;
@@ -140,7 +145,15 @@ impl Statement {
             _ if version != VERSION && json.contains("${") => "${ requires Version 2012-10-17",
             _ => {
                 let label = label.to_owned();
-                return Ok(Statement { label, denies, principals, actions, resources, conditions });
+                return Ok(Statement {
+                    label,
+                    denies,
+                    principals,
+                    actions,
+                    action_names,
+                    resources,
+                    conditions,
+                });
             }
         };
         Err(cause.to_owned())

@@ -1,18 +1,22 @@
 //! Admits the calls of the peer port, by a table of all its methods.
 //!
 //! Invariant: a method that the table does not know is open only to nodes. Must not look into a call's messages: a
-//! method whose permission depends on them asks its [`Grant`].
+//! method whose permission depends on them gets what it serves from a check of its [`Grant`].
+
+mod grant;
+pub(super) mod groups;
+pub(super) mod streams;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::future::{BoxFuture, Either, pending};
+use futures::future::{BoxFuture, Either};
 use http::header::USER_AGENT;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use serde_json::Value;
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 use tower::Service;
 use tristream_aws::Exception;
 use tristream_base::net::{Caller, Transport, zone_of_agent};
@@ -23,6 +27,7 @@ use tristream_router::access::Class::{Change, Data, Read};
 use tristream_router::access::{ADMIN, Attempt, Call, Class, Guard, Need, OBSERVE, Proof, Remote};
 
 use self::Rule::{Action, AnyKey, ByMessage};
+pub(super) use self::grant::{Grant, Locked, Permit};
 use super::status;
 
 /// The largest request of a method that does not decide by its message. One of them has a policy.
@@ -35,12 +40,11 @@ enum Rule {
     AnyKey,
     /// Those who are allowed this action on the cluster.
     Action(&'static str),
-    /// The method decides.
+    /// The method decides, and audits its outcome.
     ByMessage,
 }
 
-/// The methods that are not only for nodes. The search is linear, so the put comes first. A method of the class
-/// `Change` audits its outcome itself.
+/// The methods that are not only for nodes. The search is linear, so the put comes first.
 const METHODS: &[(&str, Rule, Class)] = &[
     ("Tristream/Put", ByMessage, Data),
     ("Tristream/Subscribe", ByMessage, Data),
@@ -53,7 +57,7 @@ const METHODS: &[(&str, Rule, Class)] = &[
     ("Tristream/MergeShards", ByMessage, Change),
     ("Tristream/UpdateShardCount", ByMessage, Change),
     ("Tristream/UpdateStreamMode", ByMessage, Change),
-    ("Tristream/ClusterStatus", Action(OBSERVE), Data),
+    ("Tristream/ClusterStatus", ByMessage, Data),
     ("ConsumerGroups/Join", ByMessage, Data),
     ("ConsumerGroups/Step", ByMessage, Data),
     ("Cursors/ClaimCursor", ByMessage, Data),
@@ -84,45 +88,6 @@ const METHODS: &[(&str, Rule, Class)] = &[
 
 /// Stands for every method that is only for nodes.
 const FOR_NODES: (&str, Rule, Class) = ("Peer/NodeCall", Rule::Nobody, Data);
-
-/// The admitted call of a client. The default is that of a node, or of a call that nothing can refuse or audit.
-#[derive(Clone, Default)]
-pub(super) struct Grant(Option<Arc<Call>>);
-
-impl Grant {
-    pub(super) fn of<T>(request: &tonic::Request<T>) -> Grant {
-        request.extensions().get().cloned().unwrap_or_default()
-    }
-
-    pub(super) fn call(&self) -> Option<&Call> {
-        self.0.as_deref()
-    }
-
-    /// Refuses the call unless it is allowed what it needs.
-    pub(super) async fn permit(&self, need: impl FnOnce() -> Need) -> Result<(), wire::Refusal> {
-        let Some(call) = self.call().filter(|call| call.is_checked()) else { return Ok(()) };
-        Box::pin(call.permit(&[need()])).await.map_err(|error| denial(&error))
-    }
-
-    /// Resolves when a call that goes on has lost its key or this permission.
-    pub(super) fn revocation(&self, need: Need) -> BoxFuture<'static, wire::Refusal> {
-        let Some(call) = self.call() else { return Box::pin(pending()) };
-        let revoked = call.revocation(vec![need]);
-        // The client tries again, and then learns what it lacks.
-        Box::pin(async {
-            revoked.await;
-            status::refusal(Kind::Unavailable, "the permissions of this call have changed")
-        })
-    }
-
-    /// Audits the outcome of a change. A denial has been audited already.
-    pub(super) fn finish(&self, parameters: Value, refusal: Option<&wire::Refusal>) {
-        let kind = refusal.map(wire::Refusal::kind);
-        if let Some(call) = self.call().filter(|_| kind != Some(Kind::Denied)) {
-            call.finish(|| parameters, kind.map(|kind| kind.as_str_name()));
-        }
-    }
-}
 
 /// Whether a request comes from a node. Until the cluster is enforced, nodes may connect in the clear, and
 /// then all such connections are closed.
@@ -156,7 +121,7 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let path = request.uri().path().strip_prefix("/tristream.v1.").unwrap_or_default();
-        let method @ (path, _, class) =
+        let method @ (path, rule, class) =
             *METHODS.iter().find(|it| it.0 == path).unwrap_or(&FOR_NODES);
         let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
         let (posture, is_strict) = (self.guard.parts.trust.now(), path.starts_with("Security/"));
@@ -175,8 +140,15 @@ where
                 Remote { ip: caller.from, is_over_tls: caller.transport != Transport::Clear };
             match admit(&guard, (&parts, body), remote, method, is_strict).await {
                 Ok((call, body)) => {
-                    parts.extensions.insert(Grant(Some(Arc::new(call))));
-                    inner.call(Request::from_parts(parts, body)).await
+                    let grant = Grant::new(call);
+                    parts.extensions.insert(grant.clone());
+                    let response = inner.call(Request::from_parts(parts, body)).await?;
+                    let failure = Status::from_header_map(response.headers())
+                        .filter(|it| it.code() != Code::Ok);
+                    if failure.is_some() || !matches!(rule, ByMessage) {
+                        grant.finish(Value::Null, failure.as_ref().map(refusal_in).as_ref());
+                    }
+                    Ok(response)
                 }
                 Err(exception) => Ok(status_of(&exception).into_http()),
             }
@@ -211,9 +183,6 @@ async fn admit(
             call.permit(need.as_slice()).await?;
         }
     }
-    if class != Change {
-        call.finish(|| Value::Null, None);
-    }
     Ok((call, body))
 }
 
@@ -221,6 +190,16 @@ async fn admit(
 pub(super) fn denial(error: &Exception) -> wire::Refusal {
     let kind = if error.status.is_server_error() { Kind::Unavailable } else { Kind::Denied };
     status::refusal(kind, error.text().unwrap_or_default())
+}
+
+/// The refusal under which a failed call is audited.
+pub(super) fn refusal_in(status: &Status) -> wire::Refusal {
+    let kind = match status.code() {
+        Code::Unavailable | Code::Aborted => Kind::Unavailable,
+        Code::PermissionDenied | Code::Unauthenticated => Kind::Denied,
+        _ => Kind::Invalid,
+    };
+    status::refusal(kind, "")
 }
 
 /// The status of a call that was not admitted.

@@ -22,14 +22,12 @@ use tristream_base::clock::Clock;
 use tristream_base::memory::Responses;
 use tristream_base::tasks::Tasks;
 use tristream_proto::convert::Put;
-use tristream_proto::domain::{
-    Incarnation, MapVersion, Record, SequenceNumber, Shard, StreamName, limits,
-};
+use tristream_proto::domain::{Incarnation, MapVersion, Record, SequenceNumber, Shard, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::tristream_server::{Tristream, TristreamServer};
-use tristream_router::access::{Need, Resource};
-use tristream_router::router::{self, Router};
+use tristream_router::access::{Need, OBSERVE, Resource};
+use tristream_router::router::Router;
 use tristream_state::metadata::{Stream, StreamMode, StreamStatus};
 use tristream_state::shard;
 
@@ -37,7 +35,8 @@ use self::budget::{Budgeted, Encoded};
 use self::put_checks::{
     Routed, check_records, explained, find_shard, not_stored, settings_allow, valid,
 };
-use super::access::Grant;
+use super::access::streams::{Age, DESCRIBE, Streams};
+use super::access::{Grant, Locked};
 use super::status;
 
 /// Longest deadline that a client can ask for.
@@ -56,13 +55,11 @@ type Right<'a> = (&'a Grant, &'static str);
 /// The service.
 #[derive(Clone)]
 pub struct ClientService {
-    router: watch::Receiver<Option<Router>>,
+    pub(super) streams: Streams,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
     deadline_default: Duration,
     budget: Responses,
-    /// The account and region that this node is set to.
-    pub(super) home: Arc<(String, String)>,
 }
 
 impl ClientService {
@@ -74,7 +71,8 @@ impl ClientService {
         deadline_default: Duration,
         budget: Responses,
     ) -> ClientService {
-        ClientService { router, tasks, clock, deadline_default, budget, home: Arc::default() }
+        let streams = Streams { router: Locked::new(router), home: Arc::default() };
+        ClientService { streams, tasks, clock, deadline_default, budget }
     }
 
     /// The service for a tonic server, with the limits of the protocol.
@@ -86,51 +84,16 @@ impl ClientService {
         Budgeted { inner, budget }
     }
 
-    fn is_home(&self, name: &StreamName) -> bool {
-        name.scope().is_some_and(|scope| {
-            self.router().is_ok_and(|it| it.view().home_or(&self.home.0, &self.home.1) == scope)
-        })
-    }
-
-    /// The name by which the metadata knows an existing stream. The cluster's own account and region are not part of it.
-    async fn existing_name(&self, text: &str) -> Result<StreamName, wire::Refusal> {
-        let name = stream_name(text)?;
-        if !self.is_home(&name) {
-            return Ok(name);
-        }
-        // Earlier releases stored such a name as it was given. A plain name that no stream has might find one of another
-        // account.
-        let streams = &self.router()?.fresh_view().await.view.streams;
-        let is_plain = !streams.contains_key(&name) && streams.contains_key(&name.at_home());
-        Ok(if is_plain { name.at_home() } else { name })
-    }
-
-    fn router(&self) -> Result<Router, wire::Refusal> {
-        self.router.borrow().clone().ok_or_else(|| {
-            status::refusal(Kind::Unavailable, "the node has not joined its cluster yet")
-        })
-    }
-
-    async fn stream(
-        &self,
-        router: &Router,
-        right: Right<'_>,
-        name: &str,
-    ) -> Result<Arc<Stream>, wire::Refusal> {
-        let name = self.existing_name(name).await?;
-        found(right, router.stream_meant(&name).await, &name).await
-    }
-
     async fn describe(
         &self,
         grant: &Grant,
         request: &wire::DescribeStreamRequest,
     ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
-        let (router, name) = (self.router()?, self.existing_name(&request.name).await?);
-        let version = MapVersion(request.map_version_min);
-        let stream = router.stream_since(&name, version, DESCRIBE_MAP_TIME).await;
-        let stream = found((grant, "kinesis:ListShards"), stream, &name).await?;
-        Ok((describe(&router, &stream), nodes(&router)))
+        let age = Age::Since(MapVersion(request.map_version_min), DESCRIBE_MAP_TIME);
+        let (router, stream) =
+            self.streams.find((grant, DESCRIBE), &request.name, age).await?.resource;
+        let full_name = self.streams.full_name(grant, &router.view(), &stream);
+        Ok((wire::Stream { full_name, ..describe(&router, &stream) }, nodes(&router)))
     }
 
     async fn receipt(
@@ -138,10 +101,10 @@ impl ClientService {
         grant: &Grant,
         request: wire::GetReceiptRequest,
     ) -> Result<Option<wire::RecordReceipt>, wire::Refusal> {
-        let router = self.router()?;
         let number = request.sequence_number.parse::<SequenceNumber>();
         let number = number.map_err(|error| status::refusal(Kind::Invalid, error))?;
-        let mut stream = self.stream(&router, (grant, READ), &request.stream).await?;
+        let (router, mut stream) =
+            self.streams.find((grant, READ), &request.stream, Age::Any).await?.resource;
         if stream.map.get(number.shard).is_none() {
             // The shard may be newer than this node's map.
             (_, stream) = self.newest((grant, READ), &request.stream).await?;
@@ -151,7 +114,7 @@ impl ClientService {
 
     async fn answer(&self, grant: &Grant, put: Put) -> wire::PutResponse {
         let refused = |refusal| wire::PutResponse { refusal: Some(refusal), ..Default::default() };
-        self.store(grant, put).await.unwrap_or_else(refused)
+        grant.audit(self.store(grant, put).await).unwrap_or_else(refused)
     }
 
     async fn store(
@@ -159,16 +122,16 @@ impl ClientService {
         grant: &Grant,
         Put { request, records, .. }: Put,
     ) -> Result<wire::PutResponse, wire::Refusal> {
-        let (router, name) = (self.router()?, self.existing_name(&request.stream).await?);
         let deadline = match request.deadline_ms {
             0 => self.deadline_default,
             millis => Duration::from_millis(u64::from(millis)).min(DEADLINE_MAX),
         };
         let (until, routed) = (Instant::now() + deadline, Routed::from(&request));
-        let wait = PUT_MAP_TIME.min(deadline);
-        let stream = router.stream_since(&name, routed.map_version, wait).await;
-        let stream = found((grant, "kinesis:PutRecords"), stream, &name).await?;
-        if let Some(refusal) = another(&router, &stream, &name, routed.incarnation).await {
+        let (name, age) =
+            (&request.stream, Age::Since(routed.map_version, PUT_MAP_TIME.min(deadline)));
+        let (router, stream) =
+            self.streams.find((grant, "kinesis:PutRecords"), name, age).await?.resource;
+        if let Some(refusal) = another(&router, &stream, name, routed.incarnation).await {
             return Err(refusal);
         }
         let records = valid(records)?;
@@ -230,17 +193,12 @@ impl Tristream for ClientService {
         request: Request<wire::ListStreamsRequest>,
     ) -> Result<Response<wire::ListStreamsResponse>, Status> {
         let grant = Grant::of(&request);
-        let permitted = grant.permit(|| Need::new("kinesis:ListStreams", Resource::Account)).await;
-        permitted.map_err(|refusal| match refusal.kind() {
-            Kind::Denied => Status::permission_denied(refusal.message),
-            _ => Status::unavailable(refusal.message),
-        })?;
+        let need = Need::new("kinesis:ListStreams", Resource::Account);
+        let router = grant.audit(self.streams.router.open(&grant, need).await).map_err(failed)?;
         let user = grant.call().filter(|it| it.is_enforced()).and_then(|it| it.principal());
-        let router = self.router().map_err(|refusal| Status::unavailable(refusal.message))?;
         let view = router.fresh_view().await.view;
         let is_visible = |stream: &&Arc<Stream>| {
-            let (owner, _) =
-                stream.name.scope().unwrap_or(view.home_or(&self.home.0, &self.home.1));
+            let (owner, _) = stream.name.scope().unwrap_or(self.streams.home(&view));
             user.is_none_or(|user| user.is_root() || user.account == owner)
         };
         let streams = view
@@ -257,7 +215,7 @@ impl Tristream for ClientService {
         request: Request<wire::DescribeStreamRequest>,
     ) -> Result<Response<wire::DescribeStreamResponse>, Status> {
         let (grant, request) = (Grant::of(&request), request.into_inner());
-        let described = self.describe(&grant, &request).await;
+        let described = grant.audit(self.describe(&grant, &request).await);
         let asked = request.name;
         Ok(Response::new(match described {
             Ok((stream, nodes)) => {
@@ -329,7 +287,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::GetReceiptRequest>,
     ) -> Result<Response<wire::GetReceiptResponse>, Status> {
-        Ok(Response::new(match self.receipt(&Grant::of(&request), request.into_inner()).await {
+        let grant = Grant::of(&request);
+        Ok(Response::new(match grant.audit(self.receipt(&grant, request.into_inner()).await) {
             Ok(receipt) => wire::GetReceiptResponse { receipt, refusal: None },
             Err(refusal) => wire::GetReceiptResponse { receipt: None, refusal: Some(refusal) },
         }))
@@ -337,9 +296,11 @@ impl Tristream for ClientService {
 
     async fn cluster_status(
         &self,
-        _request: Request<wire::ClusterStatusRequest>,
+        request: Request<wire::ClusterStatusRequest>,
     ) -> Result<Response<wire::ClusterStatusResponse>, Status> {
-        let router = self.router().map_err(|refusal| Status::unavailable(refusal.message))?;
+        let grant = Grant::of(&request);
+        let opened = self.streams.router.open(&grant, Need::of_cluster(OBSERVE)).await;
+        let router = grant.audit(opened).map_err(failed)?;
         Ok(Response::new(router.cluster_status().await))
     }
 }
@@ -361,24 +322,12 @@ fn stored(numbers: &[SequenceNumber]) -> wire::PutResponse {
     }
 }
 
-/// The stream, or the refusal that says why there is none. Only a caller that has the right to it learns either.
-async fn found(
-    (grant, action): Right<'_>,
-    stream: Result<Option<Arc<Stream>>, router::Error>,
-    name: &StreamName,
-) -> Result<Arc<Stream>, wire::Refusal> {
-    let actual = stream.as_ref().ok().and_then(Option::as_ref).map_or(name, |it| &it.name);
-    match grant.permit(|| Need::of_stream(action, actual)).await {
-        // The message would reveal that another account or region has a stream of this name.
-        Err(refusal) if refusal.kind() == Kind::Denied && actual != name => {
-            let why =
-                format!("The caller is not authorized to perform: {action} on stream: {name}");
-            grant.permit(|| Need::of_stream(action, name)).await?;
-            return Err(status::refusal(Kind::Denied, why));
-        }
-        permitted => permitted?,
+/// For the methods whose responses have no refusal.
+fn failed(refusal: wire::Refusal) -> Status {
+    match refusal.kind() {
+        Kind::Denied => Status::permission_denied(refusal.message),
+        _ => Status::unavailable(refusal.message),
     }
-    stream.map_err(|e| status::of_router(&e))?.ok_or_else(|| status::stream_not_found(name))
 }
 
 /// The refusal of a put to a stream that is gone, while its plain name now means the stream of another region. A stream of
@@ -386,16 +335,22 @@ async fn found(
 async fn another(
     router: &Router,
     stream: &Stream,
-    name: &StreamName,
+    name: &str,
     routed: Incarnation,
 ) -> Option<wire::Refusal> {
-    if stream.name == *name || name.scope().is_some() || stream.incarnation >= routed {
+    if stream.name.as_str() == name || stream.name.plain() != name || stream.incarnation >= routed {
         return None;
     }
     // Either this node has yet to learn of the stream, or it was deleted.
-    let fresh = router.fresh_view().await;
-    let lives = fresh.view.stream_meant(name).is_some_and(|now| now.incarnation >= routed);
-    (fresh.is_confirmed && !lives).then(|| status::stream_not_found(name))
+    let (fresh, name) = (router.fresh_view().await, stream.name.at_home());
+    let is_new = |now: &Arc<Stream>| now.incarnation >= routed;
+    let lives = fresh
+        .view
+        .stream_meant(&name)
+        .into_iter()
+        .chain(fresh.view.stream(&stream.name))
+        .any(is_new);
+    (fresh.is_confirmed && !lives).then(|| status::stream_not_found(&name))
 }
 
 /// The stream with its newest settings, if those that this node knows would refuse a record.
@@ -422,10 +377,6 @@ async fn confirmed(
         Kind::StreamNotFound => status::of_router(&router.confirm_gone(stream, left).await),
         _ => refusal,
     }
-}
-
-fn stream_name(text: &str) -> Result<StreamName, wire::Refusal> {
-    text.parse().map_err(|error| status::refusal(Kind::Invalid, error))
 }
 
 /// The open shard on this node.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tristream_proto::domain::{SequenceNumber, ShardId, Timestamp};
@@ -55,10 +55,8 @@ impl GroupAdminService {
             }
             change.await
         };
-        let response = respond(grant, checked.await);
         let parameters = json!({"group": selector.name, "streamName": selector.stream});
-        grant.finish(parameters, response.get_ref().refusal.as_ref());
-        Ok(response)
+        Ok(respond(grant, parameters, checked.await))
     }
 }
 
@@ -68,6 +66,7 @@ impl GroupAdmin for GroupAdminService {
         let only_jobs = request.get_ref().only_jobs;
         Ok(respond(
             &Grant::of(&request),
+            Value::Null,
             async { self.lag()?.list(only_jobs).await.map(of_groups) }.await,
         ))
     }
@@ -75,6 +74,7 @@ impl GroupAdmin for GroupAdminService {
     async fn describe_group_lag(&self, request: Request<wire::GroupSelector>) -> Reply {
         Ok(respond(
             &Grant::of(&request),
+            Value::Null,
             async { self.lag()?.describe(request.get_ref()).await.map(of_groups) }.await,
         ))
     }
@@ -120,6 +120,7 @@ fn of_groups(groups: Vec<GroupLag>) -> GroupAdminResponse {
 
 fn respond(
     grant: &Grant,
+    parameters: Value,
     mut result: Result<GroupAdminResponse, Error>,
 ) -> Response<GroupAdminResponse> {
     for group in result.iter_mut().flat_map(|response| &mut response.groups) {
@@ -128,7 +129,7 @@ fn respond(
             call.redact(&group.stream, &error.code, &mut error.message);
         }
     }
-    Response::new(result.unwrap_or_else(|error| {
+    let response = result.unwrap_or_else(|error| {
         // The client adds the kind to the message.
         let refusal = match error {
             Error::Invalid(why) => status::refusal(Kind::Invalid, why),
@@ -137,5 +138,7 @@ fn respond(
             error => status::of_router(&error),
         };
         GroupAdminResponse { refusal: Some(refusal), ..GroupAdminResponse::default() }
-    }))
+    });
+    grant.finish(parameters, response.refusal.as_ref());
+    Response::new(response)
 }

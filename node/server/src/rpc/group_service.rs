@@ -5,22 +5,21 @@
 
 use std::convert::Infallible;
 
-use tokio::sync::{mpsc, watch};
+use serde_json::Value;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tristream_base::tasks::{Kind, Tasks};
-use tristream_proto::domain::{
-    Incarnation, ReadFrom, SequenceNumber, ShardId, Timestamp, is_job_group,
-};
+use tristream_proto::domain::{ReadFrom, SequenceNumber, ShardId, Timestamp};
 use tristream_proto::wire::{self, consumer_groups_server, group_join, step_request};
-use tristream_router::access::{Call, Need, Part, Resource};
 use tristream_router::consumer_groups::{
     Assignment, Bounds, ConsumerGroups, Held, Member, Refusal, SILENCE_MAX, Step,
 };
 use tristream_router::router::Error;
 
-use super::access::Grant;
+use super::access::groups::Claim;
+use super::access::{Grant, Locked};
 use super::status;
 
 /// The largest request. Every field of one is short.
@@ -31,16 +30,11 @@ type Events = mpsc::Sender<Result<wire::MemberEvent, Status>>;
 /// The service. It refuses calls until the router runs.
 #[derive(Clone)]
 pub(super) struct GroupService {
-    pub(super) groups: watch::Receiver<Option<ConsumerGroups>>,
+    pub(super) groups: Locked<ConsumerGroups>,
     pub(super) tasks: Tasks,
 }
 
 impl GroupService {
-    fn groups(&self) -> Result<ConsumerGroups, Error> {
-        let groups = self.groups.borrow().clone();
-        groups.ok_or_else(|| Error::Unavailable("this node is not serving requests yet".to_owned()))
-    }
-
     async fn serve(self, grant: Grant, mut pings: Streaming<wire::MemberPing>, events: Events) {
         let Ok(Ok(Some(first))) = timeout(SILENCE_MAX, pings.message()).await else { return };
         let alive = async {
@@ -50,20 +44,22 @@ impl GroupService {
         };
         let session = async {
             let join = first.join.unwrap_or_default();
-            let (stream, member) = ((&*join.stream, join.incarnation), Some(&*join.member));
-            let refusal = match permit(&grant, self.groups(), stream, &join.group, member).await {
+            let stream = (&*join.stream, join.incarnation);
+            let claim = Claim { stream, group: &join.group, id: &join.member, is_cursor: false };
+            let refusal = match self.groups.member(&grant, claim).await {
                 Err(refusal) => refusal,
-                Ok(need) => tokio::select! {
+                Ok(permit) => tokio::select! {
                     biased;
-                    Err(refusal) = Box::pin(self.push(join, &events)) => match refusal {
+                    refusal = permit.revocation() => refusal,
+                    Err(refusal) = Box::pin(Self::push(&grant, &permit, &join, &events)) => match refusal {
                         Refusal::NotLeader(leader) => {
                             status::not_leader("this node does not lead the tables", leader)
                         }
                         Refusal::Failed(error) => refusal_of(&error),
                     },
-                    refusal = grant.revocation(need) => refusal,
                 },
             };
+            grant.finish(Value::Null, Some(&refusal));
             let event = wire::MemberEvent { refusal: Some(refusal), ..Default::default() };
             let _ = events.send(Ok(event)).await;
         };
@@ -75,12 +71,15 @@ impl GroupService {
         }
     }
 
-    async fn push(&self, join: wire::GroupJoin, events: &Events) -> Result<Infallible, Refusal> {
-        let start = start(&join)?;
-        let member = member(&join.stream, join.incarnation, join.group, join.member)?;
-        let groups = self.groups()?;
-        let mut session = groups.join(member.clone(), join.instance, start).await?;
-        let mut gap = Box::pin(groups.untold_gap(&member));
+    async fn push(
+        grant: &Grant,
+        (groups, member): &(ConsumerGroups, Member),
+        join: &wire::GroupJoin,
+        events: &Events,
+    ) -> Result<Infallible, Refusal> {
+        let mut session = groups.join(member.clone(), join.instance, start(join)?).await?;
+        grant.finish(Value::Null, None);
+        let mut gap = Box::pin(groups.untold_gap(member));
         loop {
             let mut event = wire::MemberEvent::default();
             tokio::select! {
@@ -88,14 +87,17 @@ impl GroupService {
                 next = session.next() => event.assignment = Some(assignment(next?)),
                 last = &mut gap => {
                     event.expired_unread = last.to_string();
-                    gap.set(groups.untold_gap(&member));
+                    gap.set(groups.untold_gap(member));
                 }
             }
             let _ = events.send(Ok(event)).await;
         }
     }
 
-    async fn take_step(&self, request: wire::StepRequest) -> Result<bool, Error> {
+    async fn take_step(
+        (groups, member): (ConsumerGroups, Member),
+        request: &wire::StepRequest,
+    ) -> Result<bool, Error> {
         let from = || bounds(request.bounds.as_ref().ok_or_else(|| invalid("bounds are missing"))?);
         let step = match &request.step {
             Some(step_request::Step::Advance(to)) => {
@@ -105,8 +107,7 @@ impl GroupService {
             Some(step_request::Step::Release(_)) => Step::Release,
             None => return Err(invalid("the request names no step")),
         };
-        let member = member(&request.stream, request.incarnation, request.group, request.member)?;
-        let (groups, shard) = (self.groups()?, ShardId::from(request.shard_index));
+        let shard = ShardId::from(request.shard_index);
         let is_accepted = groups.step(&member, shard, request.epoch, step).await?;
         if is_accepted && let Ok(last) = request.expired_unread.parse() {
             groups.note_gap(&member, last).await;
@@ -134,67 +135,26 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
         request: Request<wire::StepRequest>,
     ) -> Result<Response<wire::StepResponse>, Status> {
         let (grant, step) = (Grant::of(&request), request.into_inner());
-        let (stream, member) = ((&*step.stream, step.incarnation), Some(&*step.member));
-        if let Err(refusal) = permit(&grant, self.groups(), stream, &step.group, member).await {
-            return Ok(Response::new(wire::StepResponse {
-                is_fenced: false,
-                refusal: Some(refusal),
-            }));
-        }
-        Ok(Response::new(match self.take_step(step).await {
-            Ok(is_accepted) => wire::StepResponse { is_fenced: !is_accepted, refusal: None },
-            Err(error) => {
-                wire::StepResponse { is_fenced: false, refusal: Some(refusal_of(&error)) }
-            }
-        }))
+        let stream = (&*step.stream, step.incarnation);
+        let claim = Claim { stream, group: &step.group, id: &step.member, is_cursor: false };
+        let taken = async {
+            let permit = self.groups.member(&grant, claim).await?;
+            Self::take_step(permit.resource, &step).await.map_err(|error| refusal_of(&error))
+        };
+        Ok(Response::new(stepped(&grant, taken.await)))
     }
 }
 
-/// Refuses a caller that may not use a group. The incarnation decides which stream that is, whatever name comes with it.
-/// The owner of a cursor is no `member`.
-pub(super) async fn permit(
+/// Audits whether a step was accepted, and returns its response.
+pub(super) fn stepped(
     grant: &Grant,
-    groups: Result<ConsumerGroups, Error>,
-    (stream, incarnation): (&str, u64),
-    group: &str,
-    member: Option<&str>,
-) -> Result<Need, wire::Refusal> {
-    let mut name = stream.parse().map_err(|error| refusal_of(&invalid(error)))?;
-    let mut is_known = true;
-    if let Some(call) = grant.call().filter(|call| call.is_checked()) {
-        match call.guard().name_of(&name, Incarnation(incarnation)).await {
-            Some(known) => name = known,
-            None => is_known = !call.is_enforced(),
-        }
+    is_accepted: Result<bool, wire::Refusal>,
+) -> wire::StepResponse {
+    let is_fenced = is_accepted == Ok(false);
+    if let Some(call) = grant.call().filter(|_| is_fenced) {
+        call.finish(|| Value::Null, Some("Fenced"));
     }
-    let need = Need::new(
-        "tristream:UseGroup",
-        Resource::Stream(name.clone(), Part::Group(group.to_owned())),
-    );
-    grant.permit(|| need.clone()).await?;
-    if !is_known {
-        let groups = groups.map_err(|it| refusal_of(&it))?;
-        return Err(refusal_of(&groups.unknown_stream(name, Incarnation(incarnation)).await));
-    }
-    let is_worker =
-        || member.is_some_and(is_worker_id) && grant.call().is_none_or(Call::may_run_jobs);
-    let has_job = async { groups?.has_job(Incarnation(incarnation), group).await };
-    if is_job_group(group) && !is_worker() && has_job.await.map_err(|it| refusal_of(&it))? {
-        let why = format!(
-            "the group {group} belongs to a channel, a delivery or a mapping, so only workers may use it: choose another name"
-        );
-        if let Some(call) = grant.call().filter(|call| call.is_enforced()) {
-            call.refuse(&why);
-        }
-        return Err(refusal_of(&invalid(why)));
-    }
-    Ok(need)
-}
-
-/// Whether a member's id is `worker-PID-RANDOM`. Workers of every release have such ids, and on an open cluster nothing
-/// else distinguishes them.
-fn is_worker_id(id: &str) -> bool {
-    matches!(id.split('-').collect::<Vec<_>>()[..], ["worker", pid, _] if pid.parse::<u32>().is_ok())
+    wire::StepResponse { is_fenced, refusal: grant.audit(is_accepted).err() }
 }
 
 /// The client names the kind of an error itself, so the message must not.
@@ -208,16 +168,6 @@ pub(super) fn refusal_of(error: &Error) -> wire::Refusal {
 
 pub(super) fn invalid(what: impl ToString) -> Error {
     Error::Invalid(what.to_string())
-}
-
-pub(super) fn member(
-    stream: &str,
-    incarnation: u64,
-    group: String,
-    id: String,
-) -> Result<Member, Error> {
-    let stream = stream.parse().map_err(invalid)?;
-    Ok(Member { stream, incarnation: Incarnation(incarnation), group, id })
 }
 
 pub(super) fn start(join: &wire::GroupJoin) -> Result<ReadFrom, Error> {

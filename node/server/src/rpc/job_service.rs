@@ -1,8 +1,8 @@
 //! The gRPC services for workers and for the owners of cursors.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tristream_jobs::catalog::Catalog;
 use tristream_jobs::{Job, Plan};
@@ -11,37 +11,33 @@ use tristream_proto::wire::cursors_server::Cursors;
 use tristream_proto::wire::workers_server::Workers;
 use tristream_proto::wire::{self, Refusal};
 use tristream_router::access::{Call, Need, Resource, WORK};
-use tristream_router::consumer_groups::Member;
 use tristream_router::consumer_groups::cursor::Store;
-use tristream_router::consumer_groups::jobs::Jobs;
 use tristream_router::consumer_groups::lag::Lag;
+use tristream_router::consumer_groups::{ConsumerGroups, Member};
 use tristream_router::router::Error;
 
-use super::access::Grant;
+use super::access::groups::Claim;
+use super::access::{Grant, Locked};
 use super::client_service::nodes;
-use super::group_service::{invalid, member, permit, refusal_of, start};
+use super::group_service::{invalid, refusal_of, start, stepped};
 
 /// The largest request: the reports of all jobs, or a note with the positions of all shards.
 pub(super) const REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// Both services. They refuse calls until the node has joined its cluster.
 #[derive(Clone)]
-pub(super) struct JobService(pub(super) watch::Receiver<Option<Arc<Lag>>>);
+pub(super) struct JobService {
+    pub(super) lag: Locked<Arc<Lag>>,
+    pub(super) groups: Locked<ConsumerGroups>,
+}
 
 impl JobService {
-    fn jobs(&self) -> Result<Arc<Jobs>, Refusal> {
-        let jobs = self.0.borrow().as_ref().map(|lag| lag.jobs().clone());
-        let starting = || Error::Unavailable("this node is not serving requests yet".to_owned());
-        jobs.ok_or_else(|| refusal_of(&starting()))
-    }
-
     async fn hear(
         &self,
         grant: &Grant,
         request: wire::WorkRequest,
     ) -> Result<wire::WorkResponse, Refusal> {
-        grant.permit(|| Need::of_cluster(WORK)).await?;
-        let jobs = self.jobs()?;
+        let jobs = self.lag.open(grant, Need::of_cluster(WORK)).await?.jobs().clone();
         let catalog: Catalog =
             serde_json::from_str(&request.catalog).map_err(|error| refusal_of(&invalid(error)))?;
         if !jobs.hear(request.worker, catalog.clone(), request.reports) {
@@ -64,11 +60,14 @@ impl JobService {
         })
     }
 
-    async fn owner(&self, grant: &Grant, join: wire::GroupJoin) -> Result<Member, Refusal> {
-        let groups = Ok(self.jobs()?.groups().clone());
-        permit(grant, groups, (&join.stream, join.incarnation), &join.group, None).await?;
-        member(&join.stream, join.incarnation, join.group, join.member)
-            .map_err(|it| refusal_of(&it))
+    async fn owner(
+        &self,
+        grant: &Grant,
+        join: &wire::GroupJoin,
+    ) -> Result<(ConsumerGroups, Member), Refusal> {
+        let stream = (&*join.stream, join.incarnation);
+        let claim = Claim { stream, group: &join.group, id: &join.member, is_cursor: true };
+        Ok(self.groups.member(grant, claim).await?.resource)
     }
 
     async fn claim(
@@ -76,9 +75,8 @@ impl JobService {
         grant: &Grant,
         join: wire::GroupJoin,
     ) -> Result<wire::ClaimCursorResponse, Refusal> {
-        let (start, owner) = (start(&join), self.owner(grant, join).await?);
-        let jobs = self.jobs()?;
-        let group = async { jobs.groups().claim(owner, start?).await };
+        let (groups, owner) = self.owner(grant, &join).await?;
+        let group = async { groups.claim(owner, start(&join)?).await };
         let group = Box::pin(group).await.map_err(|error| refusal_of(&error))?;
         let cursor = group.cursor.unwrap_or_default();
         let positions = group.leases.iter().map(|(shard, lease)| wire::CursorPosition {
@@ -103,14 +101,15 @@ impl JobService {
     ) -> Result<bool, Refusal> {
         let wire::StoreCursorRequest { group, epoch, step, positions, note } = request;
         let join = group.unwrap_or_default();
-        let (instance, owner) = (join.instance.unwrap_or_default(), self.owner(grant, join).await?);
+        let (groups, owner) = self.owner(grant, &join).await?;
         let position = |it: wire::CursorPosition| {
             let after = it.after.parse::<SequenceNumber>();
             Ok((after.map_err(|error| refusal_of(&invalid(error)))?, it.is_ended))
         };
         let positions = positions.into_iter().map(position).collect::<Result<_, Refusal>>()?;
-        let (jobs, store) = (self.jobs()?, Store { instance, epoch, step, positions, note });
-        Box::pin(jobs.groups().store(owner, store)).await.map_err(|error| refusal_of(&error))
+        let store =
+            Store { instance: join.instance.unwrap_or_default(), epoch, step, positions, note };
+        Box::pin(groups.store(owner, store)).await.map_err(|error| refusal_of(&error))
     }
 }
 
@@ -124,12 +123,17 @@ fn denial(call: &Call, job: &Job, catalog: &Catalog) -> Option<String> {
         let Plan::Mapping(mapping) = plan else { return None };
         return Some(format!("The function {} needs a `role` in worker.toml.", mapping.function));
     };
-    let need = |(action, arn)| Need::new(action, Resource::Other(arn));
-    let needs: Vec<_> = plan.permissions(job, catalog).into_iter().map(need).collect();
+    let mut needs = BTreeMap::from([(writer.to_owned(), Vec::new())]);
+    for (role, action, arn) in plan.permissions_by_role(job, catalog) {
+        let role = role.unwrap_or_else(|| writer.to_owned());
+        needs.entry(role).or_default().push(Need::new(action, Resource::Other(arn)));
+    }
     let (guard, account) = (call.guard(), job.account());
-    guard
-        .denial_of_role((account, reader), &[])
-        .or_else(|| guard.denial_of_writer((account, writer), &needs, plan.objects(job)))
+    guard.denial_of_role((account, reader), &[]).or_else(|| {
+        needs.iter().find_map(|(role, needs)| {
+            guard.denial_of_writer((account, role), needs, plan.objects(job))
+        })
+    })
 }
 
 #[tonic::async_trait]
@@ -138,7 +142,8 @@ impl Workers for JobService {
         &self,
         request: Request<wire::WorkRequest>,
     ) -> Result<Response<wire::WorkResponse>, Status> {
-        let heard = self.hear(&Grant::of(&request), request.into_inner()).await;
+        let grant = Grant::of(&request);
+        let heard = grant.audit(self.hear(&grant, request.into_inner()).await);
         let refused = |it| wire::WorkResponse { refusal: Some(it), ..Default::default() };
         Ok(Response::new(heard.unwrap_or_else(refused)))
     }
@@ -150,7 +155,8 @@ impl Cursors for JobService {
         &self,
         request: Request<wire::GroupJoin>,
     ) -> Result<Response<wire::ClaimCursorResponse>, Status> {
-        let claimed = self.claim(&Grant::of(&request), request.into_inner()).await;
+        let grant = Grant::of(&request);
+        let claimed = grant.audit(self.claim(&grant, request.into_inner()).await);
         let refused = |it| wire::ClaimCursorResponse { refusal: Some(it), ..Default::default() };
         Ok(Response::new(claimed.unwrap_or_else(refused)))
     }
@@ -159,10 +165,7 @@ impl Cursors for JobService {
         &self,
         request: Request<wire::StoreCursorRequest>,
     ) -> Result<Response<wire::StepResponse>, Status> {
-        let stored = self.store(&Grant::of(&request), request.into_inner()).await;
-        Ok(Response::new(wire::StepResponse {
-            is_fenced: stored == Ok(false),
-            refusal: stored.err(),
-        }))
+        let grant = Grant::of(&request);
+        Ok(Response::new(stepped(&grant, self.store(&grant, request.into_inner()).await)))
     }
 }

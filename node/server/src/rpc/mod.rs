@@ -64,7 +64,7 @@ use tristream_router::consumer_groups::ConsumerGroups;
 use tristream_router::consumer_groups::lag::Lag;
 use tristream_router::router::Router;
 
-use access::Guarded;
+use access::{Guarded, Locked};
 use archive_service::ArchiveService;
 use backup_service::BackupService;
 use client_service::budget::Budgeted;
@@ -124,7 +124,7 @@ pub struct Services {
 impl Services {
     /// Lets native clients spell out the cluster's own account and region in the names of streams.
     pub fn at_home(mut self, account: &str, region: &str) -> Services {
-        self.client.home = Arc::new((account.to_owned(), region.to_owned()));
+        self.client.streams.home = Arc::new((account.to_owned(), region.to_owned()));
         self
     }
 
@@ -159,7 +159,7 @@ pub fn services(
         lag: lag_rx,
         recovery: RecoveryService::default(),
         operator: OperatorService(router_rx.clone()),
-        groups: GroupService { groups: groups_rx, tasks: tasks.clone() },
+        groups: GroupService { groups: Locked::new(groups_rx), tasks: tasks.clone() },
         archive: ArchiveService(router_rx.clone()),
         backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
         peer: PeerService::new(portrait, router_rx, securing_rx, client.clone()),
@@ -191,6 +191,10 @@ pub fn serve(
     let security = security_service::SecurityService {
         securing: peer.securing.clone(),
         tls_port: services.tls_port,
+    };
+    let jobs = job_service::JobService {
+        lag: Locked::new(services.lag.clone()),
+        groups: groups.groups.clone(),
     };
     let groups = ConsumerGroupsServer::new(groups)
         .max_decoding_message_size(group_service::REQUEST_BYTES_MAX);
@@ -227,8 +231,7 @@ pub fn serve(
         )
         .add_service(groups)
         .add_service(OperatorServer::new(operator));
-    let (jobs, bytes_max) =
-        (job_service::JobService(services.lag.clone()), job_service::REQUEST_BYTES_MAX);
+    let bytes_max = job_service::REQUEST_BYTES_MAX;
     let server = server
         .add_service(WorkersServer::new(jobs.clone()).max_decoding_message_size(bytes_max))
         .add_service(CursorsServer::new(jobs).max_decoding_message_size(bytes_max))

@@ -164,7 +164,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::ForwardedPut>>,
     ) -> Result<Response<Self::ForwardPutsStream>, Status> {
-        self.puts.forwarded(request.into_inner()).await.map(Response::new)
+        self.puts.forwarded(Grant::of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn hold_subscription(

@@ -5,10 +5,9 @@ use std::sync::{Arc, OnceLock};
 use serde_json::json;
 use tonic::{Request, Response, Status};
 use tristream_control::recovery::Recovery;
-use tristream_proto::wire::{self, refusal::Kind};
+use tristream_proto::wire;
 
-use super::access::Grant;
-use super::status;
+use super::access::{Grant, refusal_in};
 
 /// Both services. They refuse calls until the start has filled the cell, with `None` on a node that plays an older release.
 #[derive(Clone, Default)]
@@ -30,10 +29,7 @@ impl wire::recovery_server::Recovery for RecoveryService {
         let (grant, request) = (Grant::of(&request), request.into_inner());
         let parameters = json!({"lost": request.lost, "confirmed": request.is_confirmed});
         let result = self.recovery()?.recover(request).await;
-        let refusal = result.as_ref().err().map(|error| match error.code() {
-            tonic::Code::Unavailable => status::refusal(Kind::Unavailable, ""),
-            _ => status::refusal(Kind::Invalid, ""),
-        });
+        let refusal = result.as_ref().err().map(refusal_in);
         grant.finish(parameters, refusal.as_ref());
         result.map(Response::new)
     }

@@ -90,6 +90,7 @@ impl Security for SecurityService {
         let (action, mut parameters) = described(&change);
         // As at AWS, a policy that allows everything but IAM lets nobody change their own rights.
         if let Err(refusal) = grant.permit(|| Need::of_cluster(action)).await {
+            grant.finish(parameters, Some(&refusal));
             return Ok(Response::new(wire::ChangeAccessResponse {
                 refusal: Some(refusal),
                 ..Default::default()
@@ -110,26 +111,29 @@ impl Security for SecurityService {
         &self,
         request: Request<wire::ListAccessRequest>,
     ) -> Reply<wire::ListAccessResponse> {
-        verified(&request)?;
+        let grant = verified(&request)?;
         let refused = |error| wire::ListAccessResponse {
             refusal: Some(refusal_of(error)),
             ..Default::default()
         };
-        Ok(Response::new(self.securing()?.list_access().await.unwrap_or_else(refused)))
+        let response = self.securing()?.list_access().await.unwrap_or_else(refused);
+        grant.finish(Value::Null, response.refusal.as_ref());
+        Ok(Response::new(response))
     }
 
     async fn check_access(
         &self,
         request: Request<wire::CheckAccessRequest>,
     ) -> Reply<wire::CheckAccessResponse> {
-        verified(&request)?;
+        let grant = verified(&request)?;
         let refused = |error| wire::CheckAccessResponse {
             refusal: Some(refusal_of(error)),
             ..Default::default()
         };
-        Ok(Response::new(
-            self.securing()?.check_access(request.into_inner()).await.unwrap_or_else(refused),
-        ))
+        let response =
+            self.securing()?.check_access(request.into_inner()).await.unwrap_or_else(refused);
+        grant.finish(Value::Null, response.refusal.as_ref());
+        Ok(Response::new(response))
     }
 
     async fn issue_token(

@@ -3,7 +3,8 @@
 //! Invariant: the worker stops when its standard input closes, so it does not outlive `up`.
 
 use std::convert::Infallible;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,6 +17,8 @@ use tristream_cli::{durable, screen, secrets};
 use super::layout::Layout;
 use crate::cli::security::UP_SECRETS;
 
+/// The settings can hold passwords, and the log can quote records.
+const PRIVATE: u32 = 0o600;
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 /// Longer than the worker waits for its batches.
 const STOP_TIME: Duration = Duration::from_secs(5);
@@ -45,7 +48,12 @@ impl Worker {
         if matches!(durable::read(&file), Ok(None)) {
             durable::create_dir_all(&dir, 0o777)
                 .with_context(|| format!("cannot create {}", dir.display()))?;
-            durable::write(&file, SETTINGS.as_bytes(), 0o666)?;
+            durable::write(&file, SETTINGS.as_bytes(), PRIVATE)?;
+        }
+        for file in [file, dir.join("worker.log")].iter().filter(|file| file.is_file()) {
+            if let Err(error) = fs::set_permissions(file, Permissions::from_mode(PRIVATE)) {
+                screen::say(format!("tristream: cannot make {} private: {error}", file.display()));
+            }
         }
         let peers: Vec<_> = layout.places.iter().map(|place| place.peer.as_str()).collect();
         let key_dir = layout.dir.join(UP_SECRETS).join(secrets::WORKER);
@@ -62,7 +70,11 @@ impl Worker {
     }
 
     async fn run(&mut self) -> std::io::Result<std::process::ExitStatus> {
-        let log = File::options().create(true).append(true).open(self.dir.join("worker.log"))?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .mode(PRIVATE)
+            .open(self.dir.join("worker.log"))?;
         let mut child = Command::new(std::env::current_exe()?)
             .args(["worker", "--until-input-closes", "--endpoint", &self.peers, "--config"])
             .arg(self.dir.join("worker.toml"))

@@ -48,6 +48,7 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
     let mut job = call.new_job(arn, name, stream, kind);
     add_tags(&mut job, listed_tags(&fields)?)?;
     call.check(&job).await?;
+    job.pass_roles();
     if is_direct {
         let stream = direct_put::create_stream(call, &job.stream, key).await?;
         direct_put::save(call, &mut job, None).await?;

@@ -20,6 +20,7 @@ use crate::services::{Attempts, Done, NO_OPERATION, Request};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
                       name to be authorized</Message>\n</AccessDeniedException>\n";
+const REVOKED: &str = "The permissions of this call have changed. Try again.";
 const UNKNOWN_XML: &str = "<UnknownOperationException/>\n";
 /// Not a protocol of Kinesis. AWS responds to it in the envelope of an older protocol.
 const PLAIN_JSON: &str = "application/json";
@@ -70,6 +71,12 @@ pub async fn serve(request: Request<'_>) -> Done {
     } else {
         let work = std::pin::pin!(async {
             match input {
+                // A receive that has lost its rights must take no record from the queue.
+                Input::Members(it) if super::is_receive(name) => tokio::select! {
+                    biased;
+                    () = admitted.revocation(needs.clone()) => Err(Error::Unavailable(REVOKED.to_owned())),
+                    reply = Box::pin(operation.attempt(&api, it, &mut attempt)) => reply,
+                },
                 Input::Members(it) => Box::pin(operation.attempt(&api, it, &mut attempt)).await,
                 Input::Put(put) => put.attempt(&api, &mut attempt).await,
             }

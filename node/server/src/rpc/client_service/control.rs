@@ -9,11 +9,11 @@ use serde_json::Value;
 use tristream_proto::domain::{HashKey, ShardId, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
-use tristream_router::access::Need;
 use tristream_router::router::{Error, NewStream, Router};
 use tristream_state::metadata::{Stream, StreamMode};
 
-use super::{ClientService, Grant, Right, stream_name};
+use super::{ClientService, Grant, Right};
+use crate::rpc::access::streams::{Age, DELETE};
 use crate::rpc::status;
 
 impl ClientService {
@@ -22,10 +22,9 @@ impl ClientService {
         grant: &Grant,
         request: wire::CreateStreamRequest,
     ) -> Result<(), wire::Refusal> {
-        let router = self.router()?;
-        let name = stream_name(&request.name)?;
+        let (router, name) = self.streams.new_name(grant, &request.name).await?;
         let stream = NewStream {
-            name: if self.is_home(&name) { name.at_home() } else { name },
+            name,
             shard_count: match request.shard_count {
                 0 => limits::SHARDS_DEFAULT,
                 count => count,
@@ -35,7 +34,6 @@ impl ClientService {
             tags: Default::default(),
             settings: router.settings_at_first(),
         };
-        grant.permit(|| Need::of_stream("kinesis:CreateStream", &stream.name)).await?;
         let created = router.create_stream(stream, self.deadline_default).await;
         created.map_err(|e| status::of_router(&e))
     }
@@ -45,7 +43,7 @@ impl ClientService {
         grant: &Grant,
         request: wire::DeleteStreamRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest((grant, "kinesis:DeleteStream"), &request.name).await?;
+        let (router, stream) = self.newest((grant, DELETE), &request.name).await?;
         if let Some(queue) = router.view().queues_of(&stream.name).next() {
             let why = format!(
                 "stream {} has the queue {}: delete that first with DeleteQueue",
@@ -128,11 +126,7 @@ impl ClientService {
         right: Right<'_>,
         name: &str,
     ) -> Result<(Router, Arc<Stream>), wire::Refusal> {
-        let (router, name) = (self.router()?, self.existing_name(name).await?);
-        let view = router.confirmed_view().await;
-        let stream =
-            super::found(right, view.map(|view| view.stream_meant(&name).cloned()), &name).await?;
-        Ok((router, stream))
+        Ok(self.streams.find(right, name, Age::Confirmed).await?.resource)
     }
 }
 

@@ -9,8 +9,9 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 use tonic::Status;
 use tristream_proto::wire;
+use tristream_router::access::{ADMIN, Need};
 
-use super::{ClientService, Grant};
+use super::{ClientService, Grant, failed};
 
 /// Puts of one stream at a time. Further ones wait on the wire.
 const AT_ONCE_MAX: usize = 4_096;
@@ -19,9 +20,11 @@ impl ClientService {
     /// The answers to `puts`. When the node stops, they end with those of the puts that were begun.
     pub(in crate::rpc) async fn forwarded(
         &self,
+        grant: Grant,
         mut puts: impl Stream<Item = Result<wire::ForwardedPut, Status>> + Send + Unpin + 'static,
     ) -> Result<BoxStream<'static, Result<wire::ForwardedAnswer, Status>>, Status> {
-        let router = self.router().map_err(|refusal| Status::unavailable(refusal.message))?;
+        let router =
+            self.streams.router.open(&grant, Need::of_cluster(ADMIN)).await.map_err(failed)?;
         let stopping = self.tasks.stopping();
         let first = stopping.run_until_cancelled(puts.next()).await.flatten().transpose()?;
         let hello = first.and_then(|first| first.hello).unwrap_or_default();
@@ -34,13 +37,11 @@ impl ClientService {
         }
         let service = std::sync::Arc::new(self.clone());
         let answer = move |wire::ForwardedPut { id, put, .. }| {
-            let service = service.clone();
+            let (service, grant) = (service.clone(), grant.clone());
             async move {
                 Ok(wire::ForwardedAnswer {
                     id,
-                    answer: Some(
-                        service.answer(&Grant::default(), put.unwrap_or_default().into()).await,
-                    ),
+                    answer: Some(service.answer(&grant, put.unwrap_or_default().into()).await),
                 })
             }
         };

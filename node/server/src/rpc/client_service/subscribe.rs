@@ -21,13 +21,12 @@ use tristream_proto::domain::{
     ReadFrom, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp,
 };
 use tristream_proto::wire::{self, refusal::Kind, subscribe_request::From as WireFrom};
-use tristream_router::access::Need;
 use tristream_router::router::{Portion, Portions, Router};
 use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_state::shard;
 
 use super::budget::Events;
-use super::{ClientService, Grant, READ, open_here};
+use super::{Age, ClientService, Grant, READ, open_here};
 use crate::rpc::status;
 
 /// Longest time between two events: an empty one is sent if there are no records.
@@ -47,7 +46,7 @@ impl ClientService {
         let (events, receiver) = Events::new(outlet);
         let service = self.clone();
         self.tasks.spawn(TaskKind::Connection, async move {
-            if let Err(refusal) = service.serve(&grant, request, &events).await {
+            if let Err(refusal) = grant.audit(service.serve(&grant, request, &events).await) {
                 let event = wire::SubscribeEvent { refusal: Some(refusal), ..Default::default() };
                 // Fails only if the subscriber is gone.
                 let _ = events.send(event).await;
@@ -63,9 +62,8 @@ impl ClientService {
         request: wire::SubscribeRequest,
         events: &Events,
     ) -> Result<(), wire::Refusal> {
-        let router = self.router()?;
-        let stream = self.stream(&router, (grant, READ), &request.stream).await?;
-        let revocation = grant.revocation(Need::of_stream(READ, &stream.name));
+        let permit = self.streams.find((grant, READ), &request.stream, Age::Any).await?;
+        let (revocation, (router, stream)) = (permit.revocation(), permit.resource);
         let id = ShardId::from(request.shard_index);
         let stream = with_shard(&router, &stream, id).await?;
         let shard = match find_shard(&stream, id) {
@@ -88,6 +86,7 @@ impl ClientService {
             None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
         };
         let pusher = Pusher { shard, handle, router: Some(router.clone()), clock };
+        grant.audit(Ok(()))?;
         tokio::select! {
             biased;
             refusal = revocation => Err(refusal),

@@ -179,8 +179,11 @@ async fn before_the_node_has_joined_everything_is_unavailable() {
     let status = service.cluster_status(Request::new(wire::ClusterStatusRequest {})).await;
     assert_eq!(status.expect_err("no router").code(), tonic::Code::Unavailable);
     let outlet = budget::outlet(&service.budget, None);
-    let mut events =
-        service.start_subscription(Grant::default(), wire::SubscribeRequest::default(), outlet);
+    let mut events = service.start_subscription(
+        Grant::of(&Request::new(())),
+        wire::SubscribeRequest::default(),
+        outlet,
+    );
     let event = events.recv().await.expect("an event");
     let event: wire::SubscribeEvent = prost::Message::decode(&event[5..]).expect("a message");
     assert_eq!(event.refusal.expect("refused").kind(), Kind::Unavailable);

@@ -1,0 +1,237 @@
+"""What a name means to each caller, how long rights last, and what the audit log says of both."""
+
+import itertools
+import json
+import socket
+import stat
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from harness import (
+    ACCOUNT,
+    BINARY,
+    Cluster,
+    client,
+    free_ports,
+    lines,
+    numbered,
+    refusal,
+    s3,
+    to_s3,
+    wait,
+)
+from queues import Queue
+from test_denials import deny
+from test_roles import allow, create, role
+
+A, B = "1" * 12, "2" * 12
+
+
+@pytest.fixture(scope="module")
+def s(root):
+    port = free_ports()
+    flags = ["--secure", "--audit-data-calls", "--enable-faults", "--endpoint-port", port]
+    with Cluster(root / "permissions", *flags) as c:
+        c.port = port
+        c.allow()
+        c.team = member(c, "team", "--administrator")
+        yield c
+
+
+def member(c, name, *policy):
+    """The variables for the commands of a new user of account A."""
+    c.cli("user", "create", name, "--account", A)
+    c.cli("policy", "create", name, *policy, "--attach", name)
+    key = json.loads(c.cli("key", "create", name, "--json"))
+    return signed(c, key["access_key_id"], key["secret_access_key"])
+
+
+def signed(c, key, secret):
+    ca = str(c.data / "secrets/ca.pem")
+    return {"TRISTREAM_CA": ca, "AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": secret}
+
+
+def attempt(c, *words, text="", **env):
+    options = {"cwd": c.root, "env": c.env | env, "input": text, "timeout": 60}
+    return subprocess.run([BINARY, *words], capture_output=True, text=True, check=False, **options)
+
+
+def full(account, name):
+    return f"{account}/us-east-1/{name}"
+
+
+def names(c):
+    return {it["name"] for it in json.loads(c.cli("stream", "list", "--json"))["streams"]}
+
+
+def audited(c, name, *texts):
+    def found():
+        log = [it for file in c.data.glob("az-*/audit/audit.jsonl") for it in lines(file)]
+        return [json.loads(it) for it in log if all(x in it for x in (f'"{name}"', *texts))]
+
+    return wait(f"{name} with {texts} in the audit log", found, 10)
+
+
+def test_a_repeated_deletion_spares_another_accounts_stream(s):
+    s.stream("events"), s.stream(full(B, "events"))
+    s.cli("stream", "delete", "events")
+    wait("the deletion", lambda: "events" not in names(s))
+    again = attempt(s, "stream", "delete", "events")
+    assert again.returncode and full(B, "events") in again.stderr
+    assert B not in attempt(s, "stream", "delete", "events", **s.team).stderr
+    assert full(B, "events") in attempt(s, "put", "events", "1").stderr
+    assert s.read(full(B, "events")) == [1]
+
+
+@pytest.mark.parametrize("present", itertools.product([0, 1], repeat=3), ids=str)
+def test_a_plain_name_prefers_the_callers_stream_and_a_full_name_is_exact(s, present):
+    name = "orders" + "".join(map(str, present))
+    owners = list(itertools.compress([A, ACCOUNT, B], present))
+    expected = {owner: [] for owner in owners}
+    for owner in owners:
+        s.stream(full(owner, name))
+    if ACCOUNT in owners:
+        actions = ["kinesis:PutRecords", "kinesis:ListShards"]
+        shared = allow(actions, Principal={"AWS": A}, Resource=s.arn(name))
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [shared]})
+        s.kinesis.put_resource_policy(ResourceARN=s.arn(name), Policy=policy)
+    meanings = {name: [A, ACCOUNT], full(A, name): [A], full(ACCOUNT, name): [ACCOUNT]}
+    for n, (spelling, choices) in enumerate(meanings.items()):
+        owner = next((it for it in choices if it in owners), None)
+        done = attempt(s, "put", spelling, str(n), **s.team)
+        assert (done.returncode == 0) == bool(owner) and B not in done.stderr, done.stderr
+        expected.get(owner, []).append(n)
+    assert {owner: s.read(full(owner, name)) for owner in owners} == expected
+
+
+def test_commands_follow_a_rotation_and_report_a_stale_authority(root):
+    with Cluster(root / "rotated", "--secure", "--enable-faults", "--no-worker") as c:
+        c.stream("s")
+        env, log, stale = signed(c, *create(c, "ann", allow("*"))), c.root / "app", c.root / "old"
+        stale.write_text((c.data / "secrets/ca.pem").read_text())
+        log.write_text("")
+        tail = ["tail", "s", "--from", "trim-horizon", "--raw"]
+        with (
+            c.spawn("agent", "agent", "s", log, **env) as agent,
+            c.spawn("user", *tail, **env) as user,
+            c.spawn("root", *tail) as admin,
+            c.spawn("stale", *tail, **env | {"TRISTREAM_CA": str(stale)}) as left,
+        ):
+
+            def arrives(line, *readers):
+                with log.open("a") as file:
+                    file.write(line + "\n")
+                return agent.is_alive() and all(line in lines(it.log) for it in readers)
+
+            wait("a line", lambda: arrives("before", user, admin, left))
+            c.cli("secure", "--rotate"), c.cli("secure", "--retire")
+            c.cli("fault", "kill", "--az", "az-a,az-b,az-c", "--for", "1s")
+            wait("a line after the restart", lambda: arrives("after", user, admin), 40)
+            wait("a warning", lambda: "ca.pem" in left.log.read_text(), 40)
+
+
+def test_the_audit_log_names_issued_keys_sources_and_faults(s):
+    create(s, "role/audited", allow("*"))
+    sts = client("sts", s.urls[0], *create(s, "issuer", allow("*")))
+    key = sts.assume_role(RoleArn=role("audited"), RoleSessionName="test")["Credentials"]
+    audited(s, "AssumeRole", key["AccessKeyId"])
+    audited(s, "CreateEventSourceMapping", s.arn("probe"))
+    s.deliver("sourced", to_s3("sourced"), "source")
+    audited(s, "CreateDeliveryStream", s.arn("source"))
+    s.cli("fault", "throttle", "--stream", "source", "--for", "1s")
+    audited(s, "InjectFault", "throttle")
+
+
+def test_a_tail_ends_with_the_right_to_assume_its_role(s):
+    s.stream("assumed"), s.put("assumed", ["first"])
+    create(s, "role/reader", allow("kinesis:*"))
+    key = create(s, "bob", allow("sts:AssumeRole"))
+    (s.root / "config").write_text(
+        f"[profile bob]\naws_access_key_id = {key[0]}\naws_secret_access_key = {key[1]}\n"
+        f"[default]\nrole_arn = {role('reader')}\nsource_profile = bob\n"
+    )
+    env = signed(s, "", "") | {"AWS_CONFIG_FILE": str(s.root / "config"), "AWS_ENDPOINT_URL": ""}
+    with s.spawn("assumed", "tail", "assumed", "--from", "trim-horizon", "--raw", **env) as tail:
+        wait("the record", lambda: tail.is_alive() and "first" in lines(tail.log))
+        s.cli("policy", "detach", "bob", "bob")
+        s.put("assumed", ["second"])
+        wait("the end", tail.has_ended, 20)
+        assert "second" not in lines(tail.log) and "sts:AssumeRole" in tail.log.read_text()
+
+
+def test_a_receive_that_has_lost_its_rights_takes_no_record(s):
+    queue, key = Queue(s.kinesis, "revoked"), create(s, "eve", allow("kinesis:*"))
+    calls = [client("kinesis", url, *key).receive_queue_records for url in s.urls]
+    with ThreadPoolExecutor() as pool:
+        waiting = [pool.submit(refusal, call, QueueARN=queue.arn) for call in calls]
+        time.sleep(1)
+        s.cli("policy", "detach", "eve", "eve")
+        queue.put([1])
+        assert all("AccessDenied" in it.result() for it in waiting)
+    queue.has(s, waiting=1, in_flight=0, dead=0, seconds=10)
+
+
+def test_a_template_names_the_account_of_its_user(s):
+    s.stream(full(A, "own"))
+    assert attempt(s, "put", "own", "1", **member(s, "writer", "--producer", "own")).returncode == 0
+
+
+def test_the_account_of_a_resource_is_evaluated(s):
+    elsewhere = {"StringNotEquals": {"aws:ResourceAccount": ACCOUNT}}
+    key = create(s, "fenced", allow("*"), deny("*", Condition=elsewhere))
+    shards = client("kinesis", s.urls[0], *key).list_shards
+    assert shards(StreamName="probe")["Shards"]
+    assert "explicit deny" in refusal(shards, StreamARN=s.arn("probe").replace(ACCOUNT, B))
+
+
+def test_a_policy_that_cannot_work_gets_a_warning(s):
+    def said(*statements):
+        text = json.dumps({"Version": "2012-10-17", "Statement": statements})
+        done = attempt(s, "policy", "create", "warned", "-", "--replace", text=text)
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    for action in ("kinesis:PutRecrod", "kinesys:*", "tristream:Read*"):
+        assert action in said(allow(action))
+    old = {"DateLessThan": {"aws:TokenIssueTime": "2027-01-01T00:00:00Z"}}
+    assert "aws:TokenIssueTime" in said(deny("*", Condition=old))
+    for model in (s.kinesis.meta.service_model, s.firehose.meta.service_model):
+        actions = [f"{model.service_name}:{it}" for it in model.operation_names]
+        assert "warning" not in said(allow([*actions, "Kinesis:put*", "s3:PutObject"]))
+
+
+def test_the_workers_files_are_private(root):
+    files = [root / f"private/tristream-data/worker/worker.{it}" for it in ("toml", "log")]
+    for _ in ("new", "existing"):
+        with Cluster(root / "private"):
+            wait("the log", files[1].exists)
+            assert [stat.S_IMODE(it.stat().st_mode) for it in files] == [0o600] * 2
+        (root / "private/up.log").unlink()
+        for file in files:
+            file.chmod(0o644)
+
+
+def test_a_backup_has_its_own_role_which_the_caller_must_pass(s):
+    for name in ("main", "copy"):
+        create(s, f"role/{name}", allow("s3:PutObject", Resource=f"arn:aws:s3:::{name}/*"))
+    key = create(s, "passer", allow("firehose:*"), allow("iam:PassRole", Resource=role("main")))
+    limited, name = client("firehose", s.urls[0], *key), {"DeliveryStreamName": "two"}
+    backup = {"S3BackupMode": "Enabled", "S3BackupConfiguration": s3("copy", RoleARN=role("copy"))}
+    destination = to_s3("main", RoleARN=role("main"), **backup)
+    assert role("copy") in refusal(limited.create_delivery_stream, **name, **destination)
+    s.firehose.create_delivery_stream(**name, **destination)
+    update = {"CurrentDeliveryStreamVersionId": "1", "DestinationId": "destinationId-000000000001"}
+    update["ExtendedS3DestinationUpdate"] = {"Prefix": "new/"}
+    assert role("copy") in refusal(limited.update_destination, **name, **update)
+    limited.tag_delivery_stream(**name, Tags=[{"Key": "k", "Value": "v"}])
+    s.firehose.put_record(**name, Record={"Data": json.dumps({"n": 0})})
+    assert s.rows("main", 1) == s.rows("copy", 1) == numbered(1)
+
+
+def test_the_endpoint_ends_an_unfinished_tls_handshake(s):
+    with socket.create_connection(("127.0.0.1", s.port), timeout=30) as connection:
+        connection.sendall(b"\x16\x03\x01\x02\x00" + b"\x01\x00\x01\xfc\x03\x03" + bytes(32))
+        assert connection.recv(1) == b""

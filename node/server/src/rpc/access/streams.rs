@@ -1,0 +1,154 @@
+//! Finds the stream that a native caller means by a name, and checks the caller's right to it.
+//!
+//! Invariants: a full name is exact. For a plain name the caller's own stream wins, and a stream that the caller may neither
+//! use nor see counts as absent. With a key, a deletion never falls back to another account.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tristream_proto::domain::{MapVersion, StreamName};
+use tristream_proto::wire::{Refusal, refusal::Kind};
+use tristream_router::access::Need;
+use tristream_router::router::Router;
+use tristream_state::metadata::{Stream, View};
+
+use super::{Grant, Locked, Permit};
+use crate::rpc::status;
+
+pub(in crate::rpc) const DELETE: &str = "kinesis:DeleteStream";
+pub(in crate::rpc) const DESCRIBE: &str = "kinesis:ListShards";
+
+/// The streams of the cluster.
+#[derive(Clone)]
+pub(in crate::rpc) struct Streams {
+    pub(in crate::rpc) router: Locked<Router>,
+    /// The account and region that this node is set to.
+    pub(in crate::rpc) home: Arc<(String, String)>,
+}
+
+/// How recent the view must be in which a stream is found.
+#[derive(Clone, Copy)]
+pub(in crate::rpc) enum Age {
+    Any,
+    /// The node waits up to this time for a shard map of this version.
+    Since(MapVersion, Duration),
+    /// It has every change that was acknowledged before.
+    Confirmed,
+}
+
+impl Streams {
+    pub(in crate::rpc) fn home<'a>(&'a self, view: &'a View) -> (&'a str, &'a str) {
+        view.home_or(&self.home.0, &self.home.1)
+    }
+
+    /// The name in the metadata of a stream that the caller may create.
+    pub(in crate::rpc) async fn new_name(
+        &self,
+        grant: &Grant,
+        text: &str,
+    ) -> Result<(Router, StreamName), Refusal> {
+        let router = self.router.unchecked()?;
+        let name = literal(&parse(text)?, account(grant), self.home(&router.view()));
+        grant.permit(|| Need::of_stream("kinesis:CreateStream", &name)).await?;
+        Ok((router, name))
+    }
+
+    /// The stream, or the refusal that says why there is none. Only a caller that has the right to it learns either.
+    pub(in crate::rpc) async fn find(
+        &self,
+        (grant, action): (&Grant, &'static str),
+        text: &str,
+        age: Age,
+    ) -> Result<Permit<(Router, Arc<Stream>)>, Refusal> {
+        let (router, name, account) = (self.router.unchecked()?, parse(text)?, account(grant));
+        let meant = |view: &View| meant(view, &name, account, self.home(view)).cloned();
+        if let Age::Since(version, wait) = age {
+            let newest = |view: &View| {
+                meant(view).map_or(MapVersion(view.map_version), |stream| stream.map_version())
+            };
+            let _ = timeout(wait, router.watch_view().wait_for(|it| newest(it) >= version)).await;
+        }
+        let view = router.view();
+        let home = self.home(&view);
+        let own = literal(&name, account, home);
+        let is_fallback =
+            |it: &Stream| name.scope().is_none() && account.is_some() && it.name != own;
+        let mut found = match (age, meant(&view)) {
+            (Age::Confirmed, _) => router.confirmed_view().await.map(|view| meant(&view)),
+            (_, Some(stream)) if !is_fallback(&stream) => Ok(Some(stream)),
+            // Another node may have just created the caller's own stream.
+            _ => {
+                let fresh = router.fresh_view().await;
+                meant(&fresh.view).map_or_else(|| fresh.find(&own), |stream| Ok(Some(stream)))
+            }
+        };
+        let mut hint = String::new();
+        if let (Ok(Some(stream)), Some(call)) = (&found, grant.call())
+            && is_fallback(stream)
+        {
+            let allows = |action| call.allows(&Need::of_stream(action, &stream.name));
+            let (owner, region) = stream.name.scope().unwrap_or(home);
+            if !allows(action) && !allows(DESCRIBE) {
+                found = Ok(None);
+            } else if action == DELETE && Some(owner) != account {
+                hint = format!(
+                    ", so nothing was deleted; another account's stream needs its full name, {owner}/{region}/{name}"
+                );
+                found = Ok(None);
+            }
+        }
+        let actual = found.as_ref().ok().and_then(Option::as_ref).map_or(&own, |it| &it.name);
+        let permit = grant.permit(|| Need::of_stream(action, actual)).await?;
+        let missing = || status::refusal(Kind::StreamNotFound, format!("{name}{hint}"));
+        let stream = found.map_err(|error| status::of_router(&error))?.ok_or_else(missing)?;
+        Ok(permit.of((router, stream)))
+    }
+
+    /// The name that a client must resend, if the plain one could come to mean another stream for this caller.
+    pub(in crate::rpc) fn full_name(&self, grant: &Grant, view: &View, of: &Stream) -> String {
+        let (owner, region) = of.name.scope().unwrap_or(self.home(view));
+        match of.name.scope().is_some() || account(grant).is_some_and(|it| it != owner) {
+            true => format!("{owner}/{region}/{}", of.name.plain()),
+            false => String::new(),
+        }
+    }
+}
+
+/// The account of the caller's key.
+fn account(grant: &Grant) -> Option<&str> {
+    Some(&grant.call()?.principal()?.account)
+}
+
+fn parse(text: &str) -> Result<StreamName, Refusal> {
+    text.parse().map_err(|error| status::refusal(Kind::Invalid, error))
+}
+
+/// What a name means without any fallback. In the metadata, the cluster's own account and region are not part of a name.
+fn literal(name: &StreamName, account: Option<&str>, home: (&str, &str)) -> StreamName {
+    let scope = name.scope().unwrap_or((account.unwrap_or(home.0), home.1));
+    let elsewhere = (scope != home).then(|| name.within(scope.0, scope.1));
+    elsewhere.flatten().unwrap_or_else(|| name.at_home())
+}
+
+fn meant<'a>(
+    view: &'a View,
+    name: &StreamName,
+    account: Option<&str>,
+    home: (&str, &str),
+) -> Option<&'a Arc<Stream>> {
+    if name.scope().is_some() {
+        // Earlier releases stored a name with the cluster's own account and region as it was given.
+        return view.streams.get(name).or_else(|| view.stream(&literal(name, account, home)));
+    }
+    let Some(account) = account else { return view.stream_meant(name) };
+    view.streams.get(&literal(name, Some(account), home)).or_else(|| {
+        let mut own = view.streams.values().filter(|it| {
+            it.name.plain() == name.as_str() && it.name.scope().unwrap_or(home).0 == account
+        });
+        match own.next() {
+            None => view.stream_meant(name),
+            first => first.filter(|_| own.next().is_none()),
+        }
+    })
+}
