@@ -54,6 +54,9 @@ pub struct GroupOptions {
     pub batch_bytes_max: usize,
     /// How long records wait for their batch to fill, at most one hour. By default they do not wait.
     pub batch_window: Duration,
+    /// With this clock, the window of the records that a shard's new holder finds counts from their arrival.
+    #[doc(hidden)]
+    pub clock: Option<fn() -> tristream_proto::domain::Timestamp>,
     /// The beginning of the member's id, which operators see: 1 to 100 characters of `a-z A-Z 0-9 _ . -`.
     pub member_name: String,
 }
@@ -65,6 +68,7 @@ impl Default for GroupOptions {
             batch_records_max: 10_000,
             batch_bytes_max: 1 << 20,
             batch_window: Duration::ZERO,
+            clock: None,
             member_name: "member".to_owned(),
         }
     }

@@ -86,7 +86,7 @@ def test_a_repeated_deletion_spares_another_accounts_stream(s):
     assert s.read(full(B, "events")) == [1]
 
 
-@pytest.mark.parametrize("present", itertools.product([0, 1], repeat=3), ids=str)
+@pytest.mark.parametrize("present", [*itertools.product([0, 1], repeat=3)], ids=str)
 def test_a_plain_name_prefers_the_callers_stream_and_a_full_name_is_exact(s, present):
     name = "orders" + "".join(map(str, present))
     owners = list(itertools.compress([A, ACCOUNT, B], present))

@@ -65,3 +65,13 @@ def test_a_refused_option_is_named_without_the_password(tmp_path):
         command = [BINARY, "worker", "--config", config]
         done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
         assert words in done.stderr and "secret" not in done.stderr, done.stderr
+
+
+@pytest.mark.servers
+def test_the_log_names_the_columns_that_lines_fill(c, postgresql):
+    postgresql.sql("CREATE TABLE shifted (id bigserial, sku text, note text, status text)")
+    url = f"postgres://tristream@127.0.0.1:{postgresql.port}/postgres"
+    c.allow(section("databases.shifted", connection=url, tables=["shifted"]))
+    assert load(c, "shifted", ["100,A-100,gift"], "shifted", CopyOptions="CSV")()["delivered"] == 1
+    log = c.data / "worker/worker.log"
+    wait("the log", lambda: "fill the columns (sku, note, status)" in log.read_text(), 10)

@@ -139,21 +139,6 @@ def test_a_new_log_of_another_program_is_not_missed(c, place, rotated, other, is
         assert not agent.notices()
 
 
-def test_an_unsent_rotation_is_sent_as_its_notice_advises(c, place):
-    append(log := place / "app.log", 0)
-    with Agent(c, place, [log], False) as agent:
-        agent.catch_up(1)
-        for n in (1, 2):
-            log.rename(place / f"app-{n}.log")
-            append(log, n)
-        assert agent.catch_up(2) == [0, 2]
-        (notice,) = agent.notices()
-        assert "app-2.log: it is not sent" in notice and "with another agent" in notice
-        c.cli("agent", agent.name, place / "app-2.log", "--once", "--state", place / "other")
-        append(log, 3)
-        assert agent.catch_up(4) == [0, 1, 2, 3] and agent.notices() == [notice]
-
-
 def compress(log):
     """Does to `log.1` what logrotate's `compress` does."""
     plain, packed = (log.with_name(f"{log.name}.1{it}") for it in ("", ".gz"))

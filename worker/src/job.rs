@@ -74,6 +74,7 @@ impl Order {
         let stream = self.own(job.stream.clone());
         let mut options = GroupOptions::default();
         options.start = Start::Timestamp(job.start().unwrap_or(job.created));
+        options.clock = Some(tristream_cli::when::now);
         options.member_name = format!("worker-{}", std::process::id());
         let unlisted = || Trouble::new("Worker.NotListed", "a name is not listed");
         let work: Arc<dyn Work> = match plan {

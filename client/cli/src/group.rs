@@ -175,6 +175,7 @@ fn list(groups: &[GroupLag], json: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     print(&show::groups(groups), Colours::of_stdout())?;
+    groups.iter().filter_map(job::failure).for_each(screen::say);
     groups.iter().filter_map(show::gap).for_each(screen::say);
     groups.iter().filter_map(show::missing_stream).for_each(screen::say);
     Ok(())

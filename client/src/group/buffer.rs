@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use tokio::time::Instant;
-use tristream_proto::domain::{SequenceNumber, StoredRecord};
+use tristream_proto::domain::{SequenceNumber, StoredRecord, Timestamp};
 
 use super::GroupOptions;
 use crate::subscription::Event;
@@ -30,6 +30,13 @@ impl Buffer {
         self.is_at_end |= event.end.is_some();
         self.bytes += event.records.iter().map(size).sum::<usize>();
         self.records.extend(event.records.into_iter().map(|record| (record, now)));
+    }
+
+    /// Lets the waiting records count as read at their arrival. `wall` is the time of day at `now`.
+    pub(super) fn backdate(&mut self, now: Instant, wall: Timestamp) {
+        for (record, read) in &mut self.records {
+            *read = now.checked_sub(wall.since(record.arrival)).map_or(*read, |it| it.min(*read));
+        }
     }
 
     /// Whether every unexpired record up to and including `upto` has been read.
@@ -86,7 +93,7 @@ fn size(record: &StoredRecord) -> usize {
 mod tests {
     use std::time::Duration;
 
-    use tristream_proto::domain::{PartitionKey, ShardId, Timestamp};
+    use tristream_proto::domain::{PartitionKey, ShardId};
 
     use super::*;
 

@@ -34,12 +34,22 @@ pub(super) struct Reader {
     turn_end: Option<Instant>,
     paused_until: Option<Instant>,
     refusals: u32,
+    has_caught_up: bool,
 }
 
 impl Reader {
     pub(super) fn new(subscription: Subscription) -> Reader {
         let (buffer, turn, turn_end, paused_until, refusals) = Default::default();
-        Reader { subscription, buffer, skipped: None, turn, turn_end, paused_until, refusals }
+        Reader {
+            subscription,
+            buffer,
+            skipped: None,
+            turn,
+            turn_end,
+            paused_until,
+            refusals,
+            has_caught_up: false,
+        }
     }
 
     /// Reads until the next batch is full.
@@ -82,7 +92,13 @@ impl Reader {
                     self.subscription.switch_node();
                     self.paused_until = Some(now + PAUSE);
                 }
+                let catches_up = !self.has_caught_up && event.millis_behind == 0;
                 self.buffer.add(event, now);
+                // Any earlier, each event of a backlog would become a batch. Any later, a wrong clock would shorten every window.
+                if let Some(clock) = shared.options.clock.filter(|_| catches_up) {
+                    self.buffer.backdate(now, clock());
+                }
+                self.has_caught_up |= catches_up;
                 return Ok(());
             }
             Ok(None) => {}

@@ -162,6 +162,14 @@ impl Queue {
         Some(self.deliver(place, self.if_due(place, is_dead)?, seconds))
     }
 
+    /// Whether a due record becomes a dead letter unless its next delivery is acknowledged.
+    #[doc(hidden)]
+    pub fn is_last_receive(&self, place: Place) -> bool {
+        self.if_due(place, false)
+            .zip(self.receives_max)
+            .is_some_and(|(it, max)| it.count.saturating_add(1) >= max)
+    }
+
     /// Moves a due record that cannot be read behind the others.
     pub fn postpone(&mut self, place: Place, is_dead: bool) {
         if let Some(delivery) = self.if_due(place, is_dead) {

@@ -45,6 +45,8 @@ pub(crate) struct Flow {
     /// An absolute pattern, and the glob patterns that it stands for.
     pub(crate) pattern: String,
     pub(crate) globs: Vec<String>,
+    /// The globs of `formerFilePattern`, which names the checkpoint and the key in place of the pattern.
+    pub(crate) former: Option<Vec<String>>,
     /// How long an unfinished line waits, in milliseconds, if the user has set it.
     pub(crate) line_wait: Option<u64>,
     warnings: Vec<String>,
@@ -128,29 +130,37 @@ impl Flow {
     /// The flow of `tristream agent STREAM GLOB`. Like those of `put`, its records have no line ending.
     pub(crate) fn short(
         stream: &StreamName,
-        glob: &str,
+        (glob, former): (&str, Option<&str>),
         position: Position,
         (option, key): (KeyOption, Option<String>),
         here: &Path,
     ) -> anyhow::Result<Flow> {
-        let flow = json!({
+        let mut flow = json!({
             "filePattern": glob,
             "kinesisStream": stream.to_string(),
             "maxBufferAgeMillis": SHORT_AGE_MILLIS,
         });
+        if let Some(former) = former {
+            flow["formerFilePattern"] = former.into();
+        }
         let mut flow = Flow { position, ..Flow::parse(flow, here)? };
-        flow.batch.keys = keys(option, key, &flow.pattern)?;
+        flow.batch.keys = keys(option, key, flow.first_pattern())?;
         (flow.batch.ending, flow.batch.truncated_ending) = ("", String::new());
         Ok(flow)
     }
 
     /// Identifies the flow's checkpoint.
     pub(crate) fn name(&self) -> String {
-        format!("{} to {}", self.pattern, self.destination)
+        format!("{} to {}", self.first_pattern(), self.destination)
+    }
+
+    fn first_pattern(&self) -> &str {
+        &self.former.as_ref().unwrap_or(&self.globs)[0]
     }
 
     pub(crate) fn parse(flow: Value, here: &Path) -> anyhow::Result<Flow> {
         let mut flow = Object::new(flow)?;
+        let former = flow.text("formerFilePattern")?.map(|it| globs(&it, here)).transpose()?;
         let globs = globs(&flow.text("filePattern")?.context("filePattern is required")?, here)?;
         let (pattern, mut warnings) = (globs[0].clone(), vec![]);
         let destination = match (flow.text("kinesisStream")?, flow.text("deliveryStream")?) {
@@ -162,7 +172,7 @@ impl Flow {
         let truncated_ending = flow.take("truncatedRecordTerminator")?.unwrap_or("\n".to_owned());
         ensure!(truncated_ending.len() <= 1024, "truncatedRecordTerminator is too long");
         let batch = batch::Rules {
-            keys: keys(option, flow.take("partitionKey")?, &pattern)?,
+            keys: keys(option, flow.take("partitionKey")?, &former.as_ref().unwrap_or(&globs)[0])?,
             records_max: flow.number("maxBufferSizeRecords", RECORDS_MAX, 1..=RECORDS_MAX)?,
             bytes_max: flow.number("maxBufferSizeBytes", BYTES_MAX, 1..=BYTES_MAX)?,
             aggregate_bytes: flow.number("aggregatedRecordSizeBytes", 0, 0..=1 << 20)?,
@@ -192,6 +202,7 @@ impl Flow {
         Ok(Flow {
             pattern,
             globs,
+            former,
             line_wait,
             warnings,
             destination,

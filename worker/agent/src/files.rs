@@ -63,6 +63,10 @@ pub(crate) struct Files {
     /// The unread files that may be copies, with their originals once these are found.
     suspects: BTreeMap<Rank, Option<Rank>>,
     listing: Listing,
+    /// What the pattern matched before it was widened.
+    former: Option<Listing>,
+    /// Whether this run has passed over a file that may be a rotation.
+    pub(crate) has_unsent: bool,
     rotations: rotations::Rotations,
     /// A file was renamed or truncated after the listing.
     is_stale: bool,
@@ -89,6 +93,8 @@ impl Files {
             touched: BTreeSet::new(),
             suspects: copies.map(|(rank, _)| (*rank, None)).collect(),
             listing: Listing::new(settings.globs.clone(), state.since, metrics.file_checks.clone()),
+            former: settings.former.clone().map(|globs| Listing::new(globs, 0, <_>::default())),
+            has_unsent: false,
             rotations: rotations::Rotations::default(),
             is_stale: true,
             patience: Patience { wait: settings.line_wait, writers: Writers::new() },
@@ -366,7 +372,17 @@ impl Files {
             .collect();
         new.sort();
         for (_, _, identity, path, seen) in new {
-            match Tail::new((identity, &path, seen), at_end, now) {
+            // The former pattern cannot have missed a file that was last written before the first run.
+            let is_older = self.former.as_ref().is_some_and(|former| !former.matches(&path))
+                && seen.1 / 1_000_000 <= self.listing.since
+                && self.departed.values().all(|it| it.identity != identity);
+            if is_older {
+                notice(format!(
+                    "{} predates the first run, so only its new lines are sent",
+                    path.display()
+                ));
+            }
+            match Tail::new((identity, &path, seen), at_end || is_older, now) {
                 Ok(mut tail) => {
                     tail.changed = tail.changed.max(earlier);
                     if generation(&path) > 0 {

@@ -44,7 +44,7 @@ pub(crate) struct Flow {
 
 impl Flow {
     pub(crate) fn open(
-        settings: config::Flow,
+        mut settings: config::Flow,
         directory: &Directory,
         metrics: Metrics,
         now: u64,
@@ -52,6 +52,7 @@ impl Flow {
         let checkpoint = directory.file(&settings.name());
         let loaded = State::load(&checkpoint)?;
         let is_first = loaded.is_none();
+        settings.former.take_if(|_| is_first);
         let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
         let mut files = Files::new(&settings, &state, metrics.clone(), now);
         let at_end = is_first && settings.position == Position::End;
@@ -129,6 +130,10 @@ impl Flow {
         let name = self.settings.name();
         notice(format!("{name}: {}", self.metrics.summary()));
         ensure!(!once || !self.files.has_errors(), "{name}: some files could not be read");
+        ensure!(
+            !once || !self.files.has_unsent,
+            "{name}: some rotated files were not sent, as the notices above explain"
+        );
         Ok(())
     }
 

@@ -69,6 +69,10 @@ pub struct Args {
     /// The files to follow, as a quoted pattern with *, ?, [...], {a,b} or **.
     #[arg(required_unless_present = "config")]
     glob: Option<String>,
+    /// The pattern with which this agent first ran, if you have widened it since. The agent then
+    /// keeps its checkpoints and its key. Pass it in all later runs too.
+    #[arg(long, value_name = "GLOB", conflicts_with = "config")]
+    former_file_pattern: Option<String>,
     /// Read the flows from a file in the format of the Kinesis Agent's agent.json.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["stream", "from", "partition_key", "key"])]
     config: Option<PathBuf>,
@@ -116,6 +120,16 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         config.flows.iter_mut().for_each(|flow| flow.line_wait = Some(millis));
     }
     let directory = state::Directory::lock(args.state_directory(&config, &name)?).await?;
+    // A configuration file may also serve a new machine.
+    if args.config.is_none() || !directory.is_empty() {
+        for flow in config.flows.iter().filter(|flow| flow.former.is_some()) {
+            ensure!(
+                directory.file(&flow.name()).exists(),
+                "nothing was sent, because there is no checkpoint for the former pattern, {}: spell it as in the first run",
+                flow.name()
+            );
+        }
+    }
     let mut signals = StopSignals::listen()?;
     let (stop, stopped) = watch::channel(false);
     let ((registry, metrics), mut flows) = (metrics::register(&config.flows), vec![]);
@@ -140,21 +154,25 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         running.spawn(async move { Box::pin(flow.run(&sink, once, stopped)).await });
     }
     tokio::select! {
-        ended = join(&mut running) => return ended.map(|()| ExitCode::SUCCESS),
+        ended = join(&mut running, args.once) => return ended.map(|()| ExitCode::SUCCESS),
         () = signals.next() => stop.send_replace(true),
     };
-    match tokio::time::timeout(STOP_TIME, join(&mut running)).await {
+    match tokio::time::timeout(STOP_TIME, join(&mut running, args.once)).await {
         Ok(ended) => ended?,
         Err(_) => notice("a batch is not acknowledged; the next start sends it again"),
     }
     Ok(if args.once { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-async fn join(flows: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
-    while let Some(ended) = flows.join_next().await {
-        ended??;
+/// With `once`, the other flows still finish after one has failed.
+async fn join(flows: &mut JoinSet<anyhow::Result<()>>, once: bool) -> anyhow::Result<()> {
+    let mut outcome = Ok(());
+    while (once || outcome.is_ok())
+        && let Some(ended) = flows.join_next().await
+    {
+        outcome = outcome.and(ended?);
     }
-    Ok(())
+    outcome
 }
 
 impl Args {
@@ -174,7 +192,8 @@ impl Args {
             "--key cannot be used with --partition-key deterministic"
         );
         let key = (self.partition_key, self.key.clone());
-        let flow = config::Flow::short(stream, glob, self.from, key, &here)?;
+        let globs = (glob.as_str(), self.former_file_pattern.as_deref());
+        let flow = config::Flow::short(stream, globs, self.from, key, &here)?;
         let name = flow.name();
         Ok((Config { flows: vec![flow], ..Config::default() }, name))
     }

@@ -27,7 +27,7 @@ const LINKS_MAX: usize = 40;
 pub(crate) struct Listing {
     patterns: Vec<String>,
     /// Rotated targets of links belong to the flow if they were modified after this time.
-    since: u64,
+    pub(crate) since: u64,
     pub(crate) files: BTreeMap<Identity, (PathBuf, Stamp)>,
     pub(crate) errors: Vec<(PathBuf, io::Error)>,
     /// The matches that are pipes, sockets or devices.

@@ -53,6 +53,10 @@ impl Directory {
         bail!("another agent is using {}: stop it, or specify another --state", path.display())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.path.read_dir().into_iter().flatten().flatten().any(|it| is_own(&it.path()))
+    }
+
     /// The checkpoint file of the flow with this name.
     pub(crate) fn file(&self, flow: &str) -> PathBuf {
         self.path.join(format!("{}.checkpoint", crate::short_hash(flow.as_bytes())))

@@ -39,3 +39,10 @@ pub(crate) fn lines(group: &GroupLag, colours: Colours) -> Vec<String> {
     }
     lines
 }
+
+/// The warning about a job that cannot run.
+pub(super) fn failure(group: &GroupLag) -> Option<String> {
+    let job = group.job.as_ref().filter(|job| job.state == "failing")?;
+    let why = &job.report.as_ref()?.last_error.as_ref()?.message;
+    Some(harmless(&format!("WARNING: {} is failing: {}", group.name, why.replace('\n', " "))))
+}

@@ -28,12 +28,12 @@ impl GroupAdminService {
     }
 
     /// Makes a change, unless the caller is denied the group's stream or the group belongs to a job. A job allows only
-    /// a change that `is_skip`, because an operator must be able to get past a record that blocks it.
+    /// two seeks: past a record that blocks it, and for a channel that replaces another, to a time.
     async fn change(
         &self,
         grant: &Grant,
         selector: &wire::GroupSelector,
-        is_skip: bool,
+        seek: Option<&To>,
         change: impl Future<Output = Result<GroupAdminResponse, Error>>,
     ) -> Reply {
         let checked = async {
@@ -46,7 +46,14 @@ impl GroupAdminService {
                         ..GroupAdminResponse::default()
                     });
                 }
-                if let Some(wire::JobStatus { kind, .. }) = job.filter(|_| !is_skip) {
+                let is_allowed = |kind: &str| {
+                    matches!(
+                        (seek, kind),
+                        (Some(To::AfterSequenceNumber(_)), _)
+                            | (Some(To::AtTimestampMs(_)), "channel")
+                    )
+                };
+                if let Some(wire::JobStatus { kind, .. }) = job.filter(|it| !is_allowed(&it.kind)) {
                     return Err(Error::Invalid(format!(
                         "the group {name} belongs to a {kind}, so only workers may use it: delete the {kind} \
                          instead, or skip a record that blocks it with `group seek --to after:NUMBER`"
@@ -83,10 +90,10 @@ impl GroupAdmin for GroupAdminService {
         let grant = Grant::of(&request);
         let wire::SeekGroupRequest { group, shard_index, to } = request.into_inner();
         let (group, shard) = (group.unwrap_or_default(), shard_index.map(ShardId::from));
-        let is_skip = matches!(to, Some(To::AfterSequenceNumber(_)));
+        let asked = to.clone();
         let seek =
             async { Ok(of_groups(vec![self.lag()?.seek(&group, shard, destination(to)?).await?])) };
-        self.change(&grant, &group, is_skip, seek).await
+        self.change(&grant, &group, asked.as_ref(), seek).await
     }
 
     async fn delete_group(&self, request: Request<wire::DeleteGroupRequest>) -> Reply {
@@ -97,7 +104,7 @@ impl GroupAdmin for GroupAdminService {
             let deleted_tables = self.lag()?.delete(&group, force).await?;
             Ok(GroupAdminResponse { deleted_tables, ..GroupAdminResponse::default() })
         };
-        self.change(&grant, &group, false, delete).await
+        self.change(&grant, &group, None, delete).await
     }
 }
 

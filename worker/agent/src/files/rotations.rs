@@ -198,7 +198,7 @@ impl Files {
     /// Reports the unknown files that may have had the former path of a rotated file, between it and the present one.
     ///
     /// Such a file is named like the rotated one apart from numbers or, if that is deleted, has the letters of the path.
-    pub(super) fn report_unsent(&self, rotated: &[(PathBuf, Metadata)]) {
+    pub(super) fn report_unsent(&mut self, rotated: &[(PathBuf, Metadata)]) {
         let form = |path: &Path| without(path, |it| it.is_ascii_digit());
         let letters = |path: &Path| without(path, |it| !it.is_alphabetic());
         let mut gaps = BTreeMap::<_, Vec<_>>::new();
@@ -221,12 +221,14 @@ impl Files {
             let names = [form(&path), letters(&path)];
             if file.is_file()
                 && file.len() > 0
+                && stamp(&file).1 / 1_000_000 >= self.listing.since
                 && names.iter().filter_map(|it| gaps.get(it)).flatten().any(is_within)
                 && !self.knows(identity)
                 && !self.is_compressed_copy(&path)
             {
-                let what = "it is not sent; if it is a rotated log, send it from its start with \
-                            another agent, because changing this pattern starts over";
+                let what = "it is not sent; if it is a rotated log, widen the pattern to match it, and \
+                            name the first pattern in formerFilePattern or --former-file-pattern";
+                self.has_unsent = true;
                 metrics::report(&self.metrics.missing_files, &path, what);
             }
         }

@@ -2,7 +2,10 @@
 //!
 //! Invariant: a column that a record lacks gets its default, and no value reaches a type that would round or cut it.
 
+use std::collections::BTreeMap;
+
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio_postgres::types::{Kind as Shape, Oid, Type};
 use tokio_postgres::{Client, Error};
 use tristream_client::UserRecord;
@@ -132,7 +135,21 @@ impl<'a> Table<'a> {
              the rows that are already loaded",
             self.name
         );
+        if with + without > 0 {
+            self.report_layout(job);
+        }
         Ok(())
+    }
+
+    /// Logs which columns the lines fill, once for each delivery and layout.
+    fn report_layout(&self, job: &Job) {
+        static REPORTED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+        let filled = self.columns.iter().filter(|it| !(self.omits_counters && it.is_counter));
+        let filled = Vec::from_iter(filled.map(|it| it.name.as_str())).join(", ");
+        let text = format!("the fields of each line fill the columns ({filled}) of {}", self.name);
+        if REPORTED.lock().insert(job.arn.clone(), text.clone()).as_ref() != Some(&text) {
+            tracing::warn!(job = job.name, "{text}; to choose the columns, set DataTableColumns");
+        }
     }
 
     /// The query that converts a JSON array of rows, its parameter, to the columns' types.

@@ -89,6 +89,7 @@ pub(super) async fn describe(call: &JobCall<'_>) -> Output {
         "DeliveryStreamName": job.name,
         "DeliveryStreamARN": job.arn,
         "DeliveryStreamStatus": "ACTIVE",
+        "FailureDescription": call.jobs.missing_stream(&job).map(|why| json!({"Type": "UNKNOWN_ERROR", "Details": why})),
         "DeliveryStreamType": kind(&job),
         "DeliveryStreamEncryptionConfiguration": {
             "Status": if encryption.is_null() { "DISABLED" } else { "ENABLED" },

@@ -96,7 +96,8 @@ async fn named(call: &JobCall<'_>) -> Result<Job, Failure> {
 }
 
 fn describe(call: &JobCall<'_>, job: &Job) -> Value {
-    let (given, report) = (configuration(job), call.jobs.status(job).report.unwrap_or_default());
+    let status = call.jobs.status(job);
+    let (given, report) = (configuration(job), status.report.unwrap_or_default());
     let function = given["FunctionName"].as_str().unwrap_or_default();
     let qualified = function.split_once("function:").map_or(function, |(_, name)| name);
     let mut description = json!({
@@ -112,7 +113,11 @@ fn describe(call: &JobCall<'_>, job: &Job) -> Value {
     });
     description::update(&mut description, without(given, &["FunctionName", "Enabled"]));
     let result = match report.last_error {
-        Some(mut error) if report.blocking.is_some() || call.jobs.has_given_up(job) => {
+        Some(mut error)
+            if status.state == "failing"
+                || report.blocking.is_some()
+                || call.jobs.has_given_up(job) =>
+        {
             if let Some(call) = call.caller.call {
                 call.redact(job.stream.as_str(), &error.code, &mut error.message);
             }

@@ -20,8 +20,8 @@ use tristream_boxed::boxed;
 use tristream_jobs::catalog::{Catalog, Name};
 use tristream_jobs::{Invalid, Job, Plan};
 use tristream_proto::domain::{Incarnation, ReadFrom, StreamName, Timestamp};
-use tristream_proto::wire::{JobReport, JobStatus};
-use tristream_state::metadata::Stream;
+use tristream_proto::wire::{JobError, JobReport, JobStatus};
+use tristream_state::metadata::{Stream, StreamStatus};
 use tristream_tables::Call;
 
 pub use self::channels::channel_status;
@@ -240,7 +240,27 @@ impl Jobs {
 
     /// How a job is doing.
     pub fn status(&self, job: &Job) -> JobStatus {
-        self.workers.lock().status(job, Instant::now())
+        let mut status = self.workers.lock().status(job, Instant::now());
+        if let Some(message) = self.missing_stream(job) {
+            let error = JobError {
+                time_ms: self.router().now().0,
+                code: "Stream.NotFound".to_owned(),
+                message,
+            };
+            status.report.get_or_insert_default().last_error = Some(error);
+            status.state = "failing".to_owned();
+        }
+        status
+    }
+
+    /// What to say if the job's stream has been deleted, which its workers may not have noticed.
+    #[doc(hidden)]
+    pub fn missing_stream(&self, job: &Job) -> Option<String> {
+        let lives = self.router().view().stream(&job.stream).is_some_and(|it| {
+            it.status != StreamStatus::Deleting
+                && job.incarnation().is_none_or(|own| own == it.incarnation)
+        });
+        (!lives).then(|| format!("stream not found: {} has been deleted", job.stream))
     }
 
     /// Whether a job gave up on some of the records that it processed last.

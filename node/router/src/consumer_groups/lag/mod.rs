@@ -124,7 +124,14 @@ impl Lag {
     #[boxed]
     pub async fn describe(&self, selector: &GroupSelector) -> Result<Vec<GroupLag>, Error> {
         let _turn = self.reads.acquire().await;
-        let (groups, mut jobs) = (self.select(selector).await?, self.jobs().list().await?);
+        let (groups, mut jobs) = (self.select(selector).await, self.jobs().list().await?);
+        let is_orphan = |job: &&Job| {
+            self.name_of(job) == selector.name && self.jobs().missing_stream(job).is_some()
+        };
+        if let (Err(Error::Invalid(_)), Some(job)) = (&groups, jobs.iter().find(is_orphan)) {
+            return Ok(vec![self.without_group(job)]);
+        }
+        let groups = groups?;
         let notes = gaps::load(&self.parts.router).await?;
         let (mut measured, until) = (Vec::new(), Instant::now() + MEASURE_TIME);
         for group in &groups {
@@ -208,19 +215,14 @@ impl Lag {
                 gaps::forget(router, notes.into_keys().filter(|it| !keys.contains(it)).collect())
                     .await;
         }
-        // These jobs have no group, for example because their stream was deleted.
-        measured.extend(jobs.iter().map(|job| {
-            let (name, stream, kind) =
-                (self.name_of(job), job.stream.to_string(), "native".to_owned());
-            keep(GroupLag {
-                name,
-                stream,
-                kind,
-                job: Some(self.jobs().status(job)),
-                ..GroupLag::default()
-            })
-        }));
+        measured.extend(jobs.iter().map(|job| keep(self.without_group(job))));
         Ok(measured)
+    }
+
+    /// A job that has no group, for example because its stream was deleted.
+    fn without_group(&self, job: &Job) -> GroupLag {
+        let (name, stream, kind) = (self.name_of(job), job.stream.to_string(), "native".to_owned());
+        GroupLag { name, stream, kind, job: Some(self.jobs().status(job)), ..GroupLag::default() }
     }
 
     /// Adds the status of the group's job, and removes that job from `jobs`.

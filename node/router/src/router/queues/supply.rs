@@ -139,8 +139,12 @@ impl Supply {
                     break;
                 };
                 let pages = &mut sources[kind].pages;
+                // A record that crashes its receiver must not use up the last receive of another one.
+                let is_last = |it: &StoredRecord| state.is_last_receive(it.sequence_number.into());
+                let goes_alone = kind == DUE && pages[0].records.front().is_some_and(is_last);
                 let fits = |it: &mut StoredRecord| {
-                    bytes == 0 || bytes + it.data.len() <= GET_RECORDS_BYTES_MAX
+                    (!goes_alone || delivered.is_empty())
+                        && (bytes == 0 || bytes + it.data.len() <= GET_RECORDS_BYTES_MAX)
                 };
                 let Some(record) = pages[0].records.pop_front_if(fits) else { break };
                 pages.pop_front_if(|page| page.records.is_empty());
@@ -155,6 +159,9 @@ impl Supply {
                 if let Some(delivery) = delivery {
                     bytes += record.data.len();
                     delivered.push(Delivered::new(record, delivery));
+                    if goes_alone {
+                        break;
+                    }
                 }
             }
             delivered

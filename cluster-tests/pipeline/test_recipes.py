@@ -1,0 +1,176 @@
+"""The manual's commands that delete, skip or replay records, as its pages spell them."""
+
+import itertools
+import json
+import re
+import subprocess
+import time
+
+import pytest
+
+from harness import HERE, Cluster, ns, numbered, parse, processors, to_s3, wait
+from queues import Queue, numbers
+from test_channels import on_demand, settings, start
+from test_errors import put
+from test_remedies import held, update
+from test_rotations import append
+
+
+@pytest.fixture(scope="module")
+def o(root):
+    with (
+        Cluster(root / "recipes", "--no-worker", "--quotas", "off") as c,
+        c.worker("recipe-worker") as c.process,
+    ):
+        c.allow(c.function("handle", "handle"), c.function("transform", "transform"))
+        yield c
+
+
+def block(page, words):
+    """The only block of a page that has these words."""
+    text = (HERE.parents[1] / f"docs/{page}.md").read_text()
+    (found,) = (it for it in re.findall(r"(?ms)^```\w+\n(.*?)^```", text) if words in it)
+    return found
+
+
+def shell(c, script, place=None, status=0, **env):
+    options = {"cwd": place or c.root, "env": c.env | env, "timeout": 90, "text": True}
+    words = ["bash", "-euo", "pipefail", "-c", script]
+    done = subprocess.run(words, capture_output=True, check=False, **options)
+    assert done.returncode == status, done.stderr
+    return done
+
+
+@pytest.mark.parametrize(("rotations", "has_file"), [*itertools.product([1, 3], [False, True])])
+def test_a_wider_pattern_sends_exactly_the_skipped_lines(o, place, rotations, has_file):
+    def agent(is_wider, status=0):
+        line = "tristream agent logs app.log --once"
+        line = block("guides/agent", "--former").strip() if is_wider else line
+        line = line.replace("logs", name) + " --partition-key file"
+        flow = {"kinesisStream": name, "filePattern": "app.log", "partitionKeyOption": "FILE"}
+        flow["initialPosition"] = "END_OF_FILE" if is_wider else "START_OF_FILE"
+        flow |= {"filePattern": "app*.log", "formerFilePattern": "app.log"} if is_wider else {}
+        (place / "a.json").write_text(json.dumps({"flows": [flow]}))
+        line = "tristream agent --config a.json --once" if has_file else line
+        return shell(o, line, place, status).stderr
+
+    o.stream(name := place.name)
+    append(log := place / "app.log", 0)
+    append(place / "app-0.log", -1)
+    agent(False)
+    for n in range(1, rotations + 1):
+        log.rename(place / f"app-{n}.log")
+        append(log, n)
+    said = agent(False, int(rotations > 1))
+    assert ("formerFilePattern" in said) == (rotations > 1) and "app-0" not in said
+    for count in (rotations + 1, rotations + 2):
+        agent(True)
+        assert ns(o.read(name)) == [*range(count)]
+        append(log, count)
+    records = parse(o.cli("tail", name, "--from", "trim-horizon", "--no-follow", "--json"))
+    assert {it["partition_key"] for it in records} == {str(log)}
+
+
+def test_the_agent_resends_but_refuses_a_misspelled_former_pattern(o, place):
+    o.stream("logs"), append(place / "app.log", 0)
+    shell(o, "tristream agent logs app.log --once", place)
+    misspelled = block("guides/agent", "--former").replace(" app.log", " ap.log")
+    assert "no checkpoint" in shell(o, misspelled, place, 1).stderr
+    shell(o, block("guides/agent", "--resend"), place)
+    assert ns(o.read("logs")) == [0, 0]
+
+
+def test_dead_letters_are_restored_or_discarded_and_waiting_records_stay(o):
+    queue = Queue(o.kinesis, "thumbnails", receives=1)
+    queue.put(range(5))
+    for words, waiting in (("queue restore", 5), ("--ack", 3)):
+        queue.release(queue.take(2))
+        queue.has(o, waiting=3, in_flight=0, dead=2)
+        shell(o, block("guides/queues", words))
+        queue.has(o, waiting=waiting, in_flight=0, dead=0)
+
+
+@pytest.mark.parametrize("receives", [2, 3, 6])
+def test_a_record_that_crashes_its_worker_dies_alone(o, receives):
+    queue, bad = Queue(o.kinesis, f"crashes{receives}", receives=receives), [3, 17, 18, 40]
+    queue.put(range(50))
+    receive = {"QueueARN": queue.arn, "WaitTimeSeconds": 2}
+    while records := o.kinesis.receive_queue_records(**receive)["QueueRecords"]:
+        while records and int(records[0]["Data"]) not in bad:
+            queue.ack([records.pop(0)])
+        if records:
+            queue.release(records)
+    queue.has(o, waiting=0, in_flight=0, dead=len(bad), seconds=10)
+    assert numbers(queue.take(len(bad), "dead_letter_queue")) == bad
+
+
+def test_a_channel_is_replaced_without_a_gap(o):
+    on_demand(o, "replaced")
+    old, _ = start(o.kinesis, settings("replaced", seconds=900))
+    put(o, "replaced", numbered(40))
+    o.kinesis.delete_channel(ChannelARN=old)
+    _, group = start(o.kinesis, settings("successor", "replaced"))
+    shell(o, block("guides/channels", "group seek"), GROUP=group)
+    assert ns(o.rows("successor", 40)) == [*range(40)]
+
+
+def test_a_blocking_record_is_skipped(o):
+    o.stream("skipped"), put(o, "skipped", numbered(4, poison=0))
+    number = held(o, group := o.map("skipped", "handle"))["blocking"]["sequence_number"]
+    shell(o, block("operating/workers", "group seek"), GROUP=group, NUMBER=number)
+    assert ns(o.handled("skipped", 3)) == [1, 2, 3]
+
+
+def test_the_range_of_a_failure_is_read_again(o):
+    o.stream("orders"), put(o, "orders", numbered(6, poison=2))
+    o.map("orders", "handle", o.stream("failures"), BatchSize=2, MaximumRetryAttempts=0)
+    it = wait("the message", lambda: o.read("failures"))[0]["KinesisBatchInfo"]
+    bounds = {"START": it["startSequenceNumber"], "END": it["endSequenceNumber"]}
+    printed = shell(o, block("guides/lambda", "$END"), SHARD=it["shardId"], **bounds).stdout
+    assert ns(json.loads(row["data"]) for row in parse(printed)) == [2, 3]
+
+
+def test_records_that_were_set_aside_are_resent(o):
+    more = {"Prefix": "good/", "ErrorOutputPrefix": "errors/", "CompressionFormat": "GZIP"}
+    more["ProcessingConfiguration"] = processors("transform")
+    group = o.deliver("clicks", to_s3("clicks", **more))
+    put(o, "clicks", numbered(3, fail=1))
+    o.counts(group, delivered=2, set_aside=1)
+    o.process.kill()
+    update(o, "clicks", ExtendedS3DestinationUpdate={"ProcessingConfiguration": processors()})
+    o.process.start()
+    shell(o, block("guides/firehose", "rawData"), o.buckets / "clicks")
+    wait("the record", lambda: set(ns(o.rows("clicks", 3, "good/"))) == {0, 1, 2})
+
+
+def test_restarts_neither_postpone_a_buffer_nor_cut_a_backlog_into_pieces(o):
+    hints = {"IntervalInSeconds": 12, "SizeInMBs": 64}
+    o.deliver("restarted", to_s3("restarted", BufferingHints=hints))
+    o.process.kill()
+    o.put("restarted", [it | {"padding": "x" * 100_000} for it in numbered(40)])
+    o.process.start()
+
+    def restarted():
+        time.sleep(6)
+        o.process.restart()
+        return o.objects("restarted")
+
+    assert len(wait("an object", restarted, 40)) == 1 == len(o.rows("restarted", 40)) // 40
+    assert len(o.objects("restarted")) == 1
+
+
+def test_a_job_without_its_stream_looks_healthy_nowhere(o):
+    groups = o.deliver("orphan", to_s3("orphan")), o.map("orphan", "handle")
+    put(o, "orphan", numbered(1))
+    for group in groups:
+        o.counts(group, delivered=1)
+    o.kinesis.delete_stream(StreamName="orphan")
+    for _ in ("being deleted", "deleted"):
+        mapping = o.functions.get_event_source_mapping(UUID=groups[1].split(".")[1])
+        assert mapping["LastProcessingResult"].startswith("PROBLEM")
+        delivery = o.firehose.describe_delivery_stream(DeliveryStreamName="orphan")
+        assert "orphan" in delivery["DeliveryStreamDescription"]["FailureDescription"]["Details"]
+        for group in groups:
+            for words in ("status", "group list", f"group show {group}"):
+                assert re.search(f"{group}.*failing", shell(o, f"tristream {words} 2>&1").stdout)
+        wait("the deletion", lambda: "orphan" not in o.kinesis.list_streams()["StreamNames"])
