@@ -51,7 +51,7 @@ impl Inner {
     pub(super) async fn sample(&self, partner: NodeId) -> Option<Sample> {
         let (pair, term) = ([self.me, partner], self.leadership.borrow().term);
         if self.is_retired()
-            || self.is_stepping_down(term)
+            || (self.is_stepping_down(term) && !planted!(BarrierIgnoresVote))
             || self.has_ended.load(Ordering::Relaxed)
         {
             return None;
