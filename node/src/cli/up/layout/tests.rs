@@ -169,6 +169,7 @@ fn what_the_user_changed_in_the_settings_stays() {
 fn tuning_is_written_once_and_stands() {
     let dir = tempfile::tempdir().expect("a folder");
     let tuning = Tuning {
+        region: Some("eu-west-1".to_owned()),
         quotas: Some(Quotas::Off),
         account: Some("123456789012".to_owned()),
         allow_origin: Some(vec!["https://app.example".to_owned()]),
