@@ -63,11 +63,21 @@ impl<'a> Head<'a> {
         Box::pin(admit).await.map_err(|exception| refused(&exception))
     }
 
-    /// Admits a request that only looks at the cluster.
-    pub(super) async fn observe(self, name: &'static str) -> Result<Call, Answer> {
-        let call = self.admit(self.attempt(name, Class::Data), (None, TOKENS), OBSERVE).await?;
-        call.finish(|| serde_json::Value::Null, None);
-        Ok(call)
+    /// Admits a request that only looks at the cluster, and audits the response of `page`.
+    pub(super) async fn observe<F: Future<Output = Answer>>(
+        self,
+        name: &'static str,
+        page: impl FnOnce(Call) -> F,
+    ) -> Answer {
+        let call = match self.admit(self.attempt(name, Class::Data), (None, TOKENS), OBSERVE).await
+        {
+            Ok(call) => call,
+            Err(refused) => return refused,
+        };
+        let running = call.begin(|| serde_json::Value::Null);
+        let response = page(call.clone()).await;
+        running.finish(super::faults::error_code(&response));
+        response
     }
 }
 

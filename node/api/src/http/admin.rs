@@ -35,23 +35,19 @@ pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
             answer(StatusCode::METHOD_NOT_ALLOWED, Some(TEXT), "this page is read-only\n")
         });
     }
-    let name = match path {
-        "/healthz" | "/readyz" => None,
-        "/metrics" => Some("GetMetrics"),
-        QUEUES => Some("GetQueues"),
-        _ => Some("GetCluster"),
-    };
-    if let Some(name) = name
-        && let Err(refused) = head.observe(name).await
-    {
-        return Some(refused);
-    }
     Some(match path {
         "/healthz" => answer(StatusCode::OK, Some(TEXT), "ok\n"),
         "/readyz" => ready(server, uri.query().unwrap_or_default()).await,
-        "/metrics" => answer(StatusCode::OK, Some(OPEN_METRICS), server.metrics.encode()),
-        QUEUES => server.console.as_ref()?.queues().await,
-        _ => cluster(server).await,
+        "/metrics" => {
+            let page =
+                |_| async { answer(StatusCode::OK, Some(OPEN_METRICS), server.metrics.encode()) };
+            head.observe("GetMetrics", page).await
+        }
+        QUEUES => {
+            let site = server.console.as_ref()?;
+            head.observe("GetQueues", |_| site.queues()).await
+        }
+        _ => head.observe("GetCluster", |_| cluster(server)).await,
     })
 }
 

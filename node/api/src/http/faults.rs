@@ -139,14 +139,12 @@ where
     if rest.is_empty() && (method == Method::GET || method == Method::HEAD) {
         let has_token =
             headers.contains_key(AUTHORIZATION) && control.refusal(None, headers).is_none();
-        if !has_token && let Err(refused) = head.observe("ListFaults").await {
-            return refused;
-        }
         let mut listing = json!({ "faults": control.faults.list_all() });
         if let Some(host) = control.faults.host() {
             listing["process"] = host.describe();
         }
-        return told(StatusCode::OK, &listing);
+        let page = told(StatusCode::OK, &listing);
+        return if has_token { page } else { head.observe("ListFaults", |_| async { page }).await };
     }
     // Browsers add this header to every such request of a page.
     if headers.contains_key(ORIGIN) {

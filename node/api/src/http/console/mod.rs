@@ -141,20 +141,21 @@ impl Site {
         if question == "session" {
             return open_session(head).await;
         }
-        let call = head.observe("GetConsole").await?;
-        if question == "token" {
-            let token = if call.is_enforced() {
-                String::new()
-            } else {
-                self.guard.token(head).map_err(forbidden)?
-            };
-            return Ok(told(StatusCode::OK, &json!({ "token": token })));
-        }
-        let query = head.parts.uri.query().unwrap_or_default();
-        let lag = self.lag.borrow().clone();
-        Ok(self
-            .work(|console| questions::answer(Observer::new(console, &call), lag, question, query))
-            .await)
+        let page = |call: Call| async move {
+            if question == "token" {
+                let token =
+                    if call.is_enforced() { Ok(String::new()) } else { self.guard.token(head) };
+                return token
+                    .map_or_else(forbidden, |it| told(StatusCode::OK, &json!({ "token": it })));
+            }
+            let query = head.parts.uri.query().unwrap_or_default();
+            let lag = self.lag.borrow().clone();
+            self.work(|console| {
+                questions::answer(Observer::new(console, &call), lag, question, query)
+            })
+            .await
+        };
+        Ok(head.observe("GetConsole", page).await)
     }
 
     fn refusal(&self, head: Head<'_>, is_fault: bool) -> Option<(StatusCode, String)> {
@@ -175,17 +176,14 @@ impl Site {
                     .await
                     .map(|()| told(StatusCode::OK, &json!({})))
             };
-            let running = call.begin(|| Value::Null);
+            let running = call.begin(|| super::faults::parameters(body));
             let response = self.work(fault).await;
             running.finish(error_code(&response));
             return Ok(response);
         }
         let attempt = head.attempt("ConsoleChange", Class::Change);
         let call = head.admit(attempt, (Some(body), TOKENS), OBSERVE).await?;
-        let change: Change = match parsed(body) {
-            Ok(change) => change,
-            Err(invalid) => return Err(self.work(|_| std::future::ready(Err(invalid))).await),
-        };
+        let change: Change = parsed(body).map_err(|why| invalid(&call, &why))?;
         let (action, stream) = change.permission();
         let parameters = json!({"action": action, "streamName": stream});
         call.permit(&[Need::of_stream(action, stream)]).await.map_err(|it| refused(&it))?;
@@ -209,6 +207,13 @@ impl Site {
         let Ok(_permit) = self.requests.try_acquire() else { return no_body(body::Refusal::Busy) };
         work(console).await.unwrap_or_else(|why| error(status(&why), &why.to_string()))
     }
+}
+
+/// Audits and refuses a request whose body is invalid.
+fn invalid(call: &Call, why: &Error) -> Answer {
+    let response = error(StatusCode::BAD_REQUEST, &why.to_string());
+    call.finish(|| Value::Null, error_code(&response));
+    response
 }
 
 /// The right of a `call` that was admitted to change faults.

@@ -23,8 +23,7 @@ impl Site {
     pub(super) async fn probe(&self, head: Head<'_>, body: &Bytes) -> Result<Answer, Answer> {
         let attempt = head.attempt(NAME, Class::Change);
         let call = head.admit(attempt, (Some(body), TOKENS), OBSERVE).await?;
-        let probe: Probe =
-            parsed(body).map_err(|why| error(StatusCode::BAD_REQUEST, &why.to_string()))?;
+        let probe: Probe = parsed(body).map_err(|why| super::invalid(&call, &why))?;
         if !is_from_node(&call) {
             let need = Need::of_stream("kinesis:PutRecord", probe.stream());
             call.permit(&[need]).await.map_err(|it| refused(&it))?;
