@@ -16,7 +16,7 @@ use tristream_proto::wire;
 use tristream_state::metadata::Stream;
 use tristream_state::shard;
 
-use super::tips::{CHECK_EVERY, Tip, TipWatch};
+use super::tips::{AGE_MAX, CHECK_EVERY, Tip, TipWatch};
 use super::{Feed, PORTION_RECORDS, Portion, Portions, Progress, current};
 use crate::router::remote_reads::Remote;
 use crate::router::{Error, Router};
@@ -174,6 +174,8 @@ impl Lasting {
             read => read?,
         };
         let Remote { mut page, is_stale, .. } = read;
+        // On a narrow link, a confirmation can be out of date when it arrives.
+        page.at_tip &= page.at_end || confirmed.is_some() || began.elapsed() < AGE_MAX;
         self.confirmed_there = (page.at_tip && !is_stale).then(|| confirmed.unwrap_or(began));
         page.next = self.position.max(page.next);
         self.position = page.next;

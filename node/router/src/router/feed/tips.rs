@@ -16,7 +16,7 @@ use tristream_proto::domain::GroupId;
 
 use crate::router::Router;
 
-/// The pause after a check that a quorum has confirmed.
+/// The time between the beginnings of two checks, if a quorum has confirmed the first.
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The pause after a check that no quorum has confirmed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -24,8 +24,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CONFIRM_TIME: Duration = Duration::from_secs(1);
 /// How long the replica may take to apply a confirmed entry.
 const CATCH_UP_TIME: Duration = Duration::from_millis(400);
-/// A check older than this is ignored. That happens, for example, after the process was paused.
-const AGE_MAX: Duration = Duration::from_secs(4);
+/// A check older than this is ignored, so a lag of 0 misses no record that was acknowledged earlier.
+pub(super) const AGE_MAX: Duration = Duration::from_millis(2_500);
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,12 +100,14 @@ impl Router {
         loop {
             let began = Instant::now();
             let tip = self.check_tip(group).await;
+            let tip = if began.elapsed() < AGE_MAX { tip } else { Tip::Unconfirmed };
+            let rest = CHECK_EVERY.saturating_sub(began.elapsed());
             checks.last.send_replace(Some((began, tip)));
             tokio::select! {
                 biased;
                 () = checks.last.closed() => {}
                 () = checks.wanted.notified() => {}
-                () = sleep(if tip == Tip::Unconfirmed { RETRY_PAUSE } else { CHECK_EVERY }) => {}
+                () = sleep(if tip == Tip::Unconfirmed { RETRY_PAUSE } else { rest }) => {}
             }
             let mut all = self.inner.tips.checks.lock();
             if checks.last.is_closed() {
