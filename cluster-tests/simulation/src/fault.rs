@@ -37,6 +37,8 @@ pub enum Fault {
     Delay { node: usize, up_to: u64, lasts: u64 },
     /// Messages to and from a node take at least this long, as if its zone were far away.
     SlowZone { node: usize, at_least: u64, lasts: u64 },
+    /// The same, except that its clients stay near. Only scripts have it.
+    SlowLinks { node: usize, at_least: u64, lasts: u64 },
     /// Messages between any two nodes take this long.
     SlowEverywhere { at_least: u64, lasts: u64 },
     /// The link to `peer`, or each link to another node, carries so many kbit/s in each direction.
@@ -262,6 +264,7 @@ impl Fault {
             Fault::Bridge { .. } => "bridge",
             Fault::Delay { .. } => "delay",
             Fault::SlowZone { .. } => "slow_zone",
+            Fault::SlowLinks { .. } => "slow_links",
             Fault::SlowEverywhere { .. } => "slow_everywhere",
             Fault::NarrowLink { .. } => "narrow_link",
             Fault::NarrowEverywhere { .. } => "narrow_everywhere",
@@ -312,6 +315,7 @@ impl Fault {
             | Fault::Isolate { node, .. }
             | Fault::Delay { node, .. }
             | Fault::SlowZone { node, .. }
+            | Fault::SlowLinks { node, .. }
             | Fault::Backlog { node, .. }
             | Fault::Loss { node, .. }
             | Fault::SlowSync { node, .. }

@@ -57,6 +57,9 @@ impl Cluster {
                 self.after(lasts, Undo::Latency(node));
                 self.runs(node)
             }
+            Fault::SlowLinks { node, at_least, lasts } => {
+                self.limit_links([Some(node), None], Limit::DelayMs(at_least), lasts)
+            }
             Fault::SlowEverywhere { at_least, lasts } => {
                 self.limit_links(ALL_LINKS, Limit::DelayMs(at_least), lasts)
             }

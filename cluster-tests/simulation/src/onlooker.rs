@@ -226,7 +226,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         Fault::Delay { node, up_to, lasts } => {
             on(Slow, node, lasts, &format!("is up to {up_to} ms away"))
         }
-        Fault::SlowZone { node, at_least, lasts } => {
+        Fault::SlowZone { node, at_least, lasts } | Fault::SlowLinks { node, at_least, lasts } => {
             on(Slow, node, lasts, &format!("is {at_least} ms away"))
         }
         Fault::SlowEverywhere { at_least, lasts } => {
