@@ -114,6 +114,7 @@ impl Recording {
     /// The shards of the stream, as a node describes them.
     pub(super) fn shards(&mut self, stream: &StreamDescription) -> anyhow::Result<()> {
         let shards = stream.map.shards().iter().map(Shard::from).collect();
+        self.writer.note(Note::Stream { created_ms: stream.created.0 })?;
         self.write(Event::Shards { shards })
     }
 }

@@ -21,6 +21,11 @@ pub enum Note {
         /// The value of the setting, such as `quorum-fsync`.
         durability: String,
     },
+    /// Tells the stream from others of its name.
+    Stream {
+        /// When it was created, in milliseconds since 1970.
+        created_ms: u64,
+    },
     /// The cluster delays every message between its zones.
     ZoneDelay {
         /// The delay in each direction, in milliseconds.

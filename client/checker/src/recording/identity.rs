@@ -1,7 +1,8 @@
 //! Refuses recordings of streams that only share a name.
 //!
 //! A sequence number includes the second in which its shard was created, and the shards without parents were all created
-//! with their stream. So the recordings of any program and any version show which stream they mean.
+//! with their stream. So the recordings of any program and any version show which stream they mean. A note of the
+//! stream's creation also tells of an empty one.
 //!
 //! Invariant: a known child is never compared, because the cluster could be at fault for its numbers.
 
@@ -23,7 +24,12 @@ pub(super) fn check(recording: &Recording) -> anyhow::Result<()> {
         }
     }
     let mut firsts = HashMap::new();
+    let mut first_note = None;
     for place in &recording.lines {
+        if let Event::Note(Note::Stream { created_ms }) = place.line.event {
+            let (first, known) = *first_note.get_or_insert((place, created_ms));
+            compare(recording, [first, place], known.abs_diff(created_ms).div_ceil(1_000))?;
+        }
         let Some((shard, second)) = creation(place) else { continue };
         // A shard that is on no list can only be compared with itself.
         let unlisted = match has_parents.get(shard) {
@@ -32,16 +38,25 @@ pub(super) fn check(recording: &Recording) -> anyhow::Result<()> {
             None => Some(shard),
         };
         let (first, known) = *firsts.entry(unlisted).or_insert((place, second));
-        ensure!(
-            known == second,
-            "{} and {} are of two different streams named {}, which were created {} s apart. A \
-             recording is appended to, so use new files after you recreate a stream or its cluster",
-            recording.at(first),
-            recording.at(place),
-            recording.stream,
-            known.abs_diff(second)
-        );
+        compare(recording, [first, place], known.abs_diff(second))?;
     }
+    Ok(())
+}
+
+fn compare(
+    recording: &Recording,
+    [first, place]: [&Place; 2],
+    seconds_apart: u64,
+) -> anyhow::Result<()> {
+    ensure!(
+        seconds_apart == 0,
+        "{} and {} are of two different streams named {}, which were created {} s apart. A \
+             recording is appended to, so use new files after you recreate a stream or its cluster",
+        recording.at(first),
+        recording.at(place),
+        recording.stream,
+        seconds_apart
+    );
     Ok(())
 }
 

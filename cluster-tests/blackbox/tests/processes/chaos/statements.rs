@@ -81,6 +81,8 @@ async fn streams_that_only_share_a_name_are_refused() -> anyhow::Result<()> {
     run(&cluster, "stream delete chaos", 0).await?;
     let create = async || Ok(run(&cluster, "stream create chaos --shards 1 --wait", 0).await.ok());
     admin::wait("the new stream", PROCESS_LIMIT, create).await?;
+    run(&cluster, READ, 0).await?;
+    has_all(&run(&cluster, "verify h.jsonl", 2).await?[1], &["two different streams"])?;
     for line in ["put chaos new --history h.jsonl", READ] {
         run(&cluster, line, 0).await?;
     }
