@@ -3,6 +3,7 @@
 //! Invariant: a file gets its rank when it is first seen with content, and is read only after every older file has been
 //! read to its end since then. So the lines of a writer stay in order when it moves to a new file.
 
+mod discovery;
 mod rotations;
 
 use std::cmp::Reverse;
@@ -362,64 +363,6 @@ impl Files {
         self.report_unsent(&rotated);
     }
 
-    /// Appends the new and the truncated files that have content, oldest first. They appeared after `earlier`.
-    fn discover(&mut self, at_end: bool, earlier: u64, now: u64) {
-        let intact = self.tails.values().filter(|tail| !tail.is_truncated);
-        let known: BTreeSet<Identity> = intact.map(|tail| tail.cursor.identity).collect();
-        let mut new: Vec<_> = (self.listing.files.iter())
-            .filter(|(identity, (_, (length, _)))| *length > 0 && !known.contains(identity))
-            .map(|(id, (path, seen))| (seen.1, Reverse(generation(path)), *id, path.clone(), *seen))
-            .collect();
-        new.sort();
-        for (_, _, identity, path, seen) in new {
-            // The former pattern cannot have missed a file that was last written before the first run.
-            let is_older = self.former.as_ref().is_some_and(|former| !former.matches(&path))
-                && seen.1 / 1_000_000 <= self.listing.since
-                && self.departed.values().all(|it| it.identity != identity);
-            if is_older {
-                notice(format!(
-                    "{} predates the first run, so only its new lines are sent",
-                    path.display()
-                ));
-            }
-            match Tail::new((identity, &path, seen), at_end || is_older, now) {
-                Ok(mut tail) => {
-                    tail.changed = tail.changed.max(earlier);
-                    if generation(&path) > 0 {
-                        tail.rotate(now);
-                    }
-                    tail.cursor.is_skipped = self.is_compressed_copy(&path);
-                    self.adopt(&mut tail, now);
-                    self.recall(&mut tail, now);
-                    self.suspects.insert(self.next, None);
-                    self.insert(self.next, tail);
-                    self.next += 1;
-                }
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    self.is_stale = true;
-                    return;
-                }
-                Err(error) => self.report(&path, &error),
-            }
-        }
-    }
-
-    /// Lets a file that has returned to the pattern continue where it was left.
-    fn recall(&mut self, tail: &mut Tail, now: u64) {
-        let identity = tail.cursor.identity;
-        let found = self
-            .departed
-            .extract_if(.., |_, it| it.identity == identity && it.truncated.is_none())
-            .next();
-        let Some((rank, cursor)) = found else { return };
-        self.touched.insert(rank);
-        let old = Tail::resume(cursor, now);
-        if !tail.continues(&old.cursor) || tail.inherit(&old, old.cursor.length, now).is_err() {
-            let what = "it has returned but may have changed, so it is sent whole";
-            metrics::report(&self.metrics.repeated_files, &tail.path, what);
-        }
-    }
-
     /// Tells the truncated files that have content again, and their copies, what was known before.
     fn recall_truncated(&mut self) {
         let truncated = self.departed.iter().filter(|it| it.1.truncated.is_some());
@@ -606,10 +549,4 @@ impl Files {
 /// Whether a file is so new that its original, if it has one, may be about to be truncated or replaced.
 fn may_be_copying(tail: &Tail, now: u64) -> bool {
     now < (tail.changed + QUIET_MILLIS).min(tail.found + COPY_WAIT_MILLIS)
-}
-
-/// The number of rotations that a name such as `app.log.2` shows.
-fn generation(path: &Path) -> u16 {
-    let suffix = path.extension().and_then(|it| it.to_str()).filter(|it| it.len() <= 3);
-    suffix.and_then(|it| it.parse().ok()).unwrap_or(0)
 }
