@@ -33,7 +33,7 @@ A, B = "1" * 12, "2" * 12
 @pytest.fixture(scope="module")
 def s(root):
     port = free_ports()
-    flags = ["--secure", "--audit-data-calls", "--enable-faults", "--endpoint-port", port]
+    flags = ["--secure", "--enable-faults", "--endpoint-port", port]
     with Cluster(root / "permissions", *flags) as c:
         c.port = port
         c.allow()

@@ -24,7 +24,8 @@ fn has_succeeded(door: &Door, said: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_operation_is_audited_once_with_its_outcome_and_resource() -> Result<()> {
     let mut options = secured::options(true);
-    options.up_arguments.extend(["--enable-faults", "--audit-data-calls"].map(String::from));
+    options.up_arguments.push("--enable-faults".to_owned());
+    options.variables.push(("TRISTREAM_AUDIT_DATA_CALLS", "1"));
     let mut cluster = Cluster::start(options).await?;
     let (doors, grpc) = (doors(&cluster, "target").await?, Grpc::over_tls(&cluster).await?);
     let mut expected = Vec::new();
@@ -46,9 +47,12 @@ async fn every_operation_is_audited_once_with_its_outcome_and_resource() -> Resu
         let event: Value = serde_json::from_str(line)?;
         let Some(user) = event["userIdentity"]["userName"].as_str() else { continue };
         let name = event["eventName"].as_str().unwrap();
-        let is_of_stream = doors.iter().any(|it| it.name == name && it.is_of_stream)
-            && !["lambda.amazonaws.com", "monitoring.amazonaws.com"]
-                .contains(&event["eventSource"].as_str().unwrap());
+        // Some operations of other services are named like one of Kinesis.
+        let mut namesakes = doors.iter().filter(|it| it.name == name).map(|it| it.is_of_stream);
+        let is_of_stream = match event["eventSource"].as_str().unwrap() {
+            "kinesis.amazonaws.com" => namesakes.any(|it| it),
+            _ => namesakes.all(|it| it),
+        };
         assert!(!is_of_stream || event["resources"].to_string().contains("/target"), "{line}");
         let outcome = (user.to_owned(), name.to_owned(), event["errorCode"].is_null());
         for _ in 0..event["additionalEventData"]["count"].as_u64().unwrap() {
