@@ -215,7 +215,11 @@ impl Client {
         };
         let answer = self
             .ask(Policy::Always, |mut node| {
-                let request = request.clone();
+                let mut request = tonic::Request::new(request.clone());
+                // The node may then respond with the full name of a stream that another account shares.
+                if meant.is_none() {
+                    request.metadata_mut().insert("tristream-first-description", 1u16.into());
+                }
                 async move {
                     let answer = answer(node.describe_stream(request).await)?;
                     accepted(answer.refusal.clone())?;

@@ -67,6 +67,13 @@ def names(c):
     return {it["name"] for it in json.loads(c.cli("stream", "list", "--json"))["streams"]}
 
 
+def share(c, name):
+    actions = ["kinesis:PutRecords", "kinesis:ListShards", "kinesis:GetRecords", "tristream:*"]
+    shared = allow(actions, Principal={"AWS": A}, Resource=[c.arn(name), c.arn(f"{name}/group/*")])
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [shared]})
+    c.kinesis.put_resource_policy(ResourceARN=c.arn(name), Policy=policy)
+
+
 def audited(c, name, *texts):
     def found():
         log = [it for file in c.data.glob("az-*/audit/audit.jsonl") for it in lines(file)]
@@ -94,10 +101,7 @@ def test_a_plain_name_prefers_the_callers_stream_and_a_full_name_is_exact(s, pre
     for owner in owners:
         s.stream(full(owner, name))
     if ACCOUNT in owners:
-        actions = ["kinesis:PutRecords", "kinesis:ListShards"]
-        shared = allow(actions, Principal={"AWS": A}, Resource=s.arn(name))
-        policy = json.dumps({"Version": "2012-10-17", "Statement": [shared]})
-        s.kinesis.put_resource_policy(ResourceARN=s.arn(name), Policy=policy)
+        share(s, name)
     meanings = {name: [A, ACCOUNT], full(A, name): [A], full(ACCOUNT, name): [ACCOUNT]}
     for n, (spelling, choices) in enumerate(meanings.items()):
         owner = next((it for it in choices if it in owners), None)
@@ -105,6 +109,16 @@ def test_a_plain_name_prefers_the_callers_stream_and_a_full_name_is_exact(s, pre
         assert (done.returncode == 0) == bool(owner) and B not in done.stderr, done.stderr
         expected.get(owner, []).append(n)
     assert {owner: s.read(full(owner, name)) for owner in owners} == expected
+
+
+def test_a_group_stays_on_a_shared_stream_beside_a_namesake(s):
+    s.stream("shared"), share(s, "shared"), s.put("shared", ["first"])
+    words = ["tail", "shared", "--group", "g", "--from", "trim-horizon", "--raw"]
+    with s.spawn("member", *words, **s.team) as tail:
+        wait("the record", lambda: tail.is_alive() and "first" in lines(tail.log))
+        s.stream(full(A, "shared"))
+        s.cli("stream", "split", "shared", "0", "--wait"), s.put("shared", ["second"])
+        wait("the next record", lambda: "second" in lines(tail.log), 20)
 
 
 def test_commands_follow_a_rotation_and_report_a_stale_authority(root):

@@ -232,7 +232,8 @@ pub(crate) fn say_meant(name: &StreamName, meant: &StreamName) {
 }
 
 async fn delete(client: &Client, name: &StreamName) -> anyhow::Result<()> {
-    let meant = meant(client, name).await?;
+    // With a key, the stream is the caller's own, and describing it would need another right.
+    let meant = if client.access().is_some() { name.clone() } else { meant(client, name).await? };
     client.delete_stream(name).await?;
     screen::say(format!("stream {meant} is being deleted"));
     Ok(())

@@ -167,6 +167,14 @@ async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
     let users = Vec::from_iter(listing.0.users.iter().filter(has_it));
     let shared = users.first().filter(|first| users.iter().all(|it| it.account == first.account));
     let document = args.document(shared.map_or(&listing.0.account, |user| &user.account))?;
+    if let Some(User { account, .. }) = shared
+        && args.file.is_none()
+        && document != args.document(&listing.0.account)?
+    {
+        screen::say(format!(
+            "the policy names the stream in account {account}, like its users; for a shared stream, give ACCOUNT/REGION/NAME"
+        ));
+    }
     let parsed = Policy::parse(&document, Kind::Identity)
         .map_err(|why| anyhow!("the policy is invalid: {}", screen::harmless(&why.to_string())))?;
     args.attach.iter().try_for_each(|user| listing.user(user).map(drop))?;

@@ -35,7 +35,7 @@ use self::budget::{Budgeted, Encoded};
 use self::put_checks::{
     Routed, check_records, explained, find_shard, not_stored, settings_allow, valid,
 };
-use super::access::streams::{Age, DESCRIBE, Streams};
+use super::access::streams::{Age, DESCRIBE, Streams, exact_name};
 use super::access::{Grant, Locked};
 use super::status;
 
@@ -88,11 +88,14 @@ impl ClientService {
         &self,
         grant: &Grant,
         request: &wire::DescribeStreamRequest,
+        is_first: bool,
     ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
         let age = Age::Since(MapVersion(request.map_version_min), DESCRIBE_MAP_TIME);
         let (router, stream) =
             self.streams.find((grant, DESCRIBE), &request.name, age).await?.resource;
-        let full_name = self.streams.full_name(grant, &router.view(), &stream);
+        // A client that has resolved the name before, or that does not say, would take another spelling for another stream.
+        let exact = if is_first { exact_name(grant, &stream.name) } else { stream.name.clone() };
+        let full_name = exact.scope().map(|_| exact.to_string()).unwrap_or_default();
         Ok((wire::Stream { full_name, ..describe(&router, &stream) }, nodes(&router)))
     }
 
@@ -214,8 +217,9 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::DescribeStreamRequest>,
     ) -> Result<Response<wire::DescribeStreamResponse>, Status> {
+        let is_first = request.metadata().contains_key("tristream-first-description");
         let (grant, request) = (Grant::of(&request), request.into_inner());
-        let described = grant.audit(self.describe(&grant, &request).await);
+        let described = grant.audit(self.describe(&grant, &request, is_first).await);
         let asked = request.name;
         Ok(Response::new(match described {
             Ok((stream, nodes)) => {

@@ -19,6 +19,7 @@ use tristream_router::consumer_groups::{
 use tristream_router::router::Error;
 
 use super::access::groups::Claim;
+use super::access::streams::exact_name;
 use super::access::{Grant, Locked};
 use super::status;
 
@@ -84,7 +85,7 @@ impl GroupService {
             let mut event = wire::MemberEvent::default();
             tokio::select! {
                 biased;
-                next = session.next() => event.assignment = Some(assignment(next?)),
+                next = session.next() => event.assignment = Some(assignment(grant, next?)),
                 last = &mut gap => {
                     event.expired_unread = last.to_string();
                     gap.set(groups.untold_gap(member));
@@ -188,7 +189,10 @@ fn bounds(bounds: &wire::BatchBounds) -> Result<Bounds, Error> {
     Ok(Bounds { position: number(&bounds.position)?, upto })
 }
 
-fn assignment(Assignment { cluster, stream, instance, shards }: Assignment) -> wire::Assignment {
+fn assignment(
+    grant: &Grant,
+    Assignment { cluster, stream, instance, shards }: Assignment,
+) -> wire::Assignment {
     let lease = |Held { shard, lease, is_recalled }| {
         let (upto, count) = lease.upto.map(|(upto, n)| (upto.to_string(), n)).unwrap_or_default();
         wire::ShardLease {
@@ -201,7 +205,7 @@ fn assignment(Assignment { cluster, stream, instance, shards }: Assignment) -> w
     };
     wire::Assignment {
         cluster,
-        stream: stream.into(),
+        stream: exact_name(grant, &stream).into(),
         instance,
         leases: shards.into_iter().map(lease).collect(),
     }

@@ -1,7 +1,7 @@
 //! Finds the stream that a native caller means by a name, and checks the caller's right to it.
 //!
 //! Invariants: a full name is exact. For a plain name the caller's own stream wins, and a stream that the caller may neither
-//! use nor see counts as absent. With a key, a deletion never falls back to another account.
+//! use nor see counts as absent. On a secured cluster, a deletion never falls back to another account.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,13 +77,20 @@ impl Streams {
         let mut found = match (age, meant(&view)) {
             (Age::Confirmed, _) => router.confirmed_view().await.map(|view| meant(&view)),
             (_, Some(stream)) if !is_fallback(&stream) => Ok(Some(stream)),
+            // A caller that has a shard map has chosen its stream before.
+            (Age::Since(MapVersion(1..), _), Some(stream)) => Ok(Some(stream)),
             // Another node may have just created the caller's own stream.
             _ => {
                 let fresh = router.fresh_view().await;
                 meant(&fresh.view).map_or_else(|| fresh.find(&own), |stream| Ok(Some(stream)))
             }
         };
-        let mut hint = String::new();
+        let mut hint = match name.scope().is_none() && own != name {
+            true => {
+                " in your account; a shared stream needs a grant, so try its full name".to_owned()
+            }
+            false => String::new(),
+        };
         if let (Ok(Some(stream)), Some(call)) = (&found, grant.call())
             && is_fallback(stream)
         {
@@ -91,7 +98,7 @@ impl Streams {
             let (owner, region) = stream.name.scope().unwrap_or(home);
             if !allows(action) && !allows(DESCRIBE) {
                 found = Ok(None);
-            } else if action == DELETE && Some(owner) != account {
+            } else if action == DELETE && call.is_enforced() && Some(owner) != account {
                 hint = format!(
                     ", so nothing was deleted; another account's stream needs its full name, {owner}/{region}/{name}"
                 );
@@ -104,15 +111,17 @@ impl Streams {
         let stream = found.map_err(|error| status::of_router(&error))?.ok_or_else(missing)?;
         Ok(permit.of((router, stream)))
     }
+}
 
-    /// The name that a client must resend, if the plain one could come to mean another stream for this caller.
-    pub(in crate::rpc) fn full_name(&self, grant: &Grant, view: &View, of: &Stream) -> String {
-        let (owner, region) = of.name.scope().unwrap_or(self.home(view));
-        match of.name.scope().is_some() || account(grant).is_some_and(|it| it != owner) {
-            true => format!("{owner}/{region}/{}", of.name.plain()),
-            false => String::new(),
-        }
-    }
+/// The name that a client must resend, because for a caller of another account the plain one could come to mean its own
+/// stream.
+pub(in crate::rpc) fn exact_name(grant: &Grant, name: &StreamName) -> StreamName {
+    let qualified = grant.call().filter(|_| name.scope().is_none()).and_then(|call| {
+        let view = call.guard().view();
+        let (owner, region) = call.guard().home(&view);
+        name.within(owner, region).filter(|_| account(grant).is_some_and(|it| it != owner))
+    });
+    qualified.unwrap_or_else(|| name.clone())
 }
 
 /// The account of the caller's key.
