@@ -71,6 +71,28 @@ def test_a_wider_pattern_sends_exactly_the_skipped_lines(o, place, rotations, ha
     assert {it["partition_key"] for it in records} == {str(log)}
 
 
+@pytest.mark.parametrize("name", ["web$w-$n.log", "web$w.log.$n"])
+@pytest.mark.parametrize("then", [":", "gzip"])
+@pytest.mark.parametrize("first", ["echo first $w", ":"])
+@pytest.mark.parametrize("rotations", [1, 3])
+def test_a_run_fails_exactly_if_it_skips_a_rotation(o, place, name, then, first, rotations):
+    o.stream(place.name)
+    script = f"""
+        for w in 1 2 10; do {first} >web$w.log; done
+        tristream agent {place.name} web1.log --once
+        for n in $(seq {rotations}); do for w in 1 2 10; do
+            sleep 0.02; mv web$w.log {name}; echo line $w $n >web$w.log; {then} {name}
+        done; done
+        tristream agent {place.name} web1.log --once || echo the run failed
+        tristream tail {place.name} --from trim-horizon --no-follow
+    """
+    done = shell(o, script, place)
+    is_complete = done.stdout.count("line 1 ") == rotations
+    assert ("the run failed" not in done.stdout) == is_complete, done.stderr
+    assert is_complete or rotations > 1
+    assert "web2" not in done.stderr and "web10" not in done.stderr
+
+
 def test_the_agent_resends_but_refuses_a_misspelled_former_pattern(o, place):
     o.stream("logs"), append(place / "app.log", 0)
     shell(o, "tristream agent logs app.log --once", place)

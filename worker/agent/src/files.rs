@@ -236,6 +236,7 @@ impl Files {
                 }
                 Ok(Read::Skipped(why)) => {
                     if !std::mem::replace(&mut tail.cursor.is_skipped, true) {
+                        self.has_unsent |= !self.listing.matches(&tail.path);
                         self.metrics.skipped_files.inc();
                         notice(format!("{} is skipped: {why}", tail.path.display()));
                     }

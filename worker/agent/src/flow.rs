@@ -52,7 +52,12 @@ impl Flow {
         let checkpoint = directory.file(&settings.name());
         let loaded = State::load(&checkpoint)?;
         let is_first = loaded.is_none();
-        settings.former.take_if(|_| is_first);
+        if settings.former.take_if(|_| is_first).is_some() {
+            notice(format!(
+                "the former pattern has no checkpoint at {}, so this is a first run; to continue an earlier one, use its configuration file or its --state",
+                checkpoint.display()
+            ));
+        }
         let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
         let mut files = Files::new(&settings, &state, metrics.clone(), now);
         let at_end = is_first && settings.position == Position::End;

@@ -201,22 +201,42 @@ impl Files {
     pub(super) fn report_unsent(&mut self, rotated: &[(PathBuf, Metadata)]) {
         let form = |path: &Path| without(path, |it| it.is_ascii_digit());
         let letters = |path: &Path| without(path, |it| !it.is_alphabetic());
+        let next = |path: &Path| {
+            path.metadata().ok().and_then(|it| Identity::of(&it).created()).unwrap_or(u64::MAX)
+        };
         let mut gaps = BTreeMap::<_, Vec<_>>::new();
         for (former, file) in rotated {
             let name = self.rotations.renamed.iter().find(|it| it.1.0 == Identity::of(file));
-            let next = former.metadata().ok().and_then(|it| Identity::of(&it).created());
-            let gap = (stamp(file).1, self.held(former), next.unwrap_or(u64::MAX));
+            let gap = (former, stamp(file).1, self.held(former), next(former));
             gaps.entry(name.map_or_else(|| letters(former), |it| form(it.0)))
                 .or_default()
                 .push(gap);
         }
-        let directories = BTreeSet::from_iter(rotated.iter().filter_map(|it| it.0.parent()));
+        // The rotated file cannot be compared if it was empty, or has been compressed or deleted.
+        let compared = BTreeSet::from_iter(rotated.iter().map(|it| &it.0));
+        for (former, evidence) in &self.rotations.wanted {
+            if matches!(evidence, Evidence::Replaced | Evidence::Deleted)
+                && !compared.contains(former)
+            {
+                let known = self.rotations.scanned.max(self.listing.since).max(self.held(former));
+                gaps.entry(letters(former)).or_default().push((
+                    former,
+                    known.saturating_mul(1_000_000),
+                    known,
+                    next(former),
+                ));
+            }
+        }
+        let directories = BTreeSet::from_iter(gaps.keys().filter_map(|it| it.parent()));
+        let mut unsent = Vec::new();
         for entry in directories.into_iter().flat_map(Path::read_dir).flatten().flatten() {
             let Ok(file) = entry.metadata() else { continue };
             let (path, identity) = (entry.path(), Identity::of(&file));
-            let is_within = |&(modified, held, next): &(u64, u64, u64)| {
+            let is_within = |&(former, modified, held, next): &(&PathBuf, u64, u64, u64)| {
                 let is_timely = |it: u64| it >= held && (it <= next || gzip::is_named(&path));
-                stamp(&file).1 >= modified && identity.created().is_none_or(is_timely)
+                stamp(&file).1 >= modified
+                    && identity.created().is_none_or(is_timely)
+                    && keeps_number(former, &path)
             };
             let names = [form(&path), letters(&path)];
             if file.is_file()
@@ -226,11 +246,14 @@ impl Files {
                 && !self.knows(identity)
                 && !self.is_compressed_copy(&path)
             {
-                let what = "it is not sent; if it is a rotated log, widen the pattern to match it, and \
-                            name the first pattern in formerFilePattern or --former-file-pattern";
-                self.has_unsent = true;
-                metrics::report(&self.metrics.missing_files, &path, what);
+                unsent.push(path);
             }
+        }
+        for path in unsent {
+            let what = "it is not sent; if it is a rotated log, widen the pattern to match it, and \
+                        name the first pattern in formerFilePattern or --former-file-pattern";
+            self.has_unsent = true;
+            metrics::report(&self.metrics.missing_files, &path, what);
         }
     }
 
@@ -318,6 +341,16 @@ impl Files {
             held.insert(tail.path.clone(), time.saturating_sub(SLACK_MILLIS).max(created));
         }
     }
+}
+
+/// Whether a path has the numbers in the stem of a former one: `web1.log` is rotated to neither `web2.log.1` nor `web10.log.1`.
+fn keeps_number(former: &Path, path: &Path) -> bool {
+    let [stem, name] =
+        [former.file_stem(), path.file_name()].map(|it| it.unwrap_or_default().to_string_lossy());
+    let is_digit = |it: char| it.is_ascii_digit();
+    let is_whole =
+        |(_, rest): (&str, &str)| !(stem.ends_with(is_digit) && rest.starts_with(is_digit));
+    !stem.contains(is_digit) || name.split_once(&*stem).is_some_and(is_whole)
 }
 
 /// A path without `.gz` and without some characters in its name.
