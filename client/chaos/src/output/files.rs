@@ -45,8 +45,10 @@ impl Report {
             all_puts: true,
             expires: false,
         };
-        let failures = self.failures.iter().chain(&self.inconclusive);
-        let failures = failures.map(|what| Note::Failed { what: what.clone() });
+        let failures = self.failures.iter().cloned();
+        let failures =
+            failures.chain(self.inconclusive.iter().map(|why| format!("inconclusive: {why}")));
+        let failures = failures.map(|what| Note::Failed { what });
         failures.chain(self.losses.notes()).chain([Note::Run(head)])
     }
 

@@ -182,9 +182,11 @@ impl fmt::Display for Report {
             writeln!(
                 f,
                 "{acked} records acked, {unknown} outcomes unknown, {errors} calls failed ({excused} \
-                 at unhealthy nodes), {reshards} reshards, seed {seed}\n{}",
-                self.losses
+                 at unhealthy nodes), {reshards} reshards, seed {seed}"
             )?;
+            if self.inconclusive.is_none() {
+                writeln!(f, "{}", self.losses)?;
+            }
         }
         if let Some(url) = &self.suspect_endpoint {
             writeln!(

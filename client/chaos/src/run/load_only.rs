@@ -25,7 +25,7 @@ impl Run<'_> {
         self.say(&format!("cause your faults now: the load runs for {length} s, or until Ctrl-C"));
         self.stop.run_until_cancelled(sleep(self.length)).await;
         let storm_ms = (self.now_ms() - begun).into();
-        for (limit, zones_max) in [(RETURN_WAIT, 0), (self.served_again_within(), 1)] {
+        for (limit, zones_max) in [(self.served_again_within(), 1), (RETURN_WAIT, 0)] {
             let out = self.out_since(self.now_ms());
             if zones(&out).len() > zones_max {
                 self.say(&format!(

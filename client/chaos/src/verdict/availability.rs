@@ -42,7 +42,9 @@ impl Conditions {
         let of_client = |client: &Experience| {
             let excuses = || self.unhealthy_for(client).iter().chain(&self.stalls);
             let calls = client.failures.iter().filter(|(call, _)| window.contains(&call.end));
-            calls.filter(|(call, _)| excuses().all(|it| overlap(it, call) == 0)).count() as u64
+            // A refused connection takes less than a millisecond.
+            let calls = calls.map(|(call, _)| call.start..call.end.max(call.start + 1));
+            calls.filter(|call| excuses().all(|it| overlap(it, call) == 0)).count() as u64
         };
         clients.iter().map(of_client).sum()
     }

@@ -36,8 +36,10 @@ impl Pauses {
         }
         // The cluster never acknowledged anything again.
         let last = acks.values().filter_map(|acks| acks.last()).max().copied().unwrap_or_default();
-        let failed =
-            history.timed().filter(|it| matches!(it.1, Event::Unknown(_) | Event::Refused(_)));
+        let failed = history.timed().filter(|it| match it.1 {
+            Event::Unknown(id) | Event::Refused(id) => !history.sender(*id).starts_with(AT),
+            _ => false,
+        });
         pauses.extend(failed.last().map(|(at, _)| (last, last.max(at.as_millis() as u64))));
         Pauses(pauses)
     }

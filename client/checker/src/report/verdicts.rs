@@ -157,6 +157,9 @@ pub(super) fn sentence(promises: &[Promise], head: &Head, faults: usize) -> Stri
         let more = if damage.len() > NAMED_MAX { ", and more" } else { "" };
         return format!("{broken}: {}{more}.", damage[..damage.len().min(NAMED_MAX)].join(", "));
     }
+    if matches!(&head.failures[..], [only] if only.starts_with("inconclusive: ")) {
+        return "The run is inconclusive, and no client saw a promise broken.".to_owned();
+    }
     if !head.failures.is_empty() {
         return "The run failed, though no client saw a promise broken.".to_owned();
     }

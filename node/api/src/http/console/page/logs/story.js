@@ -44,10 +44,10 @@ function* ofFaults(before, { node, log, absent }) {
 }
 
 /** @type {(before: Replica, now: Replica) => Generator<string>} */
-function* ofRole({ log: old, isAway }, { node, log }) {
+function* ofRole({ log: old, isAway, seen: earlier }, { node, log, seen }) {
   if (!log || !old) return;
   if (log.leads && (!old.leads || log.term > old.term)) yield `${node} was elected leader of term ${log.term} by a majority, so it has every committed entry.`;
-  else if (old.leads && !log.leads && old.has_lease && !isAway && !old.faults?.length) yield `${node} no longer leads; a healthy leader hands over when the cluster spreads its leaders evenly.`;
+  else if (old.leads && !log.leads && old.has_lease && !isAway && !old.faults?.length && seen - earlier < 1000) yield `${node} no longer leads; a healthy leader hands over when the cluster spreads its leaders evenly.`;
   else if (old.leads && !log.leads) yield `${node} no longer leads${log.term > old.term ? `, because term ${log.term} has begun` : ''}.`;
   else if (log.leads && old.has_lease && !log.has_lease) yield `${node} no longer hears from a majority, so it refuses puts.`;
 }
