@@ -78,7 +78,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if !args.status {
         let peers = state.nodes.iter().filter(|node| !node.peer.is_empty());
         let peers = peers.map(|node| crate::http::Port { address: node.peer.clone(), key: None });
-        crate::reach::any(&Vec::from_iter(peers)).await?;
+        if known.is_none() || args.rotate || args.retire {
+            crate::reach::any(&Vec::from_iter(peers)).await?;
+        }
         let dir = dir.context("specify a directory for the cluster's secret with --secrets DIR")?;
         let goal = match args {
             Args { rotate: true, .. } => Goal::Rotated,

@@ -19,7 +19,8 @@ def cluster():
     # This fails if the image has not been built. Testcontainers would ask a registry for it.
     docker.from_env().images.get(image)
     command = f"up --region {REGION} --stream orders:2 --wait-for-streams --enable-faults"
-    container = DockerContainer(image, command=command).with_bind_ports(4560, ("127.0.0.1", None))
+    container = DockerContainer(image, command=command)
+    container.ports["4560"] = ("127.0.0.1", None)
     with container.waiting_for(LogMessageWaitStrategy("(?m)^ready")):
         yield container
 
