@@ -18,7 +18,8 @@ fn has_succeeded(door: &Door, said: &str) -> bool {
     let number = after(fields.split("\n}").next().unwrap(), "Refusal refusal = ");
     // A refused call's message has only that field, whose key follows the five bytes of the frame's header.
     let key = number.map(|it| char::from((it.as_bytes()[0] - b'0') << 3 | 2));
-    !said.starts_with("status ") && (key.is_none() || said.chars().nth(5) != key)
+    let is_fenced = response == "StepResponse" && said.chars().nth(5) == Some('\u{8}');
+    !said.starts_with("status ") && !is_fenced && (key.is_none() || said.chars().nth(5) != key)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

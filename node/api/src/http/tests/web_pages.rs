@@ -97,7 +97,8 @@ async fn a_proxy_that_changes_the_host_is_told_to_pass_it_with_its_port() {
         ("127.0.0.1:4567", 403),
         ("upstream", 403),
         ("streams.example", 403),
-        ("streams.example:8080", 503),
+        // This one is admitted, and only its empty body is refused.
+        ("streams.example:8080", 400),
     ] {
         let headers = [("host", host), ("origin", origin), ("x-tristream-console", token)];
         let got = server.send(request("POST", "/console/api/change", &headers, "{}")).await;
