@@ -45,6 +45,11 @@ impl Run<'_> {
         Outcome { storm_ms, calm_ms, ..Outcome::default() }
     }
 
+    /// Whether the user's faults deny the cluster a majority at this moment.
+    pub(super) fn lacks_majority(&self) -> bool {
+        self.is_load_only() && zones(&self.out_since(self.now_ms())).len() > 1
+    }
+
     /// Fails if the user has left the cluster without a majority.
     pub(super) fn ensure_two_zones(&self) -> anyhow::Result<()> {
         ensure!(zones(&self.absent.borrow()).len() < 2, "two zones are out");

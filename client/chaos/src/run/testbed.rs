@@ -74,6 +74,9 @@ impl<'a> Real<'a> {
         let why = match if is_supported { Some(client.await) } else { None } {
             Some(Ok(())) => return,
             Some(Err(error)) if is_denied(&error) => format!("was skipped: {error:#}"),
+            Some(Err(error)) if self.run.lacks_majority() => {
+                format!("stopped while two zones were out: {error:#}")
+            }
             Some(Err(error)) => {
                 self.failures.borrow_mut().push(format!("the {name} failed: {error:#}"));
                 format!("failed: {error:#}")
