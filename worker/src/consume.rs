@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use tristream_boxed::boxed;
 use tristream_cli::endpoints::{Endpoints, explain};
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{StartArg, screen, when};
+use tristream_cli::{StartArg, resolve_and_say, screen, when};
 use tristream_client::GroupOptions;
 use tristream_client::domain::StreamName;
 use tristream_jobs::filter::Filter;
@@ -124,6 +124,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         (args.batch_size.into(), mapping::BATCH_BYTES_MAX);
     options.member_name = format!("consume-{}", std::process::id());
     let explain = |error| explain(error, &args.endpoints);
+    resolve_and_say(&client, &args.stream).await.map_err(explain)?;
     let member = client.group_with(&args.stream, &args.group, options).await.map_err(explain)?;
     screen::say(format!("tristream: joined the group {}; Ctrl-C leaves it", args.group));
     let lanes = (1, args.batch_size.into());

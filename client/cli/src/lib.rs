@@ -47,6 +47,8 @@ pub use fault::{FaultToken, Halt, Siblings, end_halt, halt_of, own_halt};
 #[doc(hidden)]
 pub use fault::{are_faults_disabled, heal_command, record_removed};
 pub use stream::InitialStreams;
+#[doc(hidden)]
+pub use stream::{resolve_and_say, say_meant};
 pub use tail::StartArg;
 pub use waiting::first_shortfall;
 

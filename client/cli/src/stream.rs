@@ -181,7 +181,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     | Command::Scale { name, .. }
     | Command::Mode { name, .. } = &args.command
     {
-        say_meant(name, &meant(&client, name).await.map_err(|it| explain(it, &args.endpoints))?);
+        resolve_and_say(&client, name).await.map_err(|it| explain(it, &args.endpoints))?;
     }
     let done = match args.command {
         Command::Create(args) => create::run(&client, args).await,
@@ -216,7 +216,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// The full name of the stream that a name means. A refusal is left to the command's own call, which needs other rights.
-pub(crate) async fn meant(client: &Client, name: &StreamName) -> Result<StreamName, Error> {
+async fn meant(client: &Client, name: &StreamName) -> Result<StreamName, Error> {
     match client.describe_stream(name).await {
         Ok(stream) => Ok(stream.name.clone()),
         Err(error @ Error::Unavailable(_)) => Err(error),
@@ -225,10 +225,15 @@ pub(crate) async fn meant(client: &Client, name: &StreamName) -> Result<StreamNa
 }
 
 /// Says which stream a command takes, if the user has not named it in full.
-pub(crate) fn say_meant(name: &StreamName, meant: &StreamName) {
+pub fn say_meant(name: &StreamName, meant: &StreamName) {
     if name != meant {
         screen::say(format!("tristream: {name} means the stream {meant}"));
     }
+}
+
+/// Binds the name to its stream for the client's later calls, and says which one that is.
+pub async fn resolve_and_say(client: &Client, name: &StreamName) -> Result<(), Error> {
+    meant(client, name).await.map(|meant| say_meant(name, &meant))
 }
 
 async fn delete(client: &Client, name: &StreamName) -> anyhow::Result<()> {

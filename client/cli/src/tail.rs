@@ -119,8 +119,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if matches!(args.from, StartArg(Start::At(_) | Start::After(_))) && args.shard.len() != 1 {
         bail!("a sequence number belongs to one shard: specify the shard with --shard");
     }
-    let meant = crate::stream::meant(&client, &args.stream).await.map_err(explain)?;
-    crate::stream::say_meant(&args.stream, &meant);
+    crate::resolve_and_say(&client, &args.stream).await.map_err(explain)?;
     let mut history = History::begin(&client, &args).await?;
     let mut stop_at = None;
     if args.no_follow {

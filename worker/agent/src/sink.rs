@@ -4,7 +4,7 @@
 //! before an earlier one of its key: a shard takes the first records of a request, or all, or none, and no request is
 //! sent before the one before it is stored.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tristream_cli::credentials::{Environment, Key, Role, Source, Sts};
 use tristream_cli::endpoints::{Endpoints, connect, explain};
 use tristream_cli::http::{Limits, Web, fetch};
-use tristream_cli::when;
+use tristream_cli::{say_meant, when};
 use tristream_client::{Client, Error, Options};
 use tristream_proto::domain::limits::{
     BATCH_BYTES_TARGET, BATCH_OVERHEAD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX,
@@ -39,8 +39,17 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) enum Sink {
-    Native { client: Client, endpoints: Endpoints, stream: StreamName, request_bytes: AtomicUsize },
+    Native(Box<Native>),
     Http(Box<Http>),
+}
+
+pub(crate) struct Native {
+    client: Client,
+    endpoints: Endpoints,
+    stream: StreamName,
+    /// Whether the user has been told which stream the name means.
+    is_resolved: AtomicBool,
+    request_bytes: AtomicUsize,
 }
 
 pub(crate) struct Http {
@@ -65,10 +74,13 @@ impl Sink {
     ) -> anyhow::Result<Sink> {
         let url = match (destination, &config.kinesis) {
             (Destination::Stream(stream), None) => {
-                let (client, endpoints) =
-                    (native(endpoints, config.role.as_ref())?, endpoints.clone());
-                let (stream, request_bytes) = (stream.clone(), BATCH_BYTES_TARGET.into());
-                return Ok(Sink::Native { client, endpoints, stream, request_bytes });
+                return Ok(Sink::Native(Box::new(Native {
+                    client: native(endpoints, config.role.as_ref())?,
+                    endpoints: endpoints.clone(),
+                    stream: stream.clone(),
+                    is_resolved: false.into(),
+                    request_bytes: BATCH_BYTES_TARGET.into(),
+                })));
             }
             (Destination::Stream(_), Some(url)) => url.clone(),
             _ => config.firehose.clone().unwrap_or(Uri::from_static(FIREHOSE_DEFAULT)),
@@ -105,13 +117,11 @@ impl Sink {
         let (mut unsent, mut failures) = (records(batch)?, 0_u32);
         let number = loop {
             let attempt = match self {
-                Sink::Native { client, endpoints, stream, request_bytes } => {
-                    put(client, stream, &mut unsent, request_bytes).await.map_err(|error| {
-                        let lasts = matches!(error, Error::StreamNotFound(_) | Error::Invalid(_));
-                        let error = explain(error, endpoints);
-                        if lasts { Failure::Lasting(error) } else { Failure::Passing(error) }
-                    })
-                }
+                Sink::Native(native) => put(native, &mut unsent).await.map_err(|error| {
+                    let lasts = matches!(error, Error::StreamNotFound(_) | Error::Invalid(_));
+                    let error = explain(error, &native.endpoints);
+                    if lasts { Failure::Lasting(error) } else { Failure::Passing(error) }
+                }),
                 Sink::Http(http) => http.call(batch).await,
             };
             let error = match attempt {
@@ -164,12 +174,12 @@ fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
 
 /// Stores records and removes them from `unsent`, until one fails. An attempt has a fixed time, so `request_bytes` adapts
 /// to what the link carries in that time.
-async fn put(
-    client: &Client,
-    stream: &StreamName,
-    unsent: &mut Vec<Record>,
-    request_bytes: &AtomicUsize,
-) -> Result<Option<SequenceNumber>, Error> {
+async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceNumber>, Error> {
+    let Native { client, stream, is_resolved, request_bytes, .. } = sink;
+    if !is_resolved.load(Ordering::Relaxed) {
+        say_meant(stream, &client.describe_stream(stream).await?.name);
+        is_resolved.store(true, Ordering::Relaxed);
+    }
     let mut number = None;
     while !unsent.is_empty() {
         let (limit, begun) = (request_bytes.load(Ordering::Relaxed), Instant::now());

@@ -119,6 +119,7 @@ impl Patience<'_> {
     ) -> anyhow::Result<Arc<StreamDescription>> {
         loop {
             if let Some(stream) = self.check(client.describe_stream(name).await).await? {
+                tristream_cli::say_meant(name, &stream.name);
                 return Ok(stream);
             }
         }
