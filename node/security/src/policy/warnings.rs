@@ -4,8 +4,27 @@ use super::Policy;
 use super::facts::SERVICES;
 use super::pattern::Pattern;
 
-/// The services whose actions are checked, with all of their actions.
-const ACTIONS: [(&str, &str); 3] = [
+/// The services that a node serves, with the actions of their operations. The others are only the destinations of jobs, whose
+/// policies from AWS's guides name many more actions.
+const ACTIONS: [(&str, &str); 8] = [
+    ("cloudwatch", "GetMetricData GetMetricStatistics ListMetrics PutMetricData"),
+    (
+        "dynamodb",
+        "BatchGetItem BatchWriteItem ConditionCheckItem CreateTable DeleteItem DeleteTable DescribeContinuousBackups
+        DescribeLimits DescribeTable DescribeTimeToLive GetItem ListTables ListTagsOfResource PutItem Query Scan
+        TagResource UntagResource UpdateContinuousBackups UpdateItem UpdateTable UpdateTimeToLive",
+    ),
+    (
+        "iam",
+        "AttachUserPolicy CreateAccessKey CreatePolicy CreateUser DeleteAccessKey DeletePolicy DeleteUser
+        DetachUserPolicy PassRole",
+    ),
+    (
+        "lambda",
+        "CreateEventSourceMapping DeleteEventSourceMapping GetEventSourceMapping InvokeFunction ListEventSourceMappings
+        ListTags TagResource UntagResource UpdateEventSourceMapping",
+    ),
+    ("sts", "AssumeRole GetCallerIdentity"),
     (
         "kinesis",
         "AssociateStreamsWithChannel AssociateStreamsWithQueue InjectApiError
@@ -39,7 +58,7 @@ impl Policy {
             let label = &statement.label;
             for action in statement.action_names.iter().filter(|it| !is_known(it)) {
                 warnings.push(format!(
-                    "in {label}, {action} is no known action, so it matches nothing"
+                    "in {label}, {action} is no action that Tristream knows, so it matches nothing"
                 ));
             }
             let effect = match statement.denies {
