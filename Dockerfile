@@ -1,6 +1,7 @@
 # Build with `docker build -t tristream .`. By default a container runs one node, as in docker-compose.yml;
 # `docker run -p 127.0.0.1:4567:4567 tristream up` runs a whole cluster in one container.
 # An image to publish: `--build-arg PROFILE=dist` makes the program of the packages, in a longer build.
+# With `--build-arg TRISTREAM_COMMIT=$(git rev-parse --short HEAD)`, `tristream --version` names the commit.
 
 # The workspace with empty crates. It changes only with the manifests, so an edited source file fetches and compiles no
 # dependency again.
@@ -21,6 +22,7 @@ COPY proto proto
 COPY client client
 COPY node node
 COPY worker worker
+ARG TRISTREAM_COMMIT
 # The sources must be newer than the empty crates, whatever their times in the checkout are.
 RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
     && cargo build --jobs "$(tr -d '\r' <.cargo/jobs | sh)" --profile "$PROFILE" --locked -p tristream-node \

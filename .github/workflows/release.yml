@@ -35,7 +35,7 @@ jobs:
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: Build and test the image
         run: |
-          docker build --build-arg PROFILE=dist --tag "tristream:$ARCH" .
+          docker build --build-arg PROFILE=dist --build-arg "TRISTREAM_COMMIT=${GITHUB_SHA::7}" --tag "tristream:$ARCH" .
           .ci/one-container --docker "tristream:$ARCH"
           mkdir out
           docker save --output "out/image-$ARCH.tar" "tristream:$ARCH"

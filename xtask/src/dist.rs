@@ -81,7 +81,8 @@ impl Contents {
                 program.display()
             );
         }
-        let version = version.trim().strip_prefix("tristream ");
+        // The commit may follow.
+        let version = version.split_whitespace().nth(1);
         let version = version.context("the program says no version")?.to_owned();
         let script = |(shell, _)| Ok((shell, output(program, &["completions", shell])?));
         let completions = COMPLETIONS.into_iter().map(script).collect::<anyhow::Result<_>>()?;

@@ -25,6 +25,7 @@ mod zone_delay;
 
 use std::io;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
@@ -32,15 +33,20 @@ use tristream_cli::{NAME, screen};
 
 pub use tuning::seconds;
 
-/// `cargo x dist` and `.ci/image` refuse a test build.
-const VERSION: &str = match tristream_base::planted::COMPILED {
-    true => concat!(env!("CARGO_PKG_VERSION"), " (test build with planted bugs, all off)"),
-    false => env!("CARGO_PKG_VERSION"),
-};
+/// What `--version` prints. `cargo x dist` and `.ci/image` refuse a test build.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let commit = option_env!("TRISTREAM_COMMIT").filter(|it| !it.is_empty());
+    let commit = commit.map(|it| format!(" (commit {it})")).unwrap_or_default();
+    let mark = match tristream_base::planted::COMPILED {
+        true => " (test build with planted bugs, all off)",
+        false => "",
+    };
+    format!("{}{commit}{mark}", env!("CARGO_PKG_VERSION"))
+});
 
 /// An open, replicated Kinesis Data Streams.
 #[derive(Debug, Parser)]
-#[command(name = NAME, version = VERSION, about, propagate_version = true, arg_required_else_help = true)]
+#[command(name = NAME, version = VERSION.as_str(), about, propagate_version = true, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
