@@ -13,6 +13,8 @@ import pytest
 from harness import (
     ACCOUNT,
     BINARY,
+    HERE,
+    PYTHON,
     Cluster,
     client,
     free_ports,
@@ -24,6 +26,7 @@ from harness import (
     wait,
 )
 from queues import Queue
+from test_channels import on_demand, settings, start
 from test_denials import deny
 from test_roles import allow, create, role
 
@@ -91,6 +94,41 @@ def test_a_repeated_deletion_spares_another_accounts_stream(s):
     assert B not in attempt(s, "stream", "delete", "events", **s.team).stderr
     assert full(B, "events") in attempt(s, "put", "events", "1").stderr
     assert s.read(full(B, "events")) == [1]
+
+
+def test_a_deletion_needs_no_other_right(s):
+    s.stream("doomed")
+    key = create(s, "deleter", allow("kinesis:DeleteStream"))
+    done = attempt(s, "stream", "delete", "doomed", **signed(s, *key))
+    assert done.returncode == 0, done.stderr
+    assert audited(s, "DeleteStream", "deleter")
+    log = [it for file in s.data.glob("az-*/audit/audit.jsonl") for it in lines(file)]
+    assert not [it for it in log if "user/deleter" in it and "errorMessage" in it]
+
+
+COUNT = "SELECT count(*) AS n FROM records"
+COMMANDS = {
+    "put": ["put", "NAME", "1"],
+    "tail": ["tail", "NAME", "--from", "trim-horizon", "--no-follow"],
+    "agent": ["agent", "NAME", "said.txt", "--once"],
+    "sql": ["sql", "NAME", COUNT],
+    "sql-into": ["sql", "probe", COUNT, "--window", "1s", "--into", "NAME", "--group", "g"],
+    "consume": ["consume", "NAME", "--group", "g", "--", *PYTHON, "handlers.handle"],
+}
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("owner", [ACCOUNT, B])
+def test_a_command_says_once_that_it_took_another_accounts_stream(s, command, owner):
+    name = f"said-{command}-{owner}"
+    s.stream(full(owner, name))
+    (s.root / "said.txt").write_text("1\n")
+    words = [name if it == "NAME" else it for it in COMMANDS[command]]
+    with s.spawn(name, *words, PYTHONPATH=str(HERE), OUT=str(s.root)) as process:
+        wait("the start", lambda: process.has_ended() or "Ctrl-C" in process.log.read_text())
+    said = [it for it in lines(process.log) if " means " in it]
+    assert said == [f"tristream: {name} means the stream {full(B, name)}"] * (owner == B)
+    assert process.child.returncode <= 0, process.log.read_text()
 
 
 @pytest.mark.parametrize("present", [*itertools.product([0, 1], repeat=3)], ids=str)
@@ -191,6 +229,26 @@ def test_a_receive_that_has_lost_its_rights_takes_no_record(s):
 def test_a_template_names_the_account_of_its_user(s):
     s.stream(full(A, "own"))
     assert attempt(s, "put", "own", "1", **member(s, "writer", "--producer", "own")).returncode == 0
+    for stream, is_moved in (("own", True), (full(ACCOUNT, "own"), False)):
+        done = attempt(s, "policy", "create", "writer", "--producer", stream, "--replace")
+        assert done.returncode == 0 and (f"account {A}" in done.stderr) == is_moved, done.stderr
+
+
+def test_only_an_administrator_who_may_read_the_stream_seeks_a_channel(s):
+    on_demand(s, "sought"), s.put("sought", numbered(3))
+    create(s, "role/channel", allow("s3:PutObject"))
+    request = settings("sought", seconds=300) | {"ServiceExecutionRoleARN": role("channel")}
+    _, group = start(s.kinesis, request)
+    blind = [allow("*"), deny("kinesis:GetRecords", Resource=s.arn("sought"))]
+    users = {
+        "tristream:Admin": [allow(["kinesis:*", "tristream:Observe", "tristream:UseGroup"])],
+        "kinesis:GetRecords": blind,
+        "moved": [allow("tristream:Admin")],
+    }
+    for n, (answer, statements) in enumerate(users.items()):
+        env = signed(s, *create(s, f"seeker{n}", *statements))
+        done = attempt(s, "group", "seek", group, "--to", "20m", **env)
+        assert answer in done.stderr and (done.returncode == 0) == (answer == "moved"), done.stderr
 
 
 def test_the_account_of_a_resource_is_evaluated(s):
@@ -210,6 +268,11 @@ def test_a_policy_that_cannot_work_gets_a_warning(s):
 
     for action in ("kinesis:PutRecrod", "kinesys:*", "tristream:Read*"):
         assert action in said(allow(action))
+    for service in ("cloudwatch", "dynamodb", "firehose", "iam", "lambda", "sts"):
+        assert f"{service}:Misspelled" in said(allow(f"{service}:Misspelled"))
+    words = ["policy", "create", "kcl", "--consumer", "s", "--application", "app"]
+    done = attempt(s, *words)
+    assert done.returncode == 0 and "warning" not in done.stderr, done.stderr
     old = {"DateLessThan": {"aws:TokenIssueTime": "2027-01-01T00:00:00Z"}}
     assert "aws:TokenIssueTime" in said(deny("*", Condition=old))
     for model in (s.kinesis.meta.service_model, s.firehose.meta.service_model):

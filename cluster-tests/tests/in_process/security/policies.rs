@@ -89,6 +89,26 @@ async fn on_an_open_cluster_only_a_resource_policy_admits_another_account() -> R
     Ok(())
 }
 
+/// A client that learned the plain name from an older node would take the full one for another stream at the next reshard.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_first_description_spells_out_the_name_of_a_shared_stream() -> Result<()> {
+    let cluster = Cluster::start(secured::options(true)).await?;
+    run(&cluster, "stream create orders --shards 1 --wait").await?;
+    run(&cluster, "policy create all --administrator").await?;
+    run(&cluster, &format!("user create guest --account {GUEST} --policy all")).await?;
+    let (guest, stream) = (another_key(&cluster, "guest").await?, arn(HOME, "orders"));
+    let invitation = json!({"Effect": "Allow", "Principal": {"AWS": GUEST}, "Action": "kinesis:*", "Resource": stream});
+    share(&cluster, Signer::Key(&root(&cluster)), invitation).await.unwrap();
+
+    let first = native(&cluster, &guest)?.describe_stream(&"orders".parse()?).await?;
+    assert_eq!(first.name.to_string(), format!("{HOME}/us-east-1/orders"));
+    let again = wire::DescribeStreamRequest { name: "orders".to_owned(), map_version_min: 1 };
+    let (grpc, again) = (Grpc::over_tls(&cluster).await?, once(again.encode_to_vec()));
+    let said = grpc.call("Tristream/DescribeStream", Signer::Key(&guest), again).await?;
+    assert!(said.contains("az-b") && !said.contains("/orders"), "{said}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policies_decide_across_accounts_and_by_conditions() -> Result<()> {
     let cluster = Cluster::start(secured::options(true)).await?;
