@@ -33,12 +33,12 @@ class Agent:
         (place / "agent.json").write_text(json.dumps({"flows": flows}))
         self.words = ["agent", "--config", place / "agent.json", "--state", place / "state"]
 
-    def catch_up(self, count):
+    def catch_up(self, count, status=0):
         if self.is_running:
             self.process = self.process or self.c.spawn(self.name, *self.words)
         else:
             self.process = self.c.spawn(self.name, *self.words, "--once")
-            assert self.process.child.wait(60) == 0
+            assert self.process.child.wait(60) == status
         wait(f"{count} lines", lambda: len(self.c.read(self.name)) >= count)
         return ns(self.c.read(self.name))
 
@@ -86,15 +86,16 @@ def test_an_agent_that_has_sent_everything_says_nothing(c, place, mode):
 
 @pytest.mark.servers
 @pytest.mark.parametrize("way", WAYS[0])
-@pytest.mark.parametrize("pattern", ["app.log", "app.log*"])
-def test_a_line_that_is_compressed_unread_is_reported(c, place, way, pattern):
+@pytest.mark.parametrize(("pattern", "status"), [("app.log", 1), ("app.log*", 0)])
+def test_a_line_that_is_compressed_unread_is_reported(c, place, way, pattern, status):
     append(log := place / "app.log", 0)
     with Agent(c, place, [place / pattern], False) as agent:
         agent.catch_up(1)
         append(log, 1)
         logrotate(place, {log: f"{way}\ncompress"})
         append(log, 2)
-        assert agent.catch_up(2) == [0, 2] and "app.log.1.gz is skipped" in str(agent.notices())
+        assert agent.catch_up(2, status) == [0, 2]
+        assert "app.log.1.gz is skipped" in str(agent.notices())
 
 
 @pytest.mark.parametrize("is_running", [False, True])
