@@ -10,11 +10,16 @@ use std::time::Duration;
 /// A step: its name, cargo's arguments, and a setting of the environment.
 type Step = (&'static str, &'static [&'static str], Option<(&'static str, &'static str)>);
 
+/// With `--workspace` and `--examples`, the dependencies get the features that they have in tests, and are not compiled again.
 const CHECK: [Step; 4] = [
     ("format", &["fmt", "--all", "--check"], None),
     ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], None),
-    ("docs", &["doc", "--workspace", "--no-deps"], Some(("RUSTDOCFLAGS", "-D warnings"))),
-    ("house rules", &["test", "--quiet", "--package", "xtask", "--test", "house"], None),
+    (
+        "docs",
+        &["doc", "--workspace", "--no-deps", "--lib", "--bins", "--examples"],
+        Some(("RUSTDOCFLAGS", "-D warnings")),
+    ),
+    ("house rules", &["test", "--quiet", "--workspace", "--test", "house"], None),
 ];
 const TESTS: Step = ("tests", &["test", "--workspace"], None);
 const FIX: [Step; 2] = [
