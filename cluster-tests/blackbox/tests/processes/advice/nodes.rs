@@ -96,7 +96,10 @@ async fn a_lost_node_that_needs_no_recovery_is_removed() -> anyhow::Result<()> {
     let recover = async || refusal(&cluster, "recover az-a-2 --yes").await;
     let message = says("still has a majority", recover).await?;
     run(&cluster, &format!("{} az-a-2", advised(&message, "node remove")?)).await?;
-    ensure!(!run(&cluster, "status").await?.contains("az-a-2"));
+    let status = run(&cluster, "status").await?;
+    ensure!(status.contains(" of 3 nodes alive"), "{status}");
+    // Only the past changes of health still name it.
+    ensure!(status.lines().all(|it| !it.contains("az-a-2") || it.contains(" ago, ")), "{status}");
 
     // `up` has advised this for the dead node, which cannot know that it was removed.
     follow(&cluster, &up_says(&cluster, "az-a-2 exited").await?, "fault heal").await?;
