@@ -93,7 +93,7 @@ async fn blocks_run() -> anyhow::Result<()> {
 }
 
 /// Runs every block of the operating pages that begins with `tristream` or `curl`, with the variables of the chart. Only
-/// those that need a broken cluster, the disk of a lost node or a bucket are left out.
+/// those that need a broken cluster, a blocked job, the disk of a lost node or a bucket are left out.
 #[tokio::test]
 #[ignore = "needs the AWS CLI: .ci/run aws-cli"]
 async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::Result<()> {
@@ -102,6 +102,7 @@ async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::
         let text = &block.text;
         (text.starts_with("tristream ") || text.starts_with("curl "))
             && !text.contains("tristream recover")
+            && !text.contains("tristream group seek")
             && !text.contains("/mnt/old-disk")
             && !text.contains("s3://")
     };
