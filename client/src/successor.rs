@@ -35,7 +35,7 @@ const KEPT: Duration = Duration::from_secs(10);
 /// The number of attempts in which every replica of a shard is asked once.
 const ROUND: usize = 3;
 
-/// The looks for each stream.
+/// The state of each stream's requests for its leaders, which the module's header calls looks.
 #[derive(Default)]
 pub(crate) struct Looks {
     streams: Mutex<HashMap<StreamName, Look>>,

@@ -134,7 +134,7 @@ impl Contents {
                 "bash" => "usr/share/bash-completion/completions/tristream",
                 "fish" => "usr/share/fish/vendor_completions.d/tristream.fish",
                 "zsh" => "usr/share/zsh/vendor-completions/_tristream",
-                // They have no folder for the scripts of packages.
+                // The other shells have no directory in which a package can install completions.
                 _ => continue,
             };
             files.push(File::plain(path, script));

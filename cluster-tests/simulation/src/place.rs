@@ -88,7 +88,7 @@ pub(super) struct Place {
 /// How the operator starts the node.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Flags {
-    /// With `--join`, which stays on.
+    /// Whether the node is started with `--join`. The flag is kept for later starts.
     pub(super) join: bool,
     /// With `--rejoin`, as long as the directory has this id.
     pub(super) rejoin: Option<NodeId>,

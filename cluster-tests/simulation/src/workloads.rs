@@ -98,7 +98,8 @@ fn shared(
     Box::pin(async move { Ok(run(&board).await.map_err(|error| format!("{error:#}"))?) })
 }
 
-/// The further clients of a run that loses a majority. None of them insists on settings or items that may fall back.
+/// The additional clients of a run that loses a majority. A recovery may revert settings and table items, so none of these
+/// clients expects them to last.
 fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     let seed = settings.seed;
     let mut all = vec![

@@ -322,7 +322,7 @@ mod tests {
         #[test]
         fn any_bytes_are_read_or_refused(body: Vec<u8>) {
             decode(&body);
-            // Further in: a map that begins well.
+            // After the valid start of a map, the bytes also reach the decoder of its values.
             decode(&[b"\xbf\x61a", &body[..]].concat());
         }
 

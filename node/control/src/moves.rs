@@ -42,7 +42,7 @@ pub struct Parts {
     pub metadata: metadata::Handle,
     /// The groups of this node.
     pub groups: Groups,
-    /// Reached after each step.
+    /// Lets a test pause or kill the node after each step.
     pub failpoints: Arc<dyn Failpoints>,
     /// How long a node may be unresponsive before its replicas are rebuilt on other nodes. `None` disables this.
     pub repair_after: Option<Duration>,

@@ -45,7 +45,7 @@ impl Files {
         self.try_judge(true).unwrap()
     }
 
-    /// Exactly this promise is broken; gives its first story.
+    /// Asserts that only this promise is broken, and returns the description of its first violation.
     #[track_caller]
     fn only_broken(&self, promise: &str) -> Story {
         let judged = self.judge();

@@ -27,7 +27,7 @@ pub(crate) struct NotLines {
     remedy: Remedy,
 }
 
-/// What gives the lines.
+/// How the user can convert the input into lines of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Remedy {
     /// With the name of a file after it, this command prints them.

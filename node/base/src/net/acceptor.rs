@@ -67,7 +67,7 @@ impl Acceptor {
         self.signpost.clone()
     }
 
-    /// The next connection that is admitted. It has its place until it is dropped.
+    /// The next connection that is admitted. It counts against the limit on connections until it is dropped.
     pub async fn next(&self) -> (Stream, SocketAddr) {
         loop {
             match self.listener.accept().await {

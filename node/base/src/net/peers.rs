@@ -246,7 +246,7 @@ pub fn channel(net: &Arc<dyn Net>, address: &str, window_bytes: u32) -> anyhow::
     Ok(lazy(&Arc::new(Dialer::new(net, address, None)), &endpoint(address)?, window_bytes))
 }
 
-/// The way to a peer before the cluster is founded, when the caller must check who responds.
+/// Opens channels to a peer's address before the cluster is founded. The caller must check which node responds.
 pub struct PeerChannel {
     dialer: Arc<Dialer>,
     endpoint: Endpoint,

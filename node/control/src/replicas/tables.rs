@@ -39,7 +39,7 @@ pub struct Tables {
     pub open_store: OpenStore,
     /// Provides the time for the timestamps of tables and the expiry of items.
     pub clock: Arc<dyn Clock>,
-    /// Gets the size of the rows.
+    /// Records the size of the rows.
     pub metrics: Arc<Metrics>,
     /// Confirms the view before the replica is discarded.
     pub confirm: Confirm,

@@ -19,7 +19,8 @@ use crate::router::Error;
 const MEMORY: Duration = Duration::from_secs(120);
 
 impl Guard {
-    /// Whether a need is known to be that of a worker that runs a channel.
+    /// Whether `need` is a worker's read of a stream, with the role of that stream's channel. It uses only the channels
+    /// that `find_channels` has recently looked up.
     pub(super) fn reads_for_channel(
         &self,
         view: &View,

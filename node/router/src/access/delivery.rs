@@ -78,7 +78,7 @@ impl Guard {
         })
     }
 
-    /// The same with the delivery's stored tags, which are read only if a policy tests them.
+    /// Like `delivery_denial`, with the delivery's stored tags, which are read only if a policy tests them.
     pub(super) async fn ask_delivery(
         &self,
         caller: (&Principal, Remote),

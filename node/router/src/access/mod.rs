@@ -121,12 +121,12 @@ impl Guard {
         })
     }
 
-    /// Gives it the users and the streams.
+    /// Connects the guard to the metadata, which has the users and the streams.
     pub fn attach(&self, metadata: Metadata) {
         self.metadata.get_or_init(|| metadata);
     }
 
-    /// Gives it the tags of deliveries, and the name of the node.
+    /// Connects the guard to the router, which provides the tags of deliveries and the name of the node.
     pub fn attach_router(&self, router: Router) {
         self.router.get_or_init(|| router);
     }

@@ -59,7 +59,7 @@ impl Guard {
         self.denial_of_writer(role, needs, Vec::new())
     }
 
-    /// The same for a role that writes objects of these `shapes`.
+    /// Like `denial_of_role`, for a role that writes objects of these `shapes`.
     pub fn denial_of_writer(
         &self,
         (account, name): (&str, &str),

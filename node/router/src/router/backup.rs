@@ -37,7 +37,7 @@ impl Router {
         self.describe_for_backup(self.now(), self.confirmed_view().await?)
     }
 
-    /// The same from this node's replica of the metadata, which may lack acknowledged changes.
+    /// Like `begin_backup`, but reads this node's replica of the metadata, which may lack acknowledged changes.
     pub fn begin_partial_backup(&self) -> Result<wire::BackupBeginResponse, Error> {
         self.describe_for_backup(self.now(), self.view())
     }

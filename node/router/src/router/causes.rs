@@ -40,7 +40,7 @@ impl Router {
         self.no_majority_in(GroupId::META)
     }
 
-    /// The same for any group.
+    /// Why `group` has no majority; `None` while enough nodes respond.
     pub fn no_majority_in(&self, group: GroupId) -> Option<String> {
         let (members, absent) = (self.members(), self.absent());
         if let Some(why) = no_majority(&members, &absent) {
@@ -62,7 +62,8 @@ impl Router {
         self.fate_in(GroupId::META, effect, done)
     }
 
-    /// The same for a request to any group.
+    /// If a request to `group` has failed for a known cause, a message that names the cause and says whether the request
+    /// may have taken effect.
     pub fn fate_in(&self, group: GroupId, effect: Effect, done: &str) -> Option<String> {
         let why = self.no_majority_in(group).or_else(|| self.stalled_disk());
         let why = why.or_else(|| self.no_room_in(group)).or_else(|| {
@@ -83,7 +84,7 @@ impl Router {
         self.explained_in(GroupId::META, error, done)
     }
 
-    /// The same for any group.
+    /// Replaces the symptom in an error of `group` with its cause, if that is known.
     pub(super) fn explained_in(&self, group: GroupId, mut error: Error, done: &str) -> Error {
         let effect = error.effect();
         if let Error::Unavailable(why) | Error::Unknown(why) = &mut error

@@ -304,7 +304,7 @@ impl Router {
         self.inner.metadata.view()
     }
 
-    /// The same view, and every newer one.
+    /// Watches this node's metadata view.
     pub fn watch_view(&self) -> watch::Receiver<Arc<View>> {
         self.inner.metadata.watch()
     }

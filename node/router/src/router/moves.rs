@@ -54,7 +54,7 @@ impl Router {
         step.map_err(|error| self.explained_in(group, error, "moved"))
     }
 
-    /// The same on this node, which must lead the group.
+    /// Takes the next step of a move on this node, which must lead the group.
     #[boxed]
     pub async fn step_move_here(
         &self,

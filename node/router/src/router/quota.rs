@@ -13,14 +13,14 @@ use tristream_state::shard::{self, Page};
 use super::records::Local;
 use super::{Error, Router};
 
-/// How long the leader may take to answer.
+/// How long the leader may take to respond.
 const ASK_TIME: Duration = Duration::from_millis(500);
 
 impl Router {
     /// Like [`Router::read`], for a reader who is to get the page.
     ///
     /// # Errors
-    /// `Throttled` when readers have had what the shard gives in a second.
+    /// `Throttled` if readers have used up the shard's quota for this second.
     #[boxed]
     pub async fn read_counted(
         &self,
@@ -32,7 +32,7 @@ impl Router {
         self.read_anywhere(shard, from, (count_max, bytes_max), true).await
     }
 
-    /// The same from a replica of this node.
+    /// Reads a page from this node's replica, and counts it against the shard's read quota.
     pub(super) async fn count_read(
         &self,
         replica: &shard::Handle,
@@ -74,7 +74,7 @@ impl Router {
         Ok(())
     }
 
-    /// Counts an answer at the leader, or here if there is none: a stale page means that no leader answers.
+    /// Counts a page against the quota at the leader, or here if there is none. A stale page means that no leader responds.
     async fn admit_read(&self, group: GroupId, bytes: u64, is_stale: bool) -> Result<(), Duration> {
         let leader = self.counter_of(group).filter(|_| !is_stale);
         if let Some(node) = leader.filter(|node| *node != self.inner.me)
@@ -89,7 +89,7 @@ impl Router {
         self.admit_read_here(group, bytes)
     }
 
-    /// Who counts the reads of a shard: its leader, or for a closed one the first of its replicas that lives.
+    /// The node that counts the reads of a shard: its leader, or for a closed shard the first replica that is alive.
     fn counter_of(&self, group: GroupId) -> Option<NodeId> {
         let shard = self.local_shard(group)?;
         if !shard.is_retired() {
@@ -101,7 +101,7 @@ impl Router {
         view.replicas(group)?.iter().map(|node| view.in_place_of(*node)).find(lives)
     }
 
-    /// Counts an answer to a reader at this node, or returns after which time readers may have more.
+    /// Counts a page against the quota at this node. If the quota is used up, returns how long readers must wait.
     pub fn admit_read_here(&self, group: GroupId, bytes: u64) -> Result<(), Duration> {
         self.local_shard(group).map_or(Ok(()), |shard| shard.admit_read(bytes))
     }

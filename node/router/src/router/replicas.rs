@@ -92,7 +92,7 @@ impl Router {
         shards.iter().filter_map(replica).collect()
     }
 
-    /// The same for one shard.
+    /// A replica of one shard.
     #[boxed]
     pub async fn replica_of(&self, shard: &Shard) -> Result<Replica, Error> {
         let missing =
@@ -149,7 +149,7 @@ impl Router {
         }
     }
 
-    /// The same for this node.
+    /// What this node reports of its replicas.
     pub fn inspect_here(&self, request: &wire::InspectRequest) -> wire::InspectResponse {
         let (kept, is_survey) =
             (request.kept_ms.map(Duration::from_millis), request.groups.is_empty());

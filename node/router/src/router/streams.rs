@@ -173,7 +173,7 @@ impl Router {
         self.create(stream, deadline).await
     }
 
-    /// The same, except that a name with the prefix of deliveries gives the hidden stream of a delivery.
+    /// Like `create_stream`, except that a name with the prefix of deliveries creates the hidden stream of a delivery.
     #[boxed]
     pub async fn create_own_stream(
         &self,

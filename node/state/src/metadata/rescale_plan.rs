@@ -154,8 +154,8 @@ pub fn next(stream: &Stream) -> Vec<Step> {
     steps
 }
 
-/// Whether nothing is left to do for the stream's goal. Every replica must find the same: commands
-/// are refused by it.
+/// Whether nothing is left to do for the stream's goal. The result decides whether a Raft command is refused, so it must
+/// be equal on every replica.
 pub(super) fn is_reached(stream: &Stream, goal: &Goal) -> bool {
     let stays = |shard: &&Shard| shard.range.first.0 == 0 || is_kept(goal, shard);
     let splits = splits(goal);

@@ -26,7 +26,7 @@ impl Router {
         self.change_unused(stream, false, deletion(stream, true), deadline).await
     }
 
-    /// The same, but fails with `NotActive` if the stream has a registered consumer.
+    /// Like `delete_stream`, but fails with `NotActive` if the stream has a registered consumer.
     #[doc(hidden)]
     #[boxed]
     pub async fn delete_stream_without_consumers(

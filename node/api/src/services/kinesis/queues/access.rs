@@ -28,7 +28,7 @@ pub(crate) async fn permit_creation(
     if !need.tags.is_empty() {
         needs.push(Need { action: "kinesis:TagResource".into(), ..need });
     }
-    // The operation finds no stream by any other ARN.
+    // An ARN that `stream_in` rejects needs no permission, because the operation finds no stream for it.
     if let Some(name) = stream.and_then(|arn| own.stream_in(arn).ok()) {
         let view = own.streams.confirmed_view().await.map_err(refusal)?;
         needs.push(Need::new(
