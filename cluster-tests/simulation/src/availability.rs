@@ -44,7 +44,7 @@ pub(super) fn check(
         && cluster.replacement.node().or(cluster.growth.lost()).is_none()
         && waiting.keys().all(|node| node % 3 != zone || cluster.runs(*node));
     probes.begin(waiting.keys().copied());
-    let mut goals = Goals::new();
+    let mut goals = Goals::default();
     while !waiting.is_empty() {
         step(cluster)?;
         let now = cluster.now();
@@ -57,7 +57,7 @@ pub(super) fn check(
                 cluster.count("nodes_served_with_a_cut_link", is_cut.into());
                 return false;
             }
-            if node % 3 == zone && !is_equal && !probes.is_healthy(node) {
+            if node % 3 == zone && !is_equal && probes.healthy_at(node).is_none() {
                 *since = now;
                 return !is_last;
             }
@@ -78,7 +78,27 @@ pub(super) fn check(
 }
 
 /// For each healthy node that is behind, the index of the metadata that it must reach, and since when.
-type Goals = BTreeMap<usize, (u64, u64)>;
+#[derive(Default)]
+struct Goals(BTreeMap<usize, (u64, u64)>);
+
+impl Goals {
+    /// Whether the node has passed a health check that was sent after its time to catch up had ended. An earlier check
+    /// proves nothing, because the node may have left service since.
+    fn is_overdue(
+        &mut self,
+        node: usize,
+        (applied, newest): (u64, u64),
+        healthy_at: Option<u64>,
+        now: u64,
+    ) -> bool {
+        let (goal, since) = *self.0.entry(node).or_insert((newest, now));
+        let Some(healthy_at) = healthy_at.filter(|_| applied < goal) else {
+            self.0.remove(&node);
+            return false;
+        };
+        healthy_at > since + BEHIND_MAX_MS
+    }
+}
 
 fn check_metadata(
     cluster: &mut Cluster,
@@ -90,10 +110,7 @@ fn check_metadata(
     let applied: Vec<u64> = views.map(|view| view.map_or(0, |view| view.applied)).collect();
     let (newest, now) = (applied.iter().copied().max().unwrap_or_default(), cluster.now());
     for node in nodes {
-        let (goal, since) = *goals.entry(node).or_insert((newest, now));
-        if applied[node] >= goal || !probes.is_healthy(node) {
-            goals.remove(&node);
-        } else if now > since + BEHIND_MAX_MS {
+        if goals.is_overdue(node, (applied[node], newest), probes.healthy_at(node), now) {
             let name = name(node);
             cluster.violate(format!(
                 "{PROMISE} BROKEN: {name} passes its health check, although its metadata is more than \
@@ -114,4 +131,29 @@ fn faulty_zone(cluster: &mut Cluster) -> usize {
     ];
     let nodes = choices.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or_default();
     nodes.choose(&mut cluster.random).map_or(0, |node| node % 3)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CHECK_EVERY_MS: u64 = 200;
+
+    /// The node falls behind at 0 and leaves service at `leaves`. Its first health check is sent at `first`.
+    fn is_blamed(leaves: u64, first: u64) -> bool {
+        let mut goals = Goals::default();
+        (0..2 * BEHIND_MAX_MS).any(|now| {
+            let sent = now.checked_sub(first).map_or(0, |time| now - time % CHECK_EVERY_MS);
+            goals.is_overdue(0, (63, 64), (sent < leaves).then_some(sent), now)
+        })
+    }
+
+    #[test]
+    fn only_a_node_that_stays_in_service_for_too_long_is_blamed() {
+        for first in 0..CHECK_EVERY_MS {
+            assert!(!is_blamed(5_858, first), "{first}");
+            assert!(!is_blamed(BEHIND_MAX_MS, first), "{first}");
+            assert!(is_blamed(BEHIND_MAX_MS + CHECK_EVERY_MS + 1, first), "{first}");
+        }
+    }
 }

@@ -42,7 +42,7 @@ const QUEUE: &str = "a record from a queue";
 pub(super) struct Probes(Mutex<BTreeMap<usize, Seen>>);
 
 struct Seen {
-    is_healthy: bool,
+    healthy_at: Option<u64>,
     /// What the client has yet to achieve, each with its last error.
     missing: BTreeMap<&'static str, String>,
 }
@@ -51,7 +51,7 @@ impl Probes {
     /// Starts a client for each of these nodes.
     pub(super) fn begin(&self, nodes: impl Iterator<Item = usize>) {
         let missing = [METADATA, SHARDS, TABLE, QUEUE].map(|what| (what, "no response".to_owned()));
-        let seen = |node| (node, Seen { is_healthy: false, missing: missing.clone().into() });
+        let seen = |node| (node, Seen { healthy_at: None, missing: missing.clone().into() });
         *self.0.lock() = nodes.map(seen).collect();
     }
 
@@ -60,9 +60,9 @@ impl Probes {
         self.0.lock().clear();
     }
 
-    /// Whether the node has passed its last health check.
-    pub(super) fn is_healthy(&self, node: usize) -> bool {
-        self.with(node, |seen| seen.is_healthy) == Some(true)
+    /// When the node's last health check was sent, in ms, if the node passed it.
+    pub(super) fn healthy_at(&self, node: usize) -> Option<u64> {
+        self.with(node, |seen| seen.healthy_at).flatten()
     }
 
     pub(super) fn is_served(&self, node: usize) -> bool {
@@ -133,9 +133,10 @@ impl Client<'_> {
             exchange(connection, &address, "GET", "/readyz?node", &[], b"").await
         };
         loop {
+            let sent = turmoil::sim_elapsed().unwrap_or_default().as_millis() as u64;
             let response = timeout(CHECK_PATIENCE, check()).await;
             let is_healthy = matches!(response, Ok(Ok(raw)) if raw.starts_with(b"HTTP/1.1 200"));
-            self.probes.with(self.node, |seen| seen.is_healthy = is_healthy);
+            self.probes.with(self.node, |seen| seen.healthy_at = is_healthy.then_some(sent));
             sleep(PAUSE).await;
         }
     }
