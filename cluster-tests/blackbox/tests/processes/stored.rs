@@ -90,9 +90,14 @@ async fn data_of_7db41dc_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_525c0e2_opens_whole() -> anyhow::Result<()> {
+    opens_whole("525c0e2").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
-    for commit in ["19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f", "7db41dc"] {
+    for commit in ["19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f", "7db41dc", "525c0e2"] {
         let (folder, expected) = unpack(commit)?;
         cluster.stop().await?;
         fs::remove_dir_all(cluster.data_dir())?;

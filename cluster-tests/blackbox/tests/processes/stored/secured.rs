@@ -59,6 +59,11 @@ async fn data_of_7db41dc_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_525c0e2_opens_whole() -> anyhow::Result<()> {
+    opens_whole("525c0e2-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
     restores_whole("84a29e9-secured").await
 }
@@ -76,6 +81,11 @@ async fn backup_of_577767f_restores_whole() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_7db41dc_restores_whole() -> anyhow::Result<()> {
     restores_whole("7db41dc-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_525c0e2_restores_whole() -> anyhow::Result<()> {
+    restores_whole("525c0e2-secured").await
 }
 
 async fn opens_whole(name: &str) -> anyhow::Result<()> {
