@@ -1,4 +1,5 @@
-//! The manual (README.md and docs/) against the program: links, command lines, settings, and blocks that are run.
+//! The manual (README.md and docs/) against the program: links, command lines, settings, and blocks
+//! that are run.
 //!
 //! Every check is shown to fail on a page that is wrong.
 

@@ -1,8 +1,8 @@
-//! From the bytes of a PutRecords to its records, and from records to the bytes of an answer, without a network:
-//! `cargo bench -p tristream-node --bench encodings`.
+//! From the bytes of a PutRecords to its records, and from records to the bytes of an answer,
+//! without a network: `cargo bench -p tristream-node --bench encodings`.
 //!
-//! `tree` goes through a tree of values, as all other operations do and as a put with a mistake does; `direct` is the
-//! way of usual puts and of all reads.
+//! `tree` goes through a tree of values, as all other operations do and as a put with a mistake
+//! does; `direct` is the way of usual puts and of all reads.
 
 #![allow(clippy::print_stdout)]
 

@@ -1,7 +1,8 @@
 //! Tristream: a replicated Kinesis Data Streams.
 //!
-//! This crate has the command line of the `tristream` binary, and re-exports the crates beside it as one library. A program
-//! starts a node with [`Node::start`], from a [`Config`] and a [`World`]. `docs/internals/architecture.md` shows the crates.
+//! This crate has the command line of the `tristream` binary, and re-exports the crates beside it
+//! as one library. A program starts a node with [`Node::start`], from a [`Config`] and a [`World`].
+//! `docs/internals/architecture.md` shows the crates.
 //!
 //! Invariant: every path that a release offered still compiles (`tests/library.rs`).
 

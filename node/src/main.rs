@@ -7,8 +7,9 @@ use std::process::ExitCode;
 static ALLOCATOR: tristream_allocator::Allocator = tristream_allocator::Allocator;
 
 fn main() -> ExitCode {
-    // Where transparent huge pages are set to `always`, as on Debian, one live allocation would keep 2 MiB resident, and
-    // freed memory would not return to the system. A kernel that refuses the call only costs memory.
+    // Where transparent huge pages are set to `always`, as on Debian, one live allocation would
+    // keep 2 MiB resident, and freed memory would not return to the system. A kernel that refuses
+    // the call only costs memory.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     tristream_node::cli::main()

@@ -1,7 +1,7 @@
 //! Sends the log lines of the program to standard error, filtered by `TRISTREAM_LOG`.
 //!
-//! The command line sets it up once. A command that must not wait for the reader also calls `screen::log::start`. Must
-//! not know what is logged.
+//! The command line sets it up once. A command that must not wait for the reader also calls
+//! `screen::log::start`. Must not know what is logged.
 
 mod targets;
 
@@ -19,8 +19,8 @@ pub const FILTER_VARIABLE: &str = "TRISTREAM_LOG";
 /// Libraries that log much at `info`. A filter that names them takes precedence.
 const QUIET_LIBRARIES: &str = "h2=warn,hyper=warn,tonic=warn,tower=warn";
 
-/// Sends the log to standard error. `level_default` holds where `TRISTREAM_LOG` is not set. Fails on a
-/// filter that cannot be read, and when called twice.
+/// Sends the log to standard error. `level_default` holds where `TRISTREAM_LOG` is not set. Fails
+/// on a filter that cannot be read, and when called twice.
 pub fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
     let wanted = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     let filter = filter(&wanted, level_default)
@@ -28,7 +28,8 @@ pub fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| Stream::Error)
-        // Otherwise a line that cannot be written, as after the terminal was closed, ends in a panic.
+        // Otherwise a line that cannot be written, as after the terminal was closed, ends in a
+        // panic.
         .log_internal_errors(false)
         .with_ansi(allows_colors && std::io::stderr().is_terminal())
         .finish()
@@ -46,7 +47,8 @@ fn filter(wanted: &str, level_default: &str) -> anyhow::Result<EnvFilter> {
     }
     let wanted = if directives.is_empty() { level_default } else { &directives.join(",") };
     let consensus = tristream_raft::LOG_TARGET;
-    // openraft logs an error for every group that closes; `raft` itself logs the groups that stop unexpectedly.
+    // openraft logs an error for every group that closes; `raft` itself logs the groups that stop
+    // unexpectedly.
     let quiet = format!("{consensus}=off,{QUIET_LIBRARIES}");
     let wanted = targets::translate(wanted);
     Ok(EnvFilter::builder().parse(format!("{quiet},{wanted}"))?)
@@ -78,12 +80,15 @@ mod tests {
         for wanted in ["", " ", "debug"] {
             let filter = text(wanted);
             let consensus = format!("{}=off", tristream_raft::LOG_TARGET);
-            assert!(filter.contains(&consensus) && filter.contains("h2=warn"), "{filter}");
+            assert!(filter.contains(&consensus), "{filter}");
+            assert!(filter.contains("h2=warn"), "{filter}");
         }
         assert!(text("").contains("info"));
-        assert!(text("debug").contains("debug") && !text("debug").contains("info"));
+        assert!(text("debug").contains("debug"));
+        assert!(!text("debug").contains("info"));
         let named = text("h2=trace,info");
-        assert!(named.contains("h2=trace") && !named.contains("h2=warn"), "{named}");
+        assert!(named.contains("h2=trace"), "{named}");
+        assert!(!named.contains("h2=warn"), "{named}");
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! The program `tristream` as a newcomer meets it: its version, a help text for each command, and what becomes of its
-//! processes when their terminal is closed.
+//! The program `tristream` as a newcomer meets it: its version, a help text for each command, and
+//! what becomes of its processes when their terminal is closed.
 //!
-//! This test also makes cargo build the program along with the tests: those of `cluster-tests` start it.
+//! This test also makes cargo build the program along with the tests: those of `cluster-tests`
+//! start it.
 
 #[path = "program/listening.rs"]
 mod listening;
@@ -53,13 +54,12 @@ fn every_command_explains_itself() {
     let commands = commands.take_while(|line| !line.is_empty());
     let names = commands.filter_map(|line| line.split_whitespace().next());
     let names: Vec<&str> = names.filter(|name| *name != "help").collect();
-    assert!(names.contains(&"up") && names.contains(&"put"), "{help}");
+    assert!(names.contains(&"up"), "{help}");
+    assert!(names.contains(&"put"), "{help}");
     for name in names {
         let output = tristream(&[name, "--help"]);
-        assert!(
-            output.status.success() && stdout(&output).contains("Usage:"),
-            "{name}: {output:?}"
-        );
+        assert!(output.status.success(), "{name}: {output:?}");
+        assert!(stdout(&output).contains("Usage:"), "{name}: {output:?}");
     }
 }
 
@@ -76,9 +76,11 @@ fn line_with(output: impl Read, text: &str) -> String {
     lines.find(|line| line.contains(text)).unwrap_or_else(|| panic!("it ended without {text:?}"))
 }
 
-/// The first of so many free ports in a row. `from` is below the ports that the system gives to outgoing connections.
+/// The first of so many free ports in a row. `from` is below the ports that the system gives to
+/// outgoing connections.
 fn free_ports(from: u16, count: u16) -> u16 {
-    // A child that another test is starting inherits the socket for a moment, so it must not listen.
+    // A child that another test is starting inherits the socket for a moment, so it must not
+    // listen.
     let free = |port: u16| {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], port).into())).is_ok()
@@ -233,7 +235,8 @@ fn the_next_up_names_every_process(cluster: &Cluster) {
     let folder = cluster.folder.path().to_str().expect("UTF-8");
     let output = tristream(&["up", "--data-dir", folder]);
     let command = format!("`kill {} {}`", cluster.up.id(), nodes.join(" "));
-    assert!(!output.status.success() && stderr(&output).contains(&command), "{output:?}");
+    assert!(!output.status.success(), "{output:?}");
+    assert!(stderr(&output).contains(&command), "{output:?}");
 }
 
 /// The settings of the others name the address that the node had.
@@ -242,7 +245,8 @@ fn a_node_that_moved_is_told_from_a_dead_one(cluster: &Cluster) {
     kill_process(Pid::from_raw(node).expect("a process"), Signal::TERM).expect("signalled");
     until(|| cluster.node("az-c").is_none().then_some(()));
     let config = cluster.folder.path().join("az-c/node.toml");
-    let (old, new) = (cluster.port + 5, free_ports(cluster.port + 6, 1));
+    let old = cluster.port + 5;
+    let new = free_ports(cluster.port + 6, 1);
     let settings = fs::read_to_string(&config).expect("settings");
     let settings = settings.replace(&format!(":{old}\""), &format!(":{new}\""));
     fs::write(&config, settings).expect("written");
@@ -273,7 +277,8 @@ fn a_node_left_alone_says_so_everywhere(cluster: &Cluster) {
     let ready = until(|| {
         Some(ask("GET /readyz HTTP/1.0\r\n\r\n")).filter(|answer| answer.contains(silent))
     });
-    assert!(ready.contains(" 503 ") && ready.contains("put=no read=stale"), "{ready}");
+    assert!(ready.contains(" 503 "), "{ready}");
+    assert!(ready.contains("put=no read=stale"), "{ready}");
 
     let run = |arguments: &str| {
         let arguments = arguments.split(' ').chain(["--endpoint", &cluster.peer]);
@@ -289,7 +294,8 @@ fn a_node_left_alone_says_so_everywhere(cluster: &Cluster) {
             log.lines().filter(|l| l.contains(silent)).map(str::to_owned).collect();
         (!told.is_empty()).then_some(told)
     });
-    assert!(told.len() == 1 && told[0].contains("WARN"), "{told:?}");
+    assert_eq!(told.len(), 1, "{told:?}");
+    assert!(told[0].contains("WARN"), "{told:?}");
     assert!(stdout(&run("status")).contains("az-a: az-b does not respond"), "{status}");
 
     let record = r#"{"StreamName":"orders","PartitionKey":"k","Data":""}"#;
@@ -308,12 +314,13 @@ fn a_node_left_alone_says_so_everywhere(cluster: &Cluster) {
     assert_eq!(stdout(&tail), "grün\ngrün\n");
     assert!(stderr(&tail).contains("newer records may be missing"), "{tail:?}");
     let told = stderr(&put);
-    assert!(
-        !put.status.success() && told.contains("not stored") && told.contains(silent),
-        "{told}"
-    );
-    assert!(!told.contains("tristream up") && !told.contains("os error"), "{told}");
-    assert!(answer.contains(" 50") && answer.contains(silent), "{answer}");
+    assert!(!put.status.success(), "{told}");
+    assert!(told.contains("not stored"), "{told}");
+    assert!(told.contains(silent), "{told}");
+    assert!(!told.contains("tristream up"), "{told}");
+    assert!(!told.contains("os error"), "{told}");
+    assert!(answer.contains(" 50"), "{answer}");
+    assert!(answer.contains(silent), "{answer}");
 }
 
 /// Looks again and again until there is something.
@@ -336,7 +343,8 @@ fn a_closed_terminal_ends_all(mut cluster: Cluster) {
     assert_eq!(ZONES.map(|zone| cluster.node(zone)), [None, None, None], "all have ended");
 }
 
-/// A node that waits for the others, since nobody answers at their address. `program` starts `tristream`.
+/// A node that waits for the others, since nobody answers at their address. `program` starts
+/// `tristream`.
 struct Lonely {
     node: Child,
     folder: tempfile::TempDir,

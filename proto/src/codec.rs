@@ -1,7 +1,8 @@
 //! The codec of all gRPC calls: tonic's own for prost, with buffers that spare it copies.
 //!
-//! tonic copies a buffer whenever it grows. So the encoder makes room for a whole message and sends large ones alone, and
-//! the streams between nodes decode from large buffers. Invariant: the bytes on the wire are the same.
+//! tonic copies a buffer whenever it grows. So the encoder makes room for a whole message and sends
+//! large ones alone, and the streams between nodes decode from large buffers. Invariant: the bytes
+//! on the wire are the same.
 
 use std::any::TypeId;
 use std::marker::PhantomData;

@@ -1,6 +1,6 @@
 //! Tristream's vocabulary (`domain`), its wire messages (`wire`, generated from `v1/*.proto`), and
-//! the file format in which clients record a run (`recording`). `status` and `load` interpret a cluster's
-//! status in the same way for nodes and for commands.
+//! the file format in which clients record a run (`recording`). `status` and `load` interpret a
+//! cluster's status in the same way for nodes and for commands.
 //!
 //! Owns the types that every other crate uses, and the one translation between them and the wire
 //! (`convert`). Invariant: a value of a domain type is valid by construction; untrusted bytes

@@ -20,7 +20,8 @@ pub const SPLIT_ABOVE: f64 = 1.0;
 const HEADROOM: f64 = 2.0;
 /// A split that leaves a need below this on either side is not worthwhile.
 const PART_MIN: f64 = 0.25;
-/// A sample of this many keys is always good enough: the standard error of its median is 2 % in rank.
+/// A sample of this many keys is always good enough: the standard error of its median is 2 % in
+/// rank.
 const SAMPLE_GOOD: usize = 512;
 /// A shard that receives few, large records is split by a sample of this many keys, ...
 const SAMPLE_MIN: usize = 16;
@@ -56,7 +57,8 @@ pub fn need(bytes: u64, records: u64) -> f64 {
     HEADROOM * by_bytes.max(records as f64 / SHARD_RECORDS_PER_SECOND as f64)
 }
 
-/// Where to split a shard with this `need`. `sampled` is sorted, and was collected during `observed`.
+/// Where to split a shard with this `need`. `sampled` is sorted, and was collected during
+/// `observed`.
 pub fn cut(need: f64, sampled: &[HashKey], observed: Duration) -> Cut {
     if need <= SPLIT_ABOVE || !is_representative(sampled, observed) {
         return Cut::None;
@@ -70,7 +72,8 @@ pub fn cut(need: f64, sampled: &[HashKey], observed: Duration) -> Cut {
     }
 }
 
-/// The key that divides a sorted sample into halves; `None` if the sample is too small or has only one distinct key.
+/// The key that divides a sorted sample into halves; `None` if the sample is too small or has only
+/// one distinct key.
 pub fn median_key(sampled: &[HashKey], observed: Duration) -> Option<HashKey> {
     median(sampled).filter(|_| is_representative(sampled, observed)).map(|median| median.at)
 }

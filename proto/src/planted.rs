@@ -1,11 +1,14 @@
-//! Planted bugs, which a test switches on to show that it finds them, and the events that a simulated run observes.
+//! Planted bugs, which a test switches on to show that it finds them, and the events that a
+//! simulated run observes.
 //!
 //! Each bug is one line of production code, at the protection that it disables: a condition with
-//! `planted!(AckBeforeFsync)`. Invariants: without the feature `planted` that macro is the constant `false`, and neither
-//! a bug nor an event is compiled. Only `cluster-tests` enables the feature. A bug is on for everything that runs on one
-//! thread. Must not know how tests find the bugs, or what an event means.
+//! `planted!(AckBeforeFsync)`. Invariants: without the feature `planted` that macro is the constant
+//! `false`, and neither a bug nor an event is compiled. Only `cluster-tests` enables the feature. A
+//! bug is on for everything that runs on one thread. Must not know how tests find the bugs, or what
+//! an event means.
 
-/// Shows the parts of an event to the observer of this thread. They are evaluated only if there is one.
+/// Shows the parts of an event to the observer of this thread. They are evaluated only if there is
+/// one.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! observe {

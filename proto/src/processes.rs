@@ -1,7 +1,8 @@
-//! Faults of whole processes, which a node cannot impose by itself: whoever runs it may lend it the means.
+//! Faults of whole processes, which a node cannot impose by itself: whoever runs it may lend it the
+//! means.
 //!
-//! Invariant: a fault with a time ends also when it hits the node that asked for it. Must not know how processes are
-//! found.
+//! Invariant: a fault with a time ends also when it hits the node that asked for it. Must not know
+//! how processes are found.
 
 use std::path::Path;
 use std::time::Duration;
@@ -35,8 +36,8 @@ pub trait Processes: Send + Sync + 'static {
         last: Option<Duration>,
     ) -> BoxFuture<'a, anyhow::Result<()>>;
 
-    /// Deletes the data of a zone's node and has it replaced, if the cluster at the peer address `endpoint` can do
-    /// without it.
+    /// Deletes the data of a zone's node and has it replaced, if the cluster at the peer address
+    /// `endpoint` can do without it.
     fn wipe<'a>(&'a self, zone: &'a str, endpoint: &'a str) -> BoxFuture<'a, anyhow::Result<()>>;
 
     /// Lets the node of a zone go on, or has it started again.

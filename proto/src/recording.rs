@@ -103,7 +103,8 @@ pub enum Event {
         #[serde(flatten)]
         data: Data,
     },
-    /// The reader has read a shard from its oldest record to the end that it had at `reading`, or beyond.
+    /// The reader has read a shard from its oldest record to the end that it had at `reading`, or
+    /// beyond.
     ObservedAll {
         /// The shard.
         shard: String,

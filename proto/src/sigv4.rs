@@ -1,7 +1,9 @@
-//! AWS Signature Version 4: the canonical request and its signature, for those who sign and for the node's verifier.
+//! AWS Signature Version 4: the canonical request and its signature, for those who sign and for the
+//! node's verifier.
 //!
-//! Native gRPC calls are signed too, for the service [`NATIVE_SERVICE`] and with [`NATIVE_PAYLOAD`] in place of the hash
-//! of the body, which TLS protects. Must not know who has a key, or read a clock.
+//! Native gRPC calls are signed too, for the service [`NATIVE_SERVICE`] and with [`NATIVE_PAYLOAD`]
+//! in place of the hash of the body, which TLS protects. Must not know who has a key, or read a
+//! clock.
 
 use std::fmt::{self, Write};
 
@@ -17,9 +19,11 @@ use crate::domain::Timestamp;
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The service in the scope of native calls, and of requests for a node's own pages.
 pub const NATIVE_SERVICE: &str = "tristream";
-/// Stands for the hash of a native call's body. No body has this hash, so the signature is useless on an HTTP port.
+/// Stands for the hash of a native call's body. No body has this hash, so the signature is useless
+/// on an HTTP port.
 pub const NATIVE_PAYLOAD: &str = "TRISTREAM-TLS-PAYLOAD";
-/// The name that a client expects in the certificate of any node's peer port, and must send with SNI.
+/// The name that a client expects in the certificate of any node's peer port, and must send with
+/// SNI.
 pub const NATIVE_SERVER_NAME: &str = "cluster.tristream.internal";
 /// Stands for the cluster's own region in a scope. No real region has an underscore.
 pub const OWN_REGION: &str = "own_region";
@@ -77,14 +81,15 @@ impl SigningKey {
         mac(&self.0, string_to_sign)
     }
 
-    /// Whether `signature` is that of a [`string_to_sign`]. The time does not depend on where they differ.
+    /// Whether `signature` is that of a [`string_to_sign`]. The time does not depend on where they
+    /// differ.
     pub fn verify(&self, string_to_sign: &str, signature: &[u8]) -> bool {
         keyed(&self.0).chain_update(string_to_sign).verify_slice(signature).is_ok()
     }
 }
 
-/// Adds `X-Amz-Date` and `Authorization` to a request. It signs the host, the content type and all `x-amz-` headers.
-/// `payload` is the [`payload_hash`] of the body, or [`NATIVE_PAYLOAD`].
+/// Adds `X-Amz-Date` and `Authorization` to a request. It signs the host, the content type and all
+/// `x-amz-` headers. `payload` is the [`payload_hash`] of the body, or [`NATIVE_PAYLOAD`].
 ///
 /// # Errors
 /// The access key ID or the region has characters that a header cannot hold.
@@ -132,8 +137,9 @@ pub fn string_to_sign(time: &str, scope: Scope<'_>, canonical_request: &[u8]) ->
     format!("{ALGORITHM}\n{time}\n{scope}\n{}", payload_hash(canonical_request))
 }
 
-/// The canonical form of a request. `signed_headers` are lowercase names with semicolons between them. HTTP/2's
-/// `:authority` and `Host` stand for each other, and the query's `X-Amz-Signature` is left out.
+/// The canonical form of a request. `signed_headers` are lowercase names with semicolons between
+/// them. HTTP/2's `:authority` and `Host` stand for each other, and the query's `X-Amz-Signature`
+/// is left out.
 pub fn canonical_request(parts: &Parts, signed_headers: &str, payload: &str) -> Vec<u8> {
     canonical_with_path(parts, &canonical_path(parts.uri.path()), signed_headers, payload)
 }
@@ -179,9 +185,11 @@ pub fn unhex(text: &str) -> Option<Vec<u8>> {
     text.as_bytes().chunks(2).map(hex_byte).collect()
 }
 
-/// Decodes the escapes of a query's name or value. A plus is a space, and a `%` that begins no escape stands for itself.
+/// Decodes the escapes of a query's name or value. A plus is a space, and a `%` that begins no
+/// escape stands for itself.
 pub fn unescape(text: &str) -> Vec<u8> {
-    let (mut rest, mut out) = (text.as_bytes(), Vec::with_capacity(text.len()));
+    let mut rest = text.as_bytes();
+    let mut out = Vec::with_capacity(text.len());
     while let Some((&first, tail)) = rest.split_first() {
         let escaped = tail.get(..2).filter(|_| first == b'%').and_then(hex_byte);
         out.push(escaped.unwrap_or(if first == b'+' { b' ' } else { first }));

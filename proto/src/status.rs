@@ -122,7 +122,8 @@ struct Replica {
 }
 
 impl ClusterStatusResponse {
-    /// The groups that need a leader: the metadata group, the shards that are not dormant, and the lease tables.
+    /// The groups that need a leader: the metadata group, the shards that are not dormant, and the
+    /// lease tables.
     pub fn running_groups(&self) -> impl Iterator<Item = &GroupStatus> + Clone {
         self.groups.iter().chain(&self.tables)
     }

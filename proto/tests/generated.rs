@@ -1,7 +1,7 @@
 //! `generated/tristream.v1.rs` is what the generator makes of `v1/*.proto`.
 //!
-//! The code is committed, so that a build needs no generator. After changing a `.proto` file, write it again with
-//! `TRISTREAM_GENERATE=1 cargo test -p tristream-proto --test generated`.
+//! The code is committed, so that a build needs no generator. After changing a `.proto` file, write
+//! it again with `TRISTREAM_GENERATE=1 cargo test -p tristream-proto --test generated`.
 
 use std::fs;
 

@@ -1,7 +1,7 @@
 //! The protobuf descriptors still have every field, enum value and method of the last release.
 //!
-//! `released.txt` has one line for each. Messages may gain fields, and services methods. At a release, run this test with
-//! `TRISTREAM_RECORD_RELEASE=1`, which adds the new lines.
+//! `released.txt` has one line for each. Messages may gain fields, and services methods. At a
+//! release, run this test with `TRISTREAM_RECORD_RELEASE=1`, which adds the new lines.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ fn field_line(field: &FieldDescriptor) -> String {
     };
     let repeated = if field.is_list() || field.is_map() { "repeated " } else { "" };
     let oneof = field.containing_oneof().map(|oneof| format!(" in {}", oneof.name()));
-    let (name, number) = (field.full_name(), field.number());
+    let name = field.full_name();
+    let number = field.number();
     format!("field {name} = {number}: {repeated}{kind}{}", oneof.unwrap_or_default())
 }
 

@@ -1,7 +1,7 @@
 //! Writes objects to a directory or to S3.
 //!
-//! Invariants: an object appears whole or not at all, and is durable when the write returns. An object that exists is left
-//! alone, so a repeated batch changes nothing.
+//! Invariants: an object appears whole or not at all, and is durable when the write returns. An
+//! object that exists is left alone, so a repeated batch changes nothing.
 
 mod s3;
 
@@ -27,7 +27,8 @@ const PARTIAL_AGE_MAX: Duration = Duration::from_secs(3600);
 /// A bucket.
 #[derive(Clone)]
 pub(crate) enum Bucket {
-    /// Objects are files below `root`, with `prefix` before their keys. Only `root` may have symbolic links.
+    /// Objects are files below `root`, with `prefix` before their keys. Only `root` may have
+    /// symbolic links.
     Directory {
         root: PathBuf,
         prefix: String,
@@ -59,7 +60,8 @@ impl Bucket {
         }
     }
 
-    /// Whether the put of `key` has failed with `trouble` because of the way in which it differs from `plain`.
+    /// Whether the put of `key` has failed with `trouble` because of the way in which it differs
+    /// from `plain`.
     pub(crate) async fn refuses(&self, key: &str, plain: &str, trouble: &Trouble) -> bool {
         let (root, prefix) = match self {
             Bucket::S3(bucket) => return bucket.refuses(key, plain, trouble).await,
@@ -67,7 +69,8 @@ impl Bucket {
         };
         let shared = key.split_inclusive('/').zip(plain.split_inclusive('/'));
         let shared: String = shared.take_while(|(a, b)| a == b).map(|it| it.0).collect();
-        let (shared, key) = (format!("{prefix}{shared}name"), format!("{prefix}{key}"));
+        let shared = format!("{prefix}{shared}name");
+        let key = format!("{prefix}{key}");
         let is_of_name = |error: io::Error| {
             matches!(error.kind(), io::ErrorKind::InvalidFilename | io::ErrorKind::InvalidInput)
                 || Errno::from_io_error(&error) == Some(Errno::ILSEQ)
@@ -140,7 +143,8 @@ fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Re
             fs::rename(from, to)
         })?;
     }
-    // Also if the file exists: the worker that wrote it, or its directories, may have died before this.
+    // Also if the file exists: the worker that wrote it, or its directories, may have died before
+    // this.
     dir.ancestors()
         .take(key.matches('/').count() + 1)
         .try_for_each(|dir| File::open(dir)?.sync_all())

@@ -1,4 +1,5 @@
-//! `tristream consume`: runs a Lambda handler as a member of a consumer group, without a mapping or a worker.
+//! `tristream consume`: runs a Lambda handler as a member of a consumer group, without a mapping or
+//! a worker.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -88,7 +89,8 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     ensure!((1..=900).contains(&args.timeout.as_secs()), "--timeout must be 1s to 15m");
     screen::log::start();
-    let (mut signals, client) = (StopSignals::listen()?, args.endpoints.client()?);
+    let mut signals = StopSignals::listen()?;
+    let client = args.endpoints.client()?;
     let program = Program {
         command: args.command,
         directory: ".".into(),
@@ -119,19 +121,18 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         .on_failure
         .map(|root| Sink::Bucket(Bucket::Directory { root, prefix: String::new(), reserve_bytes }));
     let mut options = GroupOptions::default();
-    (options.start, options.batch_window) = (args.from.0, args.batch_window.unwrap_or_default());
-    (options.batch_records_max, options.batch_bytes_max) =
-        (args.batch_size.into(), mapping::BATCH_BYTES_MAX);
+    options.start = args.from.0;
+    options.batch_window = args.batch_window.unwrap_or_default();
+    options.batch_records_max = args.batch_size.into();
+    options.batch_bytes_max = mapping::BATCH_BYTES_MAX;
     options.member_name = format!("consume-{}", std::process::id());
     let explain = |error| explain(error, &args.endpoints);
     resolve_and_say(&client, &args.stream).await.map_err(explain)?;
     let member = client.group_with(&args.stream, &args.group, options).await.map_err(explain)?;
     screen::say(format!("tristream: joined the group {}; Ctrl-C leaves it", args.group));
     let lanes = (1, args.batch_size.into());
-    let (handler, progress) = (
-        Handler { function: function.into(), source, rules, sink, lanes },
-        Progress::new(&args.group),
-    );
+    let handler = Handler { function: function.into(), source, rules, sink, lanes };
+    let progress = Progress::new(&args.group);
     let outcome = runner::run(member, Arc::new(handler), &progress, signals.next()).await;
     let report = progress.report();
     screen::say(format!(

@@ -1,14 +1,17 @@
-//! Decides whose fault a failure is when the destination has not said so, as with a closed connection or a gateway's 502.
+//! Decides whose fault a failure is when the destination has not said so, as with a closed
+//! connection or a gateway's 502.
 //!
-//! Invariant: such a failure counts against records only if it keeps recurring directly after the destination has answered
-//! probes, which are requests without those records. The probes come first, because a record may crash its server.
+//! Invariant: such a failure counts against records only if it keeps recurring directly after the
+//! destination has answered probes, which are requests without those records. The probes come
+//! first, because a record may crash its server.
 
 use std::time::Duration;
 
 use http::StatusCode;
 use tokio::sync::Mutex;
 
-/// The probes before each repeat. One would not reveal a load balancer that has lost some of its servers.
+/// The probes before each repeat. One would not reveal a load balancer that has lost some of its
+/// servers.
 const PROBES: usize = 8;
 /// How many repeats must fail although all of their probes were answered.
 pub(crate) const STRIKES: usize = 3;
@@ -27,8 +30,9 @@ pub(crate) struct Doubt {
 }
 
 impl Doubt {
-    /// Returns the last result of `send`, and whether it is an unclear failure that the records have caused.
-    /// Repeats that share `trials` take turns, so that one which crashes the server does not incriminate the others.
+    /// Returns the last result of `send`, and whether it is an unclear failure that the records
+    /// have caused. Repeats that share `trials` take turns, so that one which crashes the server
+    /// does not incriminate the others.
     pub(crate) async fn attempt<T, S: Future<Output = T>, P: Future<Output = bool>>(
         &mut self,
         trials: Option<&Mutex<()>>,
@@ -37,7 +41,8 @@ impl Doubt {
         probe: impl Fn() -> P,
     ) -> (T, bool) {
         loop {
-            let (is_repeat, mut answers) = (self.is_raised, 0);
+            let is_repeat = self.is_raised;
+            let mut answers = 0;
             let _trial = match trials {
                 Some(trials) if is_repeat => Some(trials.lock().await),
                 _ => None,

@@ -55,9 +55,11 @@ impl Order {
         progress: &Progress,
         stop: &CancellationToken,
     ) -> Result<(), Trouble> {
-        let (job, settings) = (&self.job, &self.setup.settings);
+        let job = &self.job;
+        let settings = &self.setup.settings;
         let unsupported = |why| Trouble::new("Worker.Unsupported", why);
-        let (plan, extras) = (job.plan().map_err(unsupported)?, job.extras().map_err(unsupported)?);
+        let plan = job.plan().map_err(unsupported)?;
+        let extras = job.extras().map_err(unsupported)?;
         if !plan.is_enabled() {
             stop.cancelled().await;
             return Ok(());
@@ -82,8 +84,8 @@ impl Order {
                 self.handler(mapping, extras, role, &client, &mut options).ok_or_else(unlisted)?,
             ),
             Plan::Delivery(delivery) => {
-                (options.batch_bytes_max, options.batch_window) =
-                    (delivery.buffer_bytes, delivery.buffer_time);
+                options.batch_bytes_max = delivery.buffer_bytes;
+                options.batch_window = delivery.buffer_time;
                 options.batch_records_max = usize::MAX;
                 if let Some(channel) = extras.channel {
                     Arc::new(ChannelWork::new(
@@ -101,7 +103,8 @@ impl Order {
                 }
             }
         };
-        // A channel must not read a later stream of the same name, not even one that appears while it joins.
+        // A channel must not read a later stream of the same name, not even one that appears while
+        // it joins.
         let describe = || async {
             let found = Box::pin(client.describe_stream(&stream)).await?;
             match job.incarnation() {
@@ -123,7 +126,8 @@ impl Order {
         let Some(member) = stop.run_until_cancelled(Box::pin(join)).await else { return Ok(()) };
         let (member, shards) = member.map_err(of_cluster)?;
         progress.set_failing(false);
-        // The size of the batches depends on the number of shards, so the job starts over when that has doubled.
+        // The size of the batches depends on the number of shards, so the job starts over when that
+        // has doubled.
         let has_grown = async {
             while !describe().await.is_ok_and(|it| it.map.open().count() >= 2 * shards) {
                 tokio::time::sleep(GROWTH_PERIOD).await;
@@ -141,10 +145,11 @@ impl Order {
         client: &Client,
         options: &mut GroupOptions,
     ) -> Option<Handler> {
-        let (job, settings) = (&self.job, &self.setup.settings);
+        let job = &self.job;
+        let settings = &self.setup.settings;
         let factor = extras.lanes.unwrap_or(1);
-        (options.batch_records_max, options.batch_window) =
-            (mapping.batch_size * factor, mapping.window);
+        options.batch_records_max = mapping.batch_size * factor;
+        options.batch_window = mapping.window;
         options.batch_bytes_max = mapping::BATCH_BYTES_MAX * factor;
         let sink = match mapping.on_failure {
             None => match extras.failure_queue {

@@ -1,7 +1,9 @@
-//! The commands `tristream worker` and `tristream consume`, which take batches from consumer groups and act on them.
+//! The commands `tristream worker` and `tristream consume`, which take batches from consumer groups
+//! and act on them.
 //!
-//! A group stores the bounds of a batch before it hands the batch out, so a repeat has the same records and the same id.
-//! Every name that a destination sees derives from those, by which the destination recognizes a repeat.
+//! A group stores the bounds of a batch before it hands the batch out, so a repeat has the same
+//! records and the same id. Every name that a destination sees derives from those, by which the
+//! destination recognizes a repeat.
 //!
 //! ```text
 //!  supervisor  polls the nodes, and starts and stops jobs        consume  one mapping, from flags
@@ -31,10 +33,11 @@ use tristream_client::{Aggregate, Batch, UserRecord};
 pub use consume::{Args as ConsumeArgs, run as consume};
 pub use supervisor::{Args, run};
 
-/// The user records of a batch, with the aggregates of the KPL unpacked, and the aggregates that have keys of another
-/// shard. The KPL sends the records of those again.
+/// The user records of a batch, with the aggregates of the KPL unpacked, and the aggregates that
+/// have keys of another shard. The KPL sends the records of those again.
 fn unpack(batch: &Batch, checks_keys: bool) -> (Vec<UserRecord>, Vec<UserRecord>) {
-    let (mut records, mut strays) = (Vec::with_capacity(batch.records.len()), Vec::new());
+    let mut records = Vec::with_capacity(batch.records.len());
+    let mut strays = Vec::new();
     for record in &batch.records {
         match Aggregate::parse(record).ok().flatten() {
             Some(aggregate) if checks_keys && !aggregate.belongs_to(batch.range) => {
@@ -60,7 +63,8 @@ fn digest(text: &str) -> u128 {
     sha2::Sha256::digest(text)[..16].iter().fold(0, |sum, byte| sum << 8 | u128::from(*byte))
 }
 
-/// Splits items into runs whose sizes add up to at most `size_max`. Only a run of one item may be larger.
+/// Splits items into runs whose sizes add up to at most `size_max`. Only a run of one item may be
+/// larger.
 fn runs<T>(mut items: &[T], size_max: usize, size: impl Fn(&T) -> usize) -> Vec<&[T]> {
     let mut runs = Vec::new();
     while !items.is_empty() {

@@ -42,7 +42,8 @@ impl Trouble {
         code: &'static str,
         response: &http::Response<bytes::Bytes>,
     ) -> Trouble {
-        let (status, body) = (response.status(), response.body());
+        let status = response.status();
+        let body = response.body();
         let body = String::from_utf8_lossy(&body[..body.len().min(MESSAGE_BYTES_MAX)]);
         let note = if status.is_redirection() { " (redirects are not followed)" } else { "" };
         Trouble::new(code, format!("the server returned {status}{note}: {}", body.trim()))
@@ -96,13 +97,15 @@ impl Progress {
     }
 
     pub(crate) fn note(&self, Trouble { code, message, .. }: &Trouble) {
-        let (mut state, time_ms) = (self.0.lock(), when::now().0);
+        let mut state = self.0.lock();
+        let time_ms = when::now().0;
         if state.logged.0 != *code || time_ms.abs_diff(state.logged.1) >= LOG_PERIOD_MS {
             state.logged = (code, time_ms);
             let job = state.report.arn.rsplit([':', '/']).next().unwrap_or_default();
             tracing::warn!(job, code, "{}", screen::harmless(message));
         }
-        let (code, message) = ((*code).to_owned(), message.clone());
+        let code = (*code).to_owned();
+        let message = message.clone();
         state.report.last_error = Some(JobError { time_ms, code, message });
     }
 
@@ -144,7 +147,8 @@ impl Turn {
 
     /// Reports that the record `at` blocks its shard, and pauses before the next attempt.
     pub(crate) async fn back_off(&mut self, at: SequenceNumber, trouble: &Trouble) {
-        let (shard, sequence_number) = (self.shard.to_string(), at.to_string());
+        let shard = self.shard.to_string();
+        let sequence_number = at.to_string();
         self.progress.note(trouble);
         {
             let blocking = &mut self.progress.0.lock().blocking;

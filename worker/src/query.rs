@@ -1,7 +1,9 @@
-//! Runs a user's jq query in a child process, which has no secrets in its environment, and limited time and memory.
+//! Runs a user's jq query in a child process, which has no secrets in its environment, and limited
+//! time and memory.
 //!
-//! The child reads a line with its task and then the records, and writes a line for each of them. Invariants: only the
-//! child parses the query. A record fails only by its own evaluation, never because the machine is busy or the child was killed.
+//! The child reads a line with its task and then the records, and writes a line for each of them.
+//! Invariants: only the child parses the query. A record fails only by its own evaluation, never
+//! because the machine is busy or the child was killed.
 
 mod child;
 mod dialect;
@@ -101,7 +103,8 @@ impl Query {
             input.flush().await
         };
         let receive = async {
-            let (mut lines, mut results) = (BufReader::new(output).lines(), Vec::<Values>::new());
+            let mut lines = BufReader::new(output).lines();
+            let mut results = Vec::<Values>::new();
             while let Some(line) = lines.next_line().await? {
                 results.push(serde_json::from_str(&line)?);
             }
@@ -109,7 +112,8 @@ impl Query {
         };
         // If sending fails, the child's status says why.
         let (_, results) = tokio::join!(send, receive);
-        let (mut results, status) = (results?, child.wait().await?);
+        let mut results = results?;
+        let status = child.wait().await?;
         let excess = excess(status);
         ensure!(
             status.success() || excess.is_some(),

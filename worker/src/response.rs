@@ -1,6 +1,7 @@
 //! Reads the JSON that handlers and destinations return.
 //!
-//! Invariant: half a surrogate pair, a huge number or deep nesting in one member never hides the others.
+//! Invariant: half a surrogate pair, a huge number or deep nesting in one member never hides the
+//! others.
 
 use serde_json::{Map, Value};
 use tristream_jobs::json::{Json, Kind, repaired};

@@ -1,7 +1,7 @@
 //! Passes the batches of a group's member to a job's work, and commits each when its work is done.
 //!
-//! Invariants: a shard reads at most one batch ahead, so a destination that is down costs no memory. Work on a shard that
-//! the member has lost is abandoned. Must not know what the work is.
+//! Invariants: a shard reads at most one batch ahead, so a destination that is down costs no
+//! memory. Work on a shard that the member has lost is abandoned. Must not know what the work is.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,8 @@ pub(crate) async fn run(
     progress: &Progress,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    let (mut batches, mut stop) = (JoinSet::new(), std::pin::pin!(stop));
+    let mut batches = JoinSet::new();
+    let mut stop = std::pin::pin!(stop);
     loop {
         tokio::select! {
             biased;

@@ -203,7 +203,8 @@ impl Settings {
     /// A bucket that the catalog allows.
     pub(crate) fn bucket(&self, name: &str) -> Option<Bucket> {
         self.buckets.get(name).cloned().or_else(|| {
-            let (root, reserve_bytes) = (self.bucket_root.clone()?, self.reserve_bytes);
+            let root = self.bucket_root.clone()?;
+            let reserve_bytes = self.reserve_bytes;
             Some(Bucket::Directory { root, prefix: format!("{name}/"), reserve_bytes })
         })
     }

@@ -1,7 +1,8 @@
 //! `tristream worker`: reports to the nodes once a second, and runs the jobs that they list.
 //!
-//! Every worker runs every job that its settings allow, and the jobs' groups divide the shards. Invariant: a job that has
-//! ended is restarted only after a new list, so a deleted job does not create its group again.
+//! Every worker runs every job that its settings allow, and the jobs' groups divide the shards.
+//! Invariant: a job that has ended is restarted only after a new list, so a deleted job does not
+//! create its group again.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -89,10 +90,12 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     screen::log::start();
     let mut signals = StopSignals::listen()?;
     let files = args.read()?;
-    let (setup, watches_input) = (args.set_up(&files)?, args.until_input_closes);
+    let setup = args.set_up(&files)?;
+    let watches_input = args.until_input_closes;
     let mut supervisor =
         Supervisor { args, files, setup, jobs: BTreeMap::new(), tasks: JoinSet::new() };
-    let (mut input, mut nowhere) = (tokio::io::stdin(), tokio::io::sink());
+    let mut input = tokio::io::stdin();
+    let mut nowhere = tokio::io::sink();
     tokio::select! {
         () = Box::pin(supervisor.supervise()) => {}
         () = signals.next() => {}
@@ -133,7 +136,8 @@ impl Args {
 impl Supervisor {
     async fn supervise(&mut self) {
         let worker = format!("worker-{}-{:016x}", std::process::id(), rand::random::<u64>());
-        let (mut file_trouble, mut cluster_trouble) = (None, Some(String::new()));
+        let mut file_trouble = None;
+        let mut cluster_trouble = Some(String::new());
         loop {
             if let Some(error) = news(&mut file_trouble, self.reload().err()) {
                 tracing::warn!("{error}; the previous settings stay in force");
@@ -160,7 +164,8 @@ impl Supervisor {
     fn reload(&mut self) -> anyhow::Result<()> {
         let files = self.args.read()?;
         if files != self.files {
-            (self.setup, self.files) = (self.args.set_up(&files)?, files);
+            self.setup = self.args.set_up(&files)?;
+            self.files = files;
             tracing::info!("the settings or the key have changed");
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! `cargo x dist`: the packages, a `.tar.gz` for any Linux and a `.deb` for Debian and its like.
 //!
-//! Owns which file goes where in each. Invariant: the same program and files make the same packages, byte for byte.
+//! Owns which file goes where in each. Invariant: the same program and files make the same
+//! packages, byte for byte.
 
 mod archive;
 mod debian;

@@ -1,4 +1,5 @@
-//! `cargo x check` reads the sources, `cargo x fix` is the only one that changes them, `cargo x dist` makes packages.
+//! `cargo x check` reads the sources, `cargo x fix` is the only one that changes them,
+//! `cargo x dist` makes packages.
 
 #![allow(clippy::print_stdout)]
 
@@ -10,7 +11,8 @@ use std::time::Duration;
 /// A step: its name, cargo's arguments, and a setting of the environment.
 type Step = (&'static str, &'static [&'static str], Option<(&'static str, &'static str)>);
 
-/// With `--workspace` and `--examples`, the dependencies get the features that they have in tests, and are not compiled again.
+/// With `--workspace` and `--examples`, the dependencies get the features that they have in tests,
+/// and are not compiled again.
 const CHECK: [Step; 4] = [
     ("format", &["fmt", "--all", "--check"], None),
     ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], None),
@@ -100,7 +102,8 @@ fn run((name, arguments, environment): Step) -> bool {
     println!("x: {name}: cargo {}", arguments.join(" "));
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // The build script of `ring` watches what cargo has set for this program, and all above it would be compiled again.
+    // The build script of `ring` watches what cargo has set for this program, and all above it
+    // would be compiled again.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"]
             .iter()

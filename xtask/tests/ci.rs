@@ -1,4 +1,5 @@
-//! `.ci/run` takes the same steps for every commit and fails if one of them does, and `.ci/run all` omits no check.
+//! `.ci/run` takes the same steps for every commit and fails if one of them does, and `.ci/run all`
+//! omits no check.
 
 #![allow(clippy::unwrap_used)]
 
@@ -42,7 +43,8 @@ impl Repository {
         String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
     }
 
-    /// Runs CI as if it had begun a day ago. The steps do nothing but what these arms of a `case` say.
+    /// Runs CI as if it had begun a day ago. The steps do nothing but what these arms of a `case`
+    /// say.
     fn run(&self, arguments: &str, arms: &str) -> (bool, String) {
         let functions = steps().into_iter().map(|row| format!("step_{}() {{ :; }}\n", row[0]));
         let functions = String::from_iter(functions).replace('-', "_");
@@ -94,7 +96,8 @@ fn a_failed_sample_fails_the_run() {
 fn a_missing_tool_fails_the_run() {
     let arms = "matrix-sample) echo 'SKIPPED: npm is not installed';;";
     let (has_passed, output) = Repository::new().run("matrix-sample", arms);
-    assert!(!has_passed && output.contains("matrix-sample may not skip in CI"), "{output}");
+    assert!(!has_passed, "{output}");
+    assert!(output.contains("matrix-sample may not skip in CI"), "{output}");
 }
 
 #[test]
@@ -110,7 +113,8 @@ fn steps_that_depend_on_timing_run_after_the_other_lanes_have_ended() {
 fn determinism_and_a_missing_fsync_are_tested_in_every_run() {
     let directory = Path::new(ROOT).join("cluster-tests/simulation/tests/simulated");
     let read = |name| fs::read_to_string(directory.join(name)).unwrap();
-    let (simulation, planted) = (read("simulation.rs"), read("planted.rs"));
+    let simulation = read("simulation.rs");
+    let planted = read("planted.rs");
     let before = simulation.split_once("fn a_seed_is_one_run_in_every_process").unwrap().0;
     assert!(!before.rsplit_once("\n\n").unwrap().1.contains("#[ignore"));
     // The macro ignores all bugs but those in its brackets.
@@ -127,7 +131,8 @@ fn a_step_without_a_list_or_a_lane_is_an_error() {
     ] {
         let output = Repository::new().bash(&format!("{change}; .ci/plan"));
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains("a list and a lane"), "{output:?}");
+        assert!(!output.status.success(), "{output:?}");
+        assert!(error.contains("a list and a lane"), "{output:?}");
     }
 }
 
@@ -146,11 +151,13 @@ fn every_ignored_test_names_its_step() {
     }
 }
 
-/// The Dockerfile's build runs only in `.ci/run all`, and Cargo refuses a workspace that lacks a member.
+/// The Dockerfile's build runs only in `.ci/run all`, and Cargo refuses a workspace that lacks a
+/// member.
 #[test]
 fn the_image_is_built_with_every_member_of_the_workspace() {
     let read = |name| fs::read_to_string(Path::new(ROOT).join(name)).unwrap();
-    let (manifest, ignored) = (read("Cargo.toml"), read(".dockerignore"));
+    let manifest = read("Cargo.toml");
+    let ignored = read(".dockerignore");
     let is_copied = |path: String| {
         let mut exceptions = ignored.lines().filter_map(|line| line.strip_prefix('!'));
         exceptions.any(|exception| Path::new(&path).starts_with(exception))
@@ -190,7 +197,8 @@ fn a_new_clone_reuses_saved_builds_only_for_unchanged_sources() {
     };
     run("cargo build --offline && .ci/cache save");
     let same = run("git clone . clone1 && cd clone1 && .ci/cache restore");
-    assert!(same.ends_with("saved\n") && !same.contains("Compiling"), "{same}");
+    assert!(same.ends_with("saved\n"), "{same}");
+    assert!(!same.contains("Compiling"), "{same}");
     let change = "sed -i s/saved/changed/ src/main.rs && touch --date=2000-01-01 src/main.rs";
     let changed = run(&format!("git clone . clone2 && cd clone2 && {change} && .ci/cache restore"));
     assert!(changed.ends_with("changed\n"), "{changed}");

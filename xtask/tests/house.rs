@@ -44,7 +44,8 @@ fn collect(root: &Path, folder: &Path, extension: &str, found: &mut Vec<Source>)
     }
 }
 
-/// The text without comments. (A `//` within a string ends the line too; that loses nothing we look for.)
+/// The text without comments. (A `//` within a string ends the line too; that loses nothing we look
+/// for.)
 fn code(text: &str) -> String {
     text.lines().map(|line| line.split("//").next().unwrap_or("")).collect::<Vec<_>>().join("\n")
 }
@@ -101,9 +102,11 @@ fn the_modules_of_chaos_depend_in_one_direction() {
         let rank = order.iter().position(|it| module.split("::").next() == Some(it));
         rank.unwrap_or_else(|| panic!("add {module} to the table in client/chaos/src/lib.rs"))
     };
-    let (modules, mut left) = (Vec::from_iter(files.keys().map(String::as_str)), BTreeMap::new());
+    let modules = Vec::from_iter(files.keys().map(String::as_str));
+    let mut left = BTreeMap::new();
     for (module, text) in &files {
-        let (own, used) = (rank(module), imports(module, &code(text), &modules));
+        let own = rank(module);
+        let used = imports(module, &code(text), &modules);
         for other in &used {
             assert!(rank(other) <= own, "{module} imports {other}, which comes after it");
         }
@@ -145,7 +148,8 @@ fn nothing_is_left_over() {
     assert!(left.is_empty(), "left over:\n{}", left.join("\n"));
 }
 
-/// Cargo hides what a passing test prints. A test that needs a tool has `#[ignore]`, which names its step of `.ci/run`.
+/// Cargo hides what a passing test prints. A test that needs a tool has `#[ignore]`, which names
+/// its step of `.ci/run`.
 #[test]
 fn no_test_hides_that_it_is_skipped() {
     let is_hidden = |line: &str| line.to_lowercase().contains(&["println!(\"", "skipped"].concat());

@@ -9,9 +9,7 @@ fn a_test_build_is_not_shipped() {
     for command in [&[env!("CARGO_BIN_EXE_xtask"), "dist", "--program"][..], &[image]] {
         let output = Command::new(command[0]).args(&command[1..]).arg(binary).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(
-            !output.status.success() && text.contains("is a test build"),
-            "{command:?}: {text}"
-        );
+        assert!(!output.status.success(), "{command:?}: {text}");
+        assert!(text.contains("is a test build"), "{command:?}: {text}");
     }
 }

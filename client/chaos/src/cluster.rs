@@ -1,6 +1,7 @@
 //! The cluster under test: its nodes, their fault API, and waits for its recovery.
 //!
-//! Invariant: connecting changes nothing, and [`Cluster::connect`] succeeds only if every node accepts faults from this caller.
+//! Invariant: connecting changes nothing, and [`Cluster::connect`] succeeds only if every node
+//! accepts faults from this caller.
 
 use std::time::Duration;
 
@@ -87,7 +88,8 @@ pub(crate) async fn within<T>(
     }
 }
 
-/// What one step of a wait counts toward its limit: a quarter at most, because this process may have been stalled.
+/// What one step of a wait counts toward its limit: a quarter at most, because this process may
+/// have been stalled.
 pub(crate) fn unstalled(begun: Instant, limit: Duration) -> Duration {
     begun.elapsed().min(limit / 4)
 }
@@ -135,14 +137,17 @@ impl Cluster {
         });
         self.nodes = nodes.collect();
         self.nodes.sort_by_key(|node| (node.zone.clone(), node.name.len(), node.name.clone()));
-        (self.version, self.id) = (status.cluster_version, status.cluster.clone());
+        self.version = status.cluster_version;
+        self.id = status.cluster.clone();
         self.durability = Durability::from_wire(&status.durability);
         for node in &self.nodes {
-            let (name, token) = (&node.name, self.token.as_deref());
-            let response = match injects {
+            let name = &node.name;
+            let token = self.token.as_deref();
+            let response = if injects {
                 // Healing a fault that does not exist takes the same permission as injecting one.
-                true => self.heal(node, u64::MAX).await,
-                false => node.port.faults(Method::GET, "", token, String::new()).await,
+                self.heal(node, u64::MAX).await
+            } else {
+                node.port.faults(Method::GET, "", token, String::new()).await
             };
             let Response { status, body, .. } = response.with_context(|| {
                 format!(
@@ -234,7 +239,8 @@ impl Cluster {
         faults.iter().any(|fault| fault["id"] == id && fault["hits"].as_u64() > Some(0))
     }
 
-    /// Whether a fault may still be active. A paused node keeps its faults, and a killed one does not.
+    /// Whether a fault may still be active. A paused node keeps its faults, and a killed one does
+    /// not.
     pub(crate) async fn still_has(&self, node: &Node, id: u64) -> bool {
         match self.faults(node).await {
             Ok(listed) => listed.faults.iter().any(|fault| fault["id"] == id),
@@ -255,7 +261,8 @@ impl Cluster {
         ids.map(|it| it.id).max().with_context(|| format!("{} has not joined", node.name))
     }
 
-    /// Waits until every group has a leader and three replicas that keep up, apart from those in the zone `except`.
+    /// Waits until every group has a leader and three replicas that keep up, apart from those in
+    /// the zone `except`.
     pub(crate) async fn wait_whole(&self, except: Option<&str>) -> anyhow::Result<Status> {
         eventually(async || {
             let earlier = self.client.cluster_status().await?;
@@ -275,7 +282,8 @@ impl Cluster {
         .await
     }
 
-    /// The replicas of a stream that nobody writes to, as their leaders report them once they are complete or after `limit`.
+    /// The replicas of a stream that nobody writes to, as their leaders report them once they are
+    /// complete or after `limit`.
     pub(crate) async fn census(&self, stream: &str, limit: Duration) -> Vec<Census> {
         let mut census = Vec::new();
         let zones = Vec::from_iter(zones(&self.nodes).iter().map(|it| &*it[0].zone.clone().leak()));
@@ -309,7 +317,8 @@ impl Cluster {
         census
     }
 
-    /// Waits until the leaders of a stream that nobody writes to have committed all of their entries.
+    /// Waits until the leaders of a stream that nobody writes to have committed all of their
+    /// entries.
     pub(crate) async fn wait_committed(
         &self,
         stream: &str,

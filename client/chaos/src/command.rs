@@ -1,6 +1,7 @@
 //! `tristream chaos`: its flags, its files and its signals.
 //!
-//! Invariant: the flags, the script, the permission and the files are checked before the cluster is changed.
+//! Invariant: the flags, the script, the permission and the files are checked before the cluster is
+//! changed.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -163,7 +164,8 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         cluster = connect(arguments, script.as_ref()) => cluster.context(UNCHANGED)?,
         () = signals.next() => return Ok(INTERRUPTED.into()),
     };
-    let (nodes, durability) = (cluster.nodes.len(), cluster.durability);
+    let nodes = cluster.nodes.len();
+    let durability = cluster.durability;
     let load =
         (!arguments.faults_only).then(|| load(arguments, seed, length, script.as_ref(), nodes));
     let load = load.transpose().context(UNCHANGED)?;
@@ -214,7 +216,8 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
                 None => faults.await,
             }
         });
-        let (path, stream) = (arguments.history.as_deref(), arguments.watch.as_ref());
+        let path = arguments.history.as_deref();
+        let stream = arguments.watch.as_ref();
         let outcome = fault_log::during(&run, path, stream, watched).await.context(UNCHANGED)?;
         Ok(Report { history: arguments.history.clone(), ..Report::of(&run, outcome) })
     };
@@ -224,11 +227,12 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     };
     report.history.iter().chain(&report.report).for_each(|path| hand_over(path));
     report.print(arguments.json)?;
-    Ok(match report.is_clean() {
-        true if report.interrupted => INTERRUPTED.into(),
-        true => ExitCode::SUCCESS,
-        false if report.why_undecided().is_some() => INCONCLUSIVE.into(),
-        false => ExitCode::FAILURE,
+    Ok(if report.is_clean() {
+        if report.interrupted { INTERRUPTED.into() } else { ExitCode::SUCCESS }
+    } else if report.why_undecided().is_some() {
+        INCONCLUSIVE.into()
+    } else {
+        ExitCode::FAILURE
     })
 }
 
@@ -248,10 +252,10 @@ fn list(as_json: bool) -> anyhow::Result<()> {
     for Scenario { name, shows, script, expect } in SCENARIOS {
         let events: Value = serde_json::from_str(script)?;
         let expect: Value = serde_json::from_str(expect)?;
-        screen::line(match as_json {
-            true => json!({"name": name, "shows": shows, "events": events, "expect": expect})
-                .to_string(),
-            false => format!("{name:<23}{shows}"),
+        screen::line(if as_json {
+            json!({"name": name, "shows": shows, "events": events, "expect": expect}).to_string()
+        } else {
+            format!("{name:<23}{shows}")
         })?;
     }
     Ok(())
@@ -358,9 +362,11 @@ fn load(
     load.reshard_pause = script.is_none().then(|| slower(Duration::from_secs(3)));
     if arguments.load_only {
         // Each node should lead a shard when it fails, and no pause should be that of a reshard.
-        (load.shards, load.reshard_pause) = (load.shards.max(nodes.try_into()?), None);
+        load.shards = load.shards.max(nodes.try_into()?);
+        load.reshard_pause = None;
     }
-    (load.keeps_history, load.report) = (arguments.history.is_some(), Some(report));
+    load.keeps_history = arguments.history.is_some();
+    load.report = Some(report);
     Ok(load)
 }
 
@@ -373,7 +379,8 @@ fn default_report(seed: u64) -> anyhow::Result<PathBuf> {
     Ok(dir.join(format!("chaos-{seed}.html")))
 }
 
-/// Gives what root has written to the owner of its directory, who in a container is the user of the host.
+/// Gives what root has written to the owner of its directory, who in a container is the user of the
+/// host.
 fn hand_over(path: &Path) {
     let is_roots = path.symlink_metadata().is_ok_and(|file| file.uid() == 0);
     if is_roots && let Ok(dir) = path.with_file_name(".").metadata() {

@@ -1,6 +1,8 @@
-//! `tristream durability`: measures what each level of durability costs in latency, and what it loses.
+//! `tristream durability`: measures what each level of durability costs in latency, and what it
+//! loses.
 //!
-//! Invariant: it uses only clusters of its own, one at a time, and removes them after an error or a signal too.
+//! Invariant: it uses only clusters of its own, one at a time, and removes them after an error or a
+//! signal too.
 
 mod chart;
 mod measure;
@@ -107,7 +109,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 
 async fn measure_all(arguments: &Arguments, rows: &mut Vec<Row>) -> anyhow::Result<ExitCode> {
     let Arguments { levels, delays_ms, dir, .. } = arguments;
-    let (mut signals, count) = (StopSignals::listen()?, levels.len() * delays_ms.len());
+    let mut signals = StopSignals::listen()?;
+    let count = levels.len() * delays_ms.len();
     for &delay_ms in delays_ms {
         for &level in levels {
             let name = format!("{level}, zones {delay_ms} ms apart");

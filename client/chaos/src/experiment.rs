@@ -20,7 +20,8 @@ impl Run<'_> {
         load: &Load,
         clients: Vec<(String, Box<dyn PutClient>)>,
     ) -> anyhow::Result<Report> {
-        let (client, stream) = (&self.cluster.client, &load.stream);
+        let client = &self.cluster.client;
+        let stream = &load.stream;
         // The report counts from its first note, and so shows the same times as the narration.
         self.enter("start");
         let created = client.create_stream(stream, Some(load.shards.into())).await;
@@ -40,9 +41,10 @@ impl Run<'_> {
             report
         });
         let is_evidence = ran.as_ref().is_ok_and(Report::has_evidence);
-        let deleted = match is_evidence {
-            true => Err(anyhow!("it shows a violation")),
-            false => client.delete_stream(stream).await.map_err(Into::into),
+        let deleted = if is_evidence {
+            Err(anyhow!("it shows a violation"))
+        } else {
+            client.delete_stream(stream).await.map_err(Into::into)
         };
         if let Err(why) = deleted {
             self.say(&format!(

@@ -1,10 +1,12 @@
-//! `tristream chaos`, `verify` and `report`: puts a running cluster under load and faults, and checks its promises.
+//! `tristream chaos`, `verify` and `report`: puts a running cluster under load and faults, and
+//! checks its promises.
 //!
-//! Invariants: it reaches the nodes only through their ports, and changes no stream or table but those that it creates. The public
-//! items are shared with `tristream-lab`, and are not a stable API.
+//! Invariants: it reaches the nodes only through their ports, and changes no stream or table but
+//! those that it creates. The public items are shared with `tristream-lab`, and are not a stable
+//! API.
 //!
-//! A module imports only those before it in this table, and no files import each other in a circle. `xtask/tests/house.rs`
-//! checks both.
+//! A module imports only those before it in this table, and no files import each other in a circle.
+//! `xtask/tests/house.rs` checks both.
 //!
 //! | part | modules |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! The load of a run: producers, the clients through which they put records, and readers.
 //!
-//! Invariant: a client reports the outcome of every record, and all attempts of a call carry the same invocation id. Must
-//! not judge.
+//! Invariant: a client reports the outcome of every record, and all attempts of a call carry the
+//! same invocation id. Must not judge.
 
 pub mod live;
 pub mod native;
@@ -50,8 +50,8 @@ impl Failure {
 
 /// The client of one producer.
 pub trait PutClient: Send {
-    /// Puts these with one call (PutRecord for one, PutRecords for several): one outcome for each, in their order. An
-    /// error is the test's own failure, not the cluster's.
+    /// Puts these with one call (PutRecord for one, PutRecords for several): one outcome for each,
+    /// in their order. An error is the test's own failure, not the cluster's.
     fn put<'a>(
         &'a mut self,
         stream: &'a str,
@@ -64,8 +64,8 @@ pub fn is_retryable(status: u16, code: &str) -> bool {
     status >= 500 || matches!(code, "ProvisionedThroughputExceededException" | "InternalFailure")
 }
 
-/// Whether an error of the Kinesis API tells an application that no attempt of its call has stored anything. `text` includes
-/// the name of the exception, which a load balancer's own 503 lacks.
+/// Whether an error of the Kinesis API tells an application that no attempt of its call has stored
+/// anything. `text` includes the name of the exception, which a load balancer's own 503 lacks.
 #[doc(hidden)]
 pub fn says_nothing_stored(status: u16, text: &str) -> bool {
     (400..500).contains(&status) || status == 503 && text.contains("ServiceUnavailableException")

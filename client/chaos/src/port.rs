@@ -1,6 +1,7 @@
 //! Requests to the Kinesis port of a node, or to the one endpoint in front of all nodes.
 //!
-//! A request has a connection of its own, so that none outlives a fault, unless its caller keeps one as an SDK does.
+//! A request has a connection of its own, so that none outlives a fault, unless its caller keeps
+//! one as an SDK does.
 
 use std::time::Duration;
 
@@ -166,8 +167,9 @@ impl Port {
         format!("{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
     }
 
-    /// Waits until this node fails its health check while one of `ports` passes it, and returns the index of that one. A load
-    /// balancer would then move a call. A client that could use another node would otherwise measure its own timeout.
+    /// Waits until this node fails its health check while one of `ports` passes it, and returns the
+    /// index of that one. A load balancer would then move a call. A client that could use another
+    /// node would otherwise measure its own timeout.
     pub(crate) async fn replacement(&self, ports: &[Port]) -> usize {
         loop {
             sleep(CHECK_PAUSE).await;
@@ -246,14 +248,16 @@ impl Port {
     }
 
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
-        let opened = match self.is_tls {
-            true => Connection::open_tls(&self.address, CONNECT_TLS).await,
-            false => Connection::open(&self.address, CONNECT).await,
+        let opened = if self.is_tls {
+            Connection::open_tls(&self.address, CONNECT_TLS).await
+        } else {
+            Connection::open(&self.address, CONNECT).await
         };
         Ok(opened.map_err(NotSent)?)
     }
 
-    /// Sends a request, signed for `service` if there is a key, and waits for the head of its response.
+    /// Sends a request, signed for `service` if there is a key, and waits for the head of its
+    /// response.
     pub(crate) async fn begin(
         &self,
         connection: &mut Connection,
@@ -264,7 +268,8 @@ impl Port {
         let Port { address, key, .. } = self;
         if let Some((key, service)) = key.as_ref().zip(service) {
             let key = key.prepare(address, &mut head).await?;
-            let (scope, now) = ((OWN_REGION, service), when::now());
+            let scope = (OWN_REGION, service);
+            let now = when::now();
             head = tristream_http::sign_for(scope, head, address, body.as_bytes(), &key, now)?;
         }
         let response = connection.begin(head, body.into(), LIMITS).await;
@@ -277,7 +282,8 @@ impl Port {
         service: Option<&str>,
         body: String,
     ) -> anyhow::Result<Response> {
-        let (mut connection, head) = (self.connect().await?, head.header(CONNECTION, "close"));
+        let mut connection = self.connect().await?;
+        let head = head.header(CONNECTION, "close");
         Response::read(self.begin(&mut connection, head, service, body).await?).await
     }
 }

@@ -19,7 +19,8 @@ use crate::run::{Load, Run};
 pub(crate) fn record(run: &Run<'_>, load: &Load, path: &Path) -> anyhow::Result<()> {
     let cause = || format!("cannot write the recording to {}", path.display());
     let mut file = BufWriter::new(File::create(path).with_context(cause)?);
-    let (stream, begun_ms) = (load.stream.to_string(), when::now().0 - run.now_ms());
+    let stream = load.stream.to_string();
+    let begun_ms = when::now().0 - run.now_ms();
     let written = with(&run.history, |history| {
         recording::write_with_faults(history, &run.notes.borrow(), &stream, begun_ms, &mut file)?;
         anyhow::Ok(file.flush()?)

@@ -1,4 +1,5 @@
-//! A run: its settings, and the state that its parts share. `run/phases.rs` puts these parts in order.
+//! A run: its settings, and the state that its parts share. `run/phases.rs` puts these parts in
+//! order.
 //!
 //! Must not judge, and must not write files.
 
@@ -60,10 +61,12 @@ pub struct Load {
 }
 
 impl Load {
-    /// Four shards that are resharded every few seconds, and a pace that stays within the quota of one shard.
+    /// Four shards that are resharded every few seconds, and a pace that stays within the quota of
+    /// one shard.
     pub fn new(stream: StreamName, history: PathBuf, command: String) -> Load {
         let pace = Pace { batch_max: 10, pause: Duration::from_millis(40), again: false };
-        let (reshard_pause, keeps_history) = (Some(Duration::from_secs(1)), false);
+        let reshard_pause = Some(Duration::from_secs(1));
+        let keeps_history = false;
         Load {
             stream,
             shards: 4,
@@ -98,12 +101,14 @@ pub struct Run<'a> {
     pub(crate) allows_deaths: bool,
     /// Whether a power loss follows the plan, if the cluster allows one.
     ends_with_power_loss: bool,
-    /// The nodes that the user has not brought back by the end of the load. The rest of the run does without them.
+    /// The nodes that the user has not brought back by the end of the load. The rest of the run
+    /// does without them.
     absent: RefCell<Vec<Node>>,
     pub(crate) monitor: RefCell<Monitor>,
     /// The times at which every replica had caught up.
     pub(crate) whole_at: RefCell<Vec<u64>>,
-    /// The clients that have ended early and the promises that cannot be tested, each with the reason.
+    /// The clients that have ended early and the promises that cannot be tested, each with the
+    /// reason.
     pub(crate) skipped: RefCell<BTreeMap<&'static str, String>>,
 }
 

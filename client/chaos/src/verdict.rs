@@ -1,7 +1,7 @@
 //! The result of a run. The files in `verdict/` judge a run, and fill it in.
 //!
-//! Invariant: a run is clean only if the promises about records were tested, every tested promise held, every expectation
-//! was met, every fault hit, and the cluster recovered.
+//! Invariant: a run is clean only if the promises about records were tested, every tested promise
+//! held, every expectation was met, every fault hit, and the cluster recovered.
 
 mod availability;
 mod conditions;
@@ -50,7 +50,8 @@ pub struct Promise {
 
 impl From<Verdict> for Promise {
     fn from(verdict: Verdict) -> Promise {
-        let (promise, holds) = (verdict.promise, verdict.holds());
+        let promise = verdict.promise;
+        let holds = verdict.holds();
         Promise { promise, holds, checked: verdict.checked, told: verdict.told }
     }
 }
@@ -101,7 +102,8 @@ pub struct Report {
     pub silence_ms: u128,
     /// Why the cluster did not recover after the faults, if it did not.
     pub not_healed: Option<String>,
-    /// Other failures: a fault did not hit, a node did not return, or a reader got a wrong response.
+    /// Other failures: a fault did not hit, a node did not return, or a reader got a wrong
+    /// response.
     pub failures: Vec<String>,
     /// The promises; none in a run without load.
     pub promises: Vec<Promise>,
@@ -134,7 +136,8 @@ pub struct Report {
 
 impl Report {
     pub(crate) fn new(seed: u64, durability: Durability, events: Vec<Injected>) -> Report {
-        let (mut faults, mut failures) = (BTreeMap::<Kind, Count>::new(), Vec::new());
+        let mut faults = BTreeMap::<Kind, Count>::new();
+        let mut failures = Vec::new();
         for Injected { kind, hit, what, interrupted, .. } in &events {
             let count = faults.entry(*kind).or_default();
             count.inflicted += 1;
@@ -242,7 +245,8 @@ impl Report {
 
 /// A verdict whose violations are about no particular record.
 pub(crate) fn verdict(promise: &'static str, checked: u64, told: Vec<String>) -> Verdict {
-    let (broken, about) = (told.len() as u64, vec![About::default(); told.len()]);
+    let broken = told.len() as u64;
+    let about = vec![About::default(); told.len()];
     let records = BTreeSet::new();
     Verdict { promise, checked, vacuous: 0, broken, told, about, records, unjudged: 0 }
 }

@@ -1,4 +1,5 @@
-//! `verify`: judges recordings of applications, `tristream put --history` and `tristream tail --history`.
+//! `verify`: judges recordings of applications, `tristream put --history` and
+//! `tristream tail --history`.
 //!
 //! Must not know what a promise is.
 
@@ -49,11 +50,12 @@ pub(super) struct Recordings {
     /// The recordings have every put to the stream, so no other record may be there.
     #[arg(long)]
     all_puts: bool,
-    /// The retention of the stream, such as 24h, or 90s if the cluster runs with `--retention-override 90s`: older
-    /// records may be gone.
+    /// The retention of the stream, such as 24h, or 90s if the cluster runs with
+    /// `--retention-override 90s`: older records may be gone.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = when::span)]
     retention: Duration,
-    /// Write the page to this file, or a small picture if it ends in `.svg`; by default the first FILE with `.html`.
+    /// Write the page to this file, or a small picture if it ends in `.svg`; by default the first
+    /// FILE with `.html`.
     #[arg(long, short, value_name = "PAGE")]
     pub(super) output: Option<PathBuf>,
 }
@@ -123,8 +125,8 @@ fn trial_in_words(trial: &Trial) -> String {
         unreached_shards.iter().map(|it| format!("\n    unfinished: {}", screen::harmless(it))),
     );
     for Mistake { name, undecided, count, first, remedy, .. } in mistakes {
-        let (ruling, first) =
-            (if *undecided { "UNDECIDED" } else { "MISTAKE" }, screen::harmless(first));
+        let ruling = if *undecided { "UNDECIDED" } else { "MISTAKE" };
+        let first = screen::harmless(first);
         text +=
             &format!("\n{name:<24}{ruling:<16}{count} found\n    {first}\n    remedy: {remedy}");
     }

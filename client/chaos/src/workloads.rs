@@ -1,7 +1,8 @@
-//! The clients that test iterators, lease tables and consumer groups, both in `tristream chaos` and in the simulation.
+//! The clients that test iterators, lease tables and consumer groups, both in `tristream chaos` and
+//! in the simulation.
 //!
-//! Invariant: they reach the nodes only through a [`Testbed`], and draw all choices from their seed. Must not know faults,
-//! and must not judge.
+//! Invariant: they reach the nodes only through a [`Testbed`], and draw all choices from their
+//! seed. Must not know faults, and must not judge.
 
 mod dynamodb;
 pub mod iterators;
@@ -62,7 +63,8 @@ pub enum Silence {
 pub trait Testbed {
     /// How often a call to a table is attempted.
     const TABLE_ATTEMPTS: u32;
-    /// Whether large items are written too, so that the tables take checkpoints and purge their log.
+    /// Whether large items are written too, so that the tables take checkpoints and purge their
+    /// log.
     const PADS_TABLE: bool;
 
     fn stream(&self) -> &StreamName;
@@ -93,7 +95,8 @@ pub trait Testbed {
     /// Whether the circumstances of the run explain this refusal of a read.
     fn explains(&self, exception: &str) -> bool;
 
-    /// Whether a member's error means that a recovery has set the tables back to before its group existed.
+    /// Whether a member's error means that a recovery has set the tables back to before its group
+    /// existed.
     fn has_lost_group(&self, _error: &Error) -> bool {
         false
     }

@@ -1,15 +1,16 @@
 //! What clients did and saw, in order.
 //!
-//! Invariant: append-only. The place in the list is the order of events; times are used for gaps only. An attempt is
-//! `Sent` (or `SentAgain`, if it repeats a call under the same invocation id) before it is answered, and is answered at
-//! most once: `Acked`, `Refused` (this attempt stored nothing) or `Unknown` (it may have stored the record). Must not
-//! judge: `promises/` does.
+//! Invariant: append-only. The place in the list is the order of events; times are used for gaps
+//! only. An attempt is `Sent` (or `SentAgain`, if it repeats a call under the same invocation id)
+//! before it is answered, and is answered at most once: `Acked`, `Refused` (this attempt stored
+//! nothing) or `Unknown` (it may have stored the record). Must not judge: `promises/` does.
 //!
-//! A client of the Kinesis API notes only the last outcome of a call, which is all that an application sees. A `Refused`
-//! that follows no `Unknown` therefore covers every attempt of its call.
+//! A client of the Kinesis API notes only the last outcome of a call, which is all that an
+//! application sees. A `Refused` that follows no `Unknown` therefore covers every attempt of its
+//! call.
 //!
-//! A history made from recordings (`recording.rs`) has several sources. Only events of the same source have a reliable
-//! order.
+//! A history made from recordings (`recording.rs`) has several sources. Only events of the same
+//! source have a reliable order.
 
 mod copies;
 mod doubt;
@@ -36,7 +37,8 @@ pub use notes::{Aside, CLIENTS, LAB};
 pub use recovery::Recovery;
 pub use replicas::{Census, Promotion, Replica, Replicas};
 
-/// A node may report a lag of 0 to a subscriber for this long after it has last confirmed the end of the shard.
+/// A node may report a lag of 0 to a subscriber for this long after it has last confirmed the end
+/// of the shard.
 const PUSHED_TIP_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// A history that several clients write to. Its lock is never held across an await.
@@ -148,7 +150,8 @@ impl From<&Shard> for ShardSeen {
 pub enum Event {
     /// A new call that puts the record is sent.
     Sent(RecordId),
-    /// The same call is sent again under its invocation id: it must not store the record a second time.
+    /// The same call is sent again under its invocation id: it must not store the record a second
+    /// time.
     SentAgain(RecordId),
     /// An attempt succeeded.
     Acked(RecordId, Position),
@@ -193,8 +196,8 @@ pub struct Begun {
 /// Where a reader asked to begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// At a record that it had read before: by its number, after the number before it, or at the time of it or of those
-    /// behind the one before it.
+    /// At a record that it had read before: by its number, after the number before it, or at the
+    /// time of it or of those behind the one before it.
     Record {
         /// Which.
         id: RecordId,
@@ -203,7 +206,8 @@ pub enum Asked {
     },
     /// Behind the newest record.
     Latest {
-        /// How many events had happened when the reader got its place. Every later record comes behind it.
+        /// How many events had happened when the reader got its place. Every later record comes
+        /// behind it.
         told: usize,
     },
 }
@@ -293,8 +297,9 @@ impl History {
         }
     }
 
-    /// An empty history for recordings: a record that no reader could meet is then no breach, and a whole reading
-    /// covers what was there when it began. Records that are older than `retention` may be gone.
+    /// An empty history for recordings: a record that no reader could meet is then no breach, and a
+    /// whole reading covers what was there when it began. Records that are older than `retention`
+    /// may be gone.
     pub fn recorded(retention: Duration) -> History {
         let recorded = Some(Recorded { retention, ..Recorded::default() });
         History { recorded, ..History::new() }
@@ -374,7 +379,8 @@ impl History {
         self.recorded.is_some()
     }
 
-    /// Whether a record that was acked as the event of this place may be gone by the time a reader began.
+    /// Whether a record that was acked as the event of this place may be gone by the time a reader
+    /// began.
     pub fn may_be_gone(&self, place: usize, reader: &'static str) -> bool {
         self.recorded.as_ref().is_some_and(|recorded| {
             let begun = recorded.begun.get(reader);
@@ -393,8 +399,9 @@ impl History {
         self.tips.push((tip, latest));
     }
 
-    /// A subscription has delivered an event with a lag of 0, at most `transit` after the node made it. The event covers
-    /// the acknowledgments before `tip.asked`, when the subscription was requested, and all later ones but the most recent.
+    /// A subscription has delivered an event with a lag of 0, at most `transit` after the node made
+    /// it. The event covers the acknowledgments before `tip.asked`, when the subscription was
+    /// requested, and all later ones but the most recent.
     #[doc(hidden)]
     pub fn note_pushed_tip(&mut self, tip: Tip, transit: Duration) {
         let covered = self.age().saturating_sub(PUSHED_TIP_AGE_MAX + transit);
@@ -419,7 +426,8 @@ impl History {
         self.begun.push((begun, latest));
     }
 
-    /// Where readers began that had asked for a place, each with what [`History::latest_at`] was when they had it.
+    /// Where readers began that had asked for a place, each with what [`History::latest_at`] was
+    /// when they had it.
     pub fn begun(&self) -> &[(Begun, u64)] {
         &self.begun
     }
@@ -470,7 +478,8 @@ impl History {
         self.events().filter(|event| matches!(event, Event::Unknown(_))).count()
     }
 
-    /// Between the first and the last ack: the longest time without any, over all shards (none) or of one.
+    /// Between the first and the last ack: the longest time without any, over all shards (none) or
+    /// of one.
     pub fn longest_silence(&self, shard: Option<&str>) -> Duration {
         let mut last = None;
         let mut longest = Duration::ZERO;
@@ -518,7 +527,8 @@ impl History {
     fn reading<'a>(&self, reader: &'static str, shard: &'a str) -> Reading<'a> {
         let begun = self.recorded.as_ref().and_then(|recorded| recorded.begun.get(reader));
         let begun = begun.map(|(place, _)| *place);
-        let (records, places) = (Vec::new(), Vec::new());
+        let records = Vec::new();
+        let places = Vec::new();
         Reading { reader, shard, records, places, complete: false, ended: 0, begun, passed: None }
     }
 }
@@ -534,8 +544,8 @@ pub struct Reading<'a> {
     pub records: Vec<&'a Stored>,
     /// Where in the list of events each of them is.
     pub places: Vec<usize>,
-    /// Whether it read from the oldest record to the end, after the last put; of a recording: to what was the end when
-    /// it began.
+    /// Whether it read from the oldest record to the end, after the last put; of a recording: to
+    /// what was the end when it began.
     pub complete: bool,
     /// Where in the list of events it was complete, if it was.
     pub ended: usize,
@@ -546,8 +556,8 @@ pub struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// The event that shows that the reader, which began at the oldest record, has passed this number; none if none
-    /// does.
+    /// The event that shows that the reader, which began at the oldest record, has passed this
+    /// number; none if none does.
     pub fn passed_at(&self, number: &SequenceNumber) -> Option<usize> {
         let next = self.records.partition_point(|stored| stored.position.number <= *number);
         self.places.get(next).copied().or(self.complete.then_some(self.ended))

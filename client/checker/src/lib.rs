@@ -1,8 +1,9 @@
 //! Checks a history of calls against Tristream's guarantees, and writes the report of a run.
 //!
-//! Clients note what they see in a [`history`] or a [`recording`]. Each of the [`promises`] is one file that judges a history
-//! and knows nothing else, so the same check serves tests, the simulation and users' own runs. [`losses`] explains what a
-//! lower durability level lost, and [`report`] writes the HTML page. Must not depend on the node.
+//! Clients note what they see in a [`history`] or a [`recording`]. Each of the [`promises`] is one
+//! file that judges a history and knows nothing else, so the same check serves tests, the
+//! simulation and users' own runs. [`losses`] explains what a lower durability level lost, and
+//! [`report`] writes the HTML page. Must not depend on the node.
 //!
 //! | promise | file |
 //! |---|---|

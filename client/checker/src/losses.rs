@@ -1,7 +1,8 @@
 //! What a run lost at its level of durability: which acked records, by which fault, and why.
 //!
-//! Pure. Invariant: a record counts as lost only if its shard was read whole and no reader ever got it at its place. So
-//! a record that was seen and then vanished stays a breach of the other promises. Must not know how a run goes.
+//! Pure. Invariant: a record counts as lost only if its shard was read whole and no reader ever got
+//! it at its place. So a record that was seen and then vanished stays a breach of the other
+//! promises. Must not know how a run goes.
 
 mod blame;
 #[cfg(test)]
@@ -19,7 +20,8 @@ use self::blame::Timeline;
 use crate::history::{Event, History, Position, RecordId};
 use crate::promises::{Verdict, acked_records_survive};
 
-/// The promises that only full durability makes. `acked_records_survive` is judged at every level: it is the subject.
+/// The promises that only full durability makes. `acked_records_survive` is judged at every level:
+/// it is the subject.
 const NOT_MADE: [&str; 2] = ["acks_are_durable", "tips_are_fresh"];
 /// Records of one loss that a terminal shows.
 const SHOWN_MAX: usize = 3;
@@ -81,7 +83,8 @@ impl Losses {
     /// Finds the losses of a history that has notes of faults and leaders.
     pub fn of(history: &History, durability: Durability) -> Losses {
         let timeline = Timeline::of(history.asides());
-        let (mut by_fault, mut lost) = (Vec::<Loss>::new(), BTreeSet::new());
+        let mut by_fault = Vec::<Loss>::new();
+        let mut lost = BTreeSet::new();
         for ack in broken_acks(history).into_iter().filter(|ack| lost.insert(ack.id)) {
             let Position { shard, number } = ack.position;
             let copies = history.copies(ack.id).iter();
@@ -124,7 +127,8 @@ impl Losses {
 }
 
 /// What `judge` says of the promises that a level makes. Below full durability a lost record breaks
-/// `acked_records_survive` only: for the others its put has an unknown outcome, so they show whether all else is right.
+/// `acked_records_survive` only: for the others its put has an unknown outcome, so they show
+/// whether all else is right.
 pub fn verdicts(
     history: &mut History,
     durability: Durability,
@@ -148,7 +152,8 @@ pub fn verdicts(
 }
 
 fn broken_acks(history: &History) -> Vec<BrokenAck<'_>> {
-    let (mut whole, mut read) = (BTreeSet::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let mut whole = BTreeSet::new();
+    let mut read = BTreeMap::<_, BTreeSet<_>>::new();
     for event in history.events() {
         match event {
             Event::ReadAll(_, shard) => whole.insert(shard),
@@ -197,7 +202,8 @@ impl fmt::Display for Losses {
 impl fmt::Display for LostRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LostRecord { record, sequence_number, .. } = self;
-        let (key, at) = (self.key.as_deref().unwrap_or_default(), self.acked_ms as f64 / 1000.0);
+        let key = self.key.as_deref().unwrap_or_default();
+        let at = self.acked_ms as f64 / 1000.0;
         let again = if self.stored_again { "; a retry stored it again" } else { "" };
         write!(f, "record {record}, key {key:?}, acked at {at:.3} s as {sequence_number}{again}")
     }

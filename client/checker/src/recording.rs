@@ -1,8 +1,8 @@
-//! Reads recordings of runs (`tristream_client::recording`), makes a history of them, and writes a history as a
-//! recording.
+//! Reads recordings of runs (`tristream_client::recording`), makes a history of them, and writes a
+//! history as a recording.
 //!
-//! Invariant: events are ordered only within one file. Across files, clocks are compared only to tell whether a reader
-//! began after an acknowledgement. Must not judge.
+//! Invariant: events are ordered only within one file. Across files, clocks are compared only to
+//! tell whether a reader began after an acknowledgement. Must not judge.
 //!
 //! | part | file |
 //! |---|---|
@@ -61,7 +61,8 @@ struct Place {
 impl Recording {
     /// Reads files. An error is one of form, and names its line.
     pub fn read(paths: &[PathBuf]) -> anyhow::Result<Recording> {
-        let (mut files, mut torn) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut torn = 0;
         for (number, path) in paths.iter().enumerate() {
             let text = std::fs::read(path);
             let text = text.with_context(|| format!("cannot read {}", path.display()))?;

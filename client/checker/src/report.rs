@@ -1,7 +1,8 @@
 //! The proof of a run: its recording and judgement, reduced to what a page or a picture shows.
 //!
-//! Invariants: it shows only what was recorded, so an older recording has fewer lanes; times are milliseconds since the
-//! earliest line; what a recording says is text and never markup. Must not know how the run came about.
+//! Invariants: it shows only what was recorded, so an older recording has fewer lanes; times are
+//! milliseconds since the earliest line; what a recording says is text and never markup. Must not
+//! know how the run came about.
 //!
 //! | part | file |
 //! |---|---|
@@ -117,7 +118,9 @@ impl Proof {
             }
             clean &= trial.mistakes.is_empty();
         }
-        let (length, latencies, readers) = (run.length, latency::of(&run), readers::of(&run));
+        let length = run.length;
+        let latencies = latency::of(&run);
+        let readers = readers::of(&run);
         Proof {
             verdict,
             clean,
@@ -160,7 +163,8 @@ impl Span {
 
     /// The part that both have, if it has a length.
     fn within(self, other: Span) -> Option<Span> {
-        let (from, to) = (self.from.max(other.from), self.to.min(other.to));
+        let from = self.from.max(other.from);
+        let to = self.to.min(other.to);
         (from < to).then_some(Span { from, to })
     }
 }

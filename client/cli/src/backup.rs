@@ -7,7 +7,8 @@
 //! | whether the cluster continues it; pure | `backup/history.rs` |
 //! | the calls to the cluster | `backup/take.rs` |
 //!
-//! `tristream restore` reads a backup through [`Backup`]. Must not know what an entry or a shard's checkpoint holds.
+//! `tristream restore` reads a backup through [`Backup`]. Must not know what an entry or a shard's
+//! checkpoint holds.
 
 mod directory;
 mod history;
@@ -54,8 +55,8 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct Args {
-    /// Directory of the backup: a new or empty one, or an earlier backup of the same cluster. Omit it for
-    /// a cluster with an archive, which then writes a restore point.
+    /// Directory of the backup: a new or empty one, or an earlier backup of the same cluster. Omit
+    /// it for a cluster with an archive, which then writes a restore point.
     #[arg(value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Check every file of the backup against its checksum, without contacting the cluster.
@@ -75,7 +76,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ((manifest, complete), added_bytes) = if args.verify {
         (verify(dir)?, None)
     } else {
-        let (endpoints, access) = (&args.endpoints, args.endpoints.access()?);
+        let endpoints = &args.endpoints;
+        let access = args.endpoints.access()?;
         let (writer, previous) = Writer::open(dir)?;
         let taken = take::run(&endpoints.endpoints, access, &writer, previous.as_ref()).await;
         let manifest = taken.map_err(|error| match error.downcast_ref() {
@@ -88,7 +90,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let added_bytes = manifest.bytes_beyond(previous.as_ref());
         ((manifest, writer.complete), Some(added_bytes))
     };
-    let (dir, begun, bytes) = (dir.display(), when::show(manifest.begun), manifest.bytes());
+    let dir = dir.display();
+    let begun = when::show(manifest.begun);
+    let bytes = manifest.bytes();
     let Manifest { cluster, shards, secret_id, .. } = &manifest;
     if args.json {
         let summary = json!({
@@ -109,7 +113,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             Some(added) => format!("of which {} are new", HumanBytes(added)),
             None => "all intact".to_owned(),
         };
-        let (shards, bytes) = (shards.len(), HumanBytes(bytes));
+        let shards = shards.len();
+        let bytes = HumanBytes(bytes);
         let part = if manifest.is_partial() { "a PARTIAL backup of " } else { "" };
         screen::line(format!(
             "{dir} holds {part}cluster {cluster} as of {begun}: {shards} shards, {bytes}, {outcome}"
@@ -138,12 +143,14 @@ fn remind_of_secret(secret_id: Option<&String>) {
     }
 }
 
-/// Names every damaged file on standard error. Returns the newest backup and, if that is partial, the complete one.
+/// Names every damaged file on standard error. Returns the newest backup and, if that is partial,
+/// the complete one.
 fn verify(dir: &Path) -> anyhow::Result<(Manifest, Option<Manifest>)> {
     let backup = Backup::open_newest(dir, true)?;
     let files = backup.complete.iter().chain([&backup.manifest]).flat_map(Manifest::files);
     let files: BTreeMap<_, _> = files.map(|file| (&file.name, file)).collect();
-    let (progress, mut damaged) = (Progress::new("files", files.len()), 0);
+    let progress = Progress::new("files", files.len());
+    let mut damaged = 0;
     for file in files.into_values() {
         if let Err(error) = backup.read(file) {
             progress.bar.suspend(|| screen::say(format!("{NAME}: {error:#}")));

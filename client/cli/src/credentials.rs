@@ -1,4 +1,5 @@
-//! Access keys and the region where AWS's tools keep them: in the environment, or in the shared files.
+//! Access keys and the region where AWS's tools keep them: in the environment, or in the shared
+//! files.
 //!
 //! Invariant: no error quotes the file.
 
@@ -40,7 +41,9 @@ pub(crate) fn signer(source: Source) -> Signer {
     };
     let by_port = Arc::new(Mutex::new(BTreeMap::new()));
     Signer::new(move |port| {
-        let (source, by_port, port) = (source.clone(), by_port.clone(), port.map(str::to_owned));
+        let source = source.clone();
+        let by_port = by_port.clone();
+        let port = port.map(str::to_owned);
         Box::pin(async move {
             let mut key = source.key().await.map_err(status)?;
             if let Some(port) = port.filter(|_| key.names_role()) {
@@ -56,7 +59,8 @@ pub(crate) fn signer(source: Source) -> Signer {
     })
 }
 
-/// The STS of a Kinesis port on this host. From another host, a session's secret would arrive unencrypted.
+/// The STS of a Kinesis port on this host. From another host, a session's secret would arrive
+/// unencrypted.
 fn local_sts(port: &str) -> Option<Sts> {
     let is_local = port.starts_with("localhost:")
         || port.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
@@ -94,7 +98,8 @@ mod tests {
             let all = [set, &[("HOME", home.path().to_str().unwrap())]].concat();
             find(|name| all.iter().find(|it| it.0 == name).map(|it| it.1.into())).ok()
         };
-        let (id, secret) = (("AWS_ACCESS_KEY_ID", "C"), ("AWS_SECRET_ACCESS_KEY", "c"));
+        let id = ("AWS_ACCESS_KEY_ID", "C");
+        let secret = ("AWS_SECRET_ACCESS_KEY", "c");
         assert_eq!(found(&[("AWS_PROFILE", "")]), Some(key("A", "a")));
         assert_eq!(found(&[("AWS_PROFILE", "bob")]), Some(key("B", "b")));
         assert_eq!(found(&[("AWS_PROFILE", "bob"), id, secret]), Some(key("C", "c")));

@@ -1,7 +1,7 @@
 //! `tristream drain`: moves all leaders off a node once the other two zones can do without it.
 //!
-//! Invariants: the command succeeds only while the node leads nothing and the other zones are whole; if it fails, it
-//! ends the drain that it began.
+//! Invariants: the command succeeds only while the node leads nothing and the other zones are
+//! whole; if it fails, it ends the drain that it began.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -59,7 +59,9 @@ fn time(text: &str) -> Result<Duration, String> {
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut waiting = Waiting::begin(&args.endpoints, Some(args.timeout)).await?;
     let node = waiting.node(&args.node)?;
-    let (id, name, az) = (node.id, node.name(), node.az.as_str());
+    let id = node.id;
+    let name = node.name();
+    let az = node.az.as_str();
     let client = waiting.client.clone();
     let set = async |time| {
         client.drain(NodeId(id), time).await.map_err(|error| explain(error, &args.endpoints))
@@ -98,7 +100,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Why the other zones cannot do without a node in `az` yet. Fails if one of their nodes is drained.
+/// Why the other zones cannot do without a node in `az` yet. Fails if one of their nodes is
+/// drained.
 fn obstacle(earlier: &Status, now: &Status, az: &str) -> anyhow::Result<Option<String>> {
     if let Some(other) = now.nodes.iter().find(|node| node.az != az && node.drained_seconds > 0) {
         bail!(
@@ -112,7 +115,8 @@ fn obstacle(earlier: &Status, now: &Status, az: &str) -> anyhow::Result<Option<S
 }
 
 fn check_supported(node: &NodeStatus, is_end: bool) -> anyhow::Result<()> {
-    let (name, version) = (node.name(), &node.version);
+    let name = node.name();
+    let version = &node.version;
     ensure!(
         node.alive,
         "{name} does not respond: see `tristream status`. A stopped node has no drain"

@@ -1,7 +1,8 @@
 //! Writes the files that a later start needs, for the commands, the agent, the worker and backups.
 //!
-//! Invariants: after a power loss, a file has either its old or its new content, and what a function has written or
-//! created is durable when it returns. Nodes write their data through their own disk, which the simulation replaces.
+//! Invariants: after a power loss, a file has either its old or its new content, and what a
+//! function has written or created is durable when it returns. Nodes write their data through their
+//! own disk, which the simulation replaces.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
@@ -21,7 +22,8 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Writes `draft`, and calls `publish` to rename or link it to `path`. Concurrent writers need different drafts.
+/// Writes `draft`, and calls `publish` to rename or link it to `path`. Concurrent writers need
+/// different drafts.
 pub fn write_via(
     draft: &Path,
     path: &Path,
@@ -46,8 +48,8 @@ pub fn create_dir_all(dir: &Path, mode: u32) -> io::Result<()> {
     missing.into_iter().try_for_each(sync_name)
 }
 
-/// Reads a file; `None` if it is missing, empty or all zeros. Releases up to 0.7.0 did not sync some files, and a power
-/// loss left them so.
+/// Reads a file; `None` if it is missing, empty or all zeros. Releases up to 0.7.0 did not sync
+/// some files, and a power loss left them so.
 pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
     let text = match fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -56,7 +58,8 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
     Ok(Some(text).filter(|text| text.bytes().any(|byte| byte != 0)))
 }
 
-/// Syncs the directory that contains `path`. That is impossible in a directory that may be written but not read.
+/// Syncs the directory that contains `path`. That is impossible in a directory that may be written
+/// but not read.
 fn sync_name(path: &Path) -> io::Result<()> {
     match File::open(Path::new(".").join(path.parent().unwrap_or(path))) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
@@ -74,7 +77,8 @@ mod tests {
     fn a_write_replaces_a_leftover_draft_and_a_failed_one_changes_nothing() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("a/b");
-        let (path, draft) = (dir.join("file"), dir.join("file.tmp"));
+        let path = dir.join("file");
+        let draft = dir.join("file.tmp");
         create_dir_all(&dir, 0o700).unwrap();
         fs::write(&draft, "left by a crash").unwrap();
         write(&path, b"first", 0o600).unwrap();

@@ -145,6 +145,7 @@ mod tests {
                 .quick_deadline()
         };
         let lookup = Duration::from_secs(5);
-        assert!(deadline("node-a.example:5567") > lookup && deadline("[::1]:5567") < lookup);
+        assert!(deadline("node-a.example:5567") > lookup);
+        assert!(deadline("[::1]:5567") < lookup);
     }
 }

@@ -1,5 +1,6 @@
-//! `tristream fault`: injects faults by hand, for tests. The nodes inject them through the fault API, except that
-//! this command itself pauses, kills, wipes and revives the processes of a local `tristream up`.
+//! `tristream fault`: injects faults by hand, for tests. The nodes inject them through the fault
+//! API, except that this command itself pauses, kills, wipes and revives the processes of a local
+//! `tristream up`.
 //!
 //! Invariant: the command reports only what has happened.
 
@@ -226,7 +227,8 @@ enum What {
 }
 
 impl What {
-    /// The nodes and the body for the fault API, unless the command has more to do than to send that.
+    /// The nodes and the body for the fault API, unless the command has more to do than to send
+    /// that.
     fn order(&self, endpoints: &[String]) -> Option<(&[String], Value)> {
         fn timed<'a>(fault: &str, az: &'a [String], last: u64) -> (&'a [String], Value) {
             (az, json!({ "fault": fault, "for_ms": last }))
@@ -463,9 +465,10 @@ async fn heal(
 
 /// The error for a name that is not among the `known` ones, which may all be names of zones.
 fn unknown_node(name: &str, known: &[String], are_zones: bool) -> anyhow::Error {
-    match are_zones {
-        true => anyhow!("no node is in {name:?}: the zones are {}", known.join(", ")),
-        false => anyhow!("there is no node {name:?}: name one of {}", known.join(", ")),
+    if are_zones {
+        anyhow!("no node is in {name:?}: the zones are {}", known.join(", "))
+    } else {
+        anyhow!("there is no node {name:?}: name one of {}", known.join(", "))
     }
 }
 

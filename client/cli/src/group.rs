@@ -1,5 +1,5 @@
-//! `tristream group`: lists KCL applications and native consumer groups with their lag, and moves or deletes their
-//! checkpoints.
+//! `tristream group`: lists KCL applications and native consumer groups with their lag, and moves
+//! or deletes their checkpoints.
 
 pub(crate) mod job;
 pub(crate) mod show;
@@ -139,9 +139,10 @@ async fn execute(client: &Client, command: Command) -> anyhow::Result<()> {
             if moved.kind == "kcl" {
                 screen::say("workers continue there when they next take the leases");
             }
-            match json {
-                true => describe(&[moved], json),
-                false => print(&show::shards(&moved), Colours::of_stdout()),
+            if json {
+                describe(&[moved], json)
+            } else {
+                print(&show::shards(&moved), Colours::of_stdout())
             }
         }
         Command::Delete { group, force } => {

@@ -30,7 +30,8 @@ impl Port {
         Port { address, key: client.access().map(Access::signer) }
     }
 
-    /// Like [`request`], for one of the node's own pages. A request with a bearer token is not signed.
+    /// Like [`request`], for one of the node's own pages. A request with a bearer token is not
+    /// signed.
     pub(crate) async fn request(
         &self,
         mut head: Builder,

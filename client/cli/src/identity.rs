@@ -1,6 +1,8 @@
-//! The commands that manage who may call a secured cluster: `user`, `key` and `policy`, and the login of `console`.
+//! The commands that manage who may call a secured cluster: `user`, `key` and `policy`, and the
+//! login of `console`.
 //!
-//! Invariant: a secret key or a token is printed only on standard output. Must not decide what a policy allows.
+//! Invariant: a secret key or a token is printed only on standard output. Must not decide what a
+//! policy allows.
 
 pub(super) mod console;
 pub(super) mod key;
@@ -65,9 +67,10 @@ impl Session {
     }
 
     fn print(&self, json: Value, lines: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
-        match self.flags.json {
-            true => Ok(screen::line(json.to_string())?),
-            false => Ok(lines.into_iter().try_for_each(screen::line)?),
+        if self.flags.json {
+            Ok(screen::line(json.to_string())?)
+        } else {
+            Ok(lines.into_iter().try_for_each(screen::line)?)
         }
     }
 

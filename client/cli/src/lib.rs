@@ -1,10 +1,11 @@
 //! The client commands of the `tristream` binary, one module per command.
 //!
-//! Invariants: output that a program may read goes to standard output, and everything else to standard error. An error
-//! names its cause and says what to do next. This crate does not depend on the node, so the two compile in parallel.
+//! Invariants: output that a program may read goes to standard output, and everything else to
+//! standard error. An error names its cause and says what to do next. This crate does not depend on
+//! the node, so the two compile in parallel.
 //!
-//! The public items are those that the other commands of the binary share with these. They are not a stable
-//! API; applications should use `tristream-client`.
+//! The public items are those that the other commands of the binary share with these. They are not
+//! a stable API; applications should use `tristream-client`.
 
 pub mod backup;
 mod bench;
@@ -52,7 +53,8 @@ pub use stream::{resolve_and_say, say_meant};
 pub use tail::StartArg;
 pub use waiting::first_shortfall;
 
-/// The name of the binary. Its messages begin with it, to distinguish them from those of other programs.
+/// The name of the binary. Its messages begin with it, to distinguish them from those of other
+/// programs.
 pub const NAME: &str = "tristream";
 
 /// A client command with its arguments.

@@ -1,4 +1,5 @@
-//! `tristream moves`: shows, limits and waits for the copying of replicas between the nodes of a zone.
+//! `tristream moves`: shows, limits and waits for the copying of replicas between the nodes of a
+//! zone.
 //!
 //! Must not know how replicas are moved.
 
@@ -135,9 +136,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 pub(super) fn progress(status: &Status, moves: &MoveStatus) -> Vec<String> {
     let MoveStatus { node, az, groups, groups_left, bytes_left, bytes_per_second, .. } = moves;
     let has = groups.saturating_sub(*groups_left);
-    let (mut line, routes) = match has_grown(status) {
-        true => (format!("{has} of {groups} groups have moved"), &moves.routes[..]),
-        false => (format!("{az} (node {node}) has {has} of {groups} groups"), &[][..]),
+    let (mut line, routes) = if has_grown(status) {
+        (format!("{has} of {groups} groups have moved"), &moves.routes[..])
+    } else {
+        (format!("{az} (node {node}) has {has} of {groups} groups"), &[][..])
     };
     if *bytes_left > 0 {
         line += &format!("; {} left", size(*bytes_left));

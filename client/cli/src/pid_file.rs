@@ -1,7 +1,7 @@
 //! Pid files: `node.pid` in a node's data folder, and `up.pid` in the folder of a `tristream up`.
 //!
-//! Invariant: a process that a file names counts only if it is alive and a `tristream` that runs a node (or `up`),
-//! because the system reuses process ids.
+//! Invariant: a process that a file names counts only if it is alive and a `tristream` that runs a
+//! node (or `up`), because the system reuses process ids.
 
 use std::fs;
 use std::io;
@@ -14,14 +14,15 @@ pub const NAME: &str = "node.pid";
 /// Name of the file within a cluster's folder.
 pub const UP_NAME: &str = "up.pid";
 
-/// The pid file of this process. Dropping it removes the file, unless the file names another process by then.
+/// The pid file of this process. Dropping it removes the file, unless the file names another
+/// process by then.
 pub struct PidFile {
     path: PathBuf,
 }
 
 impl PidFile {
-    /// Writes the id of this process. The caller must hold the lock of the folder; an existing file was then left by
-    /// a process that was killed.
+    /// Writes the id of this process. The caller must hold the lock of the folder; an existing file
+    /// was then left by a process that was killed.
     pub fn write(data_dir: &Path) -> io::Result<PidFile> {
         PidFile::write_at(data_dir.join(NAME))
     }

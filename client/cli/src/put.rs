@@ -73,8 +73,8 @@ pub struct Args {
     /// Accept any input, and store the exact bytes between line feeds.
     #[arg(long)]
     binary: bool,
-    /// Partition key of every record. Without --key and --key-field the key is a hash of the data, which spreads the
-    /// records over the shards.
+    /// Partition key of every record. Without --key and --key-field the key is a hash of the data,
+    /// which spreads the records over the shards.
     #[arg(long, conflicts_with = "key_field")]
     key: Option<String>,
     /// Take the partition key from this field of each record: its number, starting at 1, or its
@@ -91,7 +91,8 @@ pub struct Args {
     /// With --format csv: the input has no header, so its first row is a record.
     #[arg(long, requires = "format")]
     no_header: bool,
-    /// Print JSON. For a file: an object per line as soon as its outcome is known, and the totals at the end.
+    /// Print JSON. For a file: an object per line as soon as its outcome is known, and the totals
+    /// at the end.
     #[arg(long)]
     json: bool,
     /// Append all records and their outcomes to this file, for `tristream verify`.
@@ -138,7 +139,8 @@ async fn put_one(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
         anyhow!("{fate}: {:#}", explain(error, &args.endpoints))
     })?;
     if args.json {
-        let (shard, number) = (number.shard.to_string(), number.to_string());
+        let shard = number.shard.to_string();
+        let number = number.to_string();
         screen::line(json!({ "shard": shard, "sequence_number": number }).to_string())?;
     } else {
         screen::line(format!("{} {number}", number.shard))?;
@@ -187,8 +189,9 @@ async fn put_lines(client: &Client, args: &Args, path: &Path) -> anyhow::Result<
 
 type Waiting = FuturesUnordered<BoxFuture<'static, Outcome>>;
 
-/// Sends every line and enters every outcome in the ledger. After an interrupt it reads no more lines, but still
-/// waits for the outcomes of those that it sent. Fails if the input cannot be read.
+/// Sends every line and enters every outcome in the ledger. After an interrupt it reads no more
+/// lines, but still waits for the outcomes of those that it sent. Fails if the input cannot be
+/// read.
 async fn send_all(
     args: &Args,
     mut input: Input,
@@ -275,7 +278,8 @@ fn progress_bar(bytes: Option<u64>) -> ProgressBar {
 
 impl Args {
     fn parser(&self) -> anyhow::Result<Parser> {
-        let (key, delimiter) = (self.key_field.clone(), self.delimiter.as_deref());
+        let key = self.key_field.clone();
+        let delimiter = self.delimiter.as_deref();
         Parser::new(self.format, key, delimiter, !self.no_header).map_err(|why| anyhow!(why))
     }
 

@@ -1,7 +1,8 @@
-//! Finds the HTTP ports that this machine can reach. The host of a compose cluster reaches the peer ports and the public
-//! endpoint, but none of the addresses that the nodes advertise.
+//! Finds the HTTP ports that this machine can reach. The host of a compose cluster reaches the peer
+//! ports and the public endpoint, but none of the addresses that the nodes advertise.
 //!
-//! Invariant: the public endpoint is used only after it has named the same cluster, because another one may have that port.
+//! Invariant: the public endpoint is used only after it has named the same cluster, because another
+//! one may have that port.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! `--history`: records what `put` and `tail` do and see, for `tristream verify` and `report`.
 //!
-//! Invariant: a line is written before the step that follows it begins. If the file cannot be written, the command
-//! ends, because an incomplete recording would show errors of the cluster that it did not make.
+//! Invariant: a line is written before the step that follows it begins. If the file cannot be
+//! written, the command ends, because an incomplete recording would show errors of the cluster that
+//! it did not make.
 
 mod watch;
 
@@ -21,7 +22,8 @@ use tristream_proto::recording::{Data, Event, FORMAT, Line, Note, Run, Shard};
 use super::endpoints::Endpoints;
 use super::when;
 
-/// How long a command waits to learn the leaders before it begins. A short command would else end without them.
+/// How long a command waits to learn the leaders before it begins. A short command would else end
+/// without them.
 const FIRST_LOOK_MAX: Duration = Duration::from_millis(300);
 
 /// A file to which the command appends lines.
@@ -58,9 +60,11 @@ impl Recording {
         let Some(path) = path else { return Ok(None) };
         let mut recording = Recording::open(path, what, stream)?;
         let writer = recording.writer.clone();
-        let (kind, version) = (what.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
+        let kind = what.to_owned();
+        let version = env!("CARGO_PKG_VERSION").to_owned();
         writer.note(Note::Run(Run { kind, version, command: command_line(), ..Run::default() }))?;
-        let (endpoints, stream) = (endpoints.clone(), stream.clone());
+        let endpoints = endpoints.clone();
+        let stream = stream.clone();
         let (first_look, looked) = oneshot::channel();
         let watch = async move { watch::run(&writer, &endpoints, &stream, first_look).await };
         recording.watch.spawn(watch);
@@ -154,7 +158,8 @@ fn command_line() -> String {
     })
 }
 
-/// Opens the file to append lines. Ends an incomplete last line first, which a killed command may have left.
+/// Opens the file to append lines. Ends an incomplete last line first, which a killed command may
+/// have left.
 fn append(path: &Path) -> io::Result<File> {
     let mut file = File::options().read(true).append(true).create(true).open(path)?;
     if file.metadata()?.len() > 0 {

@@ -1,6 +1,8 @@
-//! `tristream recover`: shows what the loss of nodes costs, and after a confirmation has the survivors recover.
+//! `tristream recover`: shows what the loss of nodes costs, and after a confirmation has the
+//! survivors recover.
 //!
-//! Invariant: nothing changes without the confirmation. After it, the survivors finish even if the command ends.
+//! Invariant: nothing changes without the confirmation. After it, the survivors finish even if the
+//! command ends.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -61,9 +63,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     screen::say(format!("Asking the survivors through {address}"));
     let mut plan = client.recover(&args.lost, false).await.map_err(failed)?;
     check_other_endpoints(&args, address).await?;
-    match args.json {
-        true => screen::say(describe(&plan)),
-        false => screen::line(describe(&plan))?,
+    if args.json {
+        screen::say(describe(&plan))
+    } else {
+        screen::line(describe(&plan))?
     }
     if !args.dry_run {
         confirm(&args)?;
@@ -86,7 +89,8 @@ const CONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// The first endpoint that responds, and a client that makes one long attempt for each call.
 async fn survivor(args: &Args) -> anyhow::Result<(&String, Client)> {
-    let (access, mut errors) = (args.endpoints.access()?, Vec::new());
+    let access = args.endpoints.access()?;
+    let mut errors = Vec::new();
     for address in &args.endpoints.endpoints {
         let client = |deadline| {
             let options = Options { deadline, connect_timeout: CONNECT_TIME, ..Options::default() };
@@ -104,10 +108,12 @@ async fn survivor(args: &Args) -> anyhow::Result<(&String, Client)> {
     )
 }
 
-/// Fails if a node that is named as lost runs at another endpoint. The coordinator cannot see it behind a cut link.
+/// Fails if a node that is named as lost runs at another endpoint. The coordinator cannot see it
+/// behind a cut link.
 async fn check_other_endpoints(args: &Args, coordinator: &String) -> anyhow::Result<()> {
     let ask = async |address: &String| {
-        let (connect_timeout, access) = (CONNECT_TIME, args.endpoints.access().ok()?);
+        let connect_timeout = CONNECT_TIME;
+        let access = args.endpoints.access().ok()?;
         let options = Options { deadline: CONNECT_TIME, connect_timeout, ..Options::default() };
         let client = connect(std::slice::from_ref(address), options, access).ok()?;
         // During a recovery, the node may be the one that replaces the lost one.
@@ -130,9 +136,10 @@ fn describe(plan: &RecoverResponse) -> String {
         let RecoveredShard { stream, shard, source, last_sequence_number: number, warning, .. } =
             it;
         let time = when::show(Timestamp(it.last_arrival_ms));
-        let lost = match number.is_empty() {
-            true => "all records".to_owned(),
-            false => format!("records after {time} ({source} has them up to {number})"),
+        let lost = if number.is_empty() {
+            "all records".to_owned()
+        } else {
+            format!("records after {time} ({source} has them up to {number})")
         };
         format!("  {stream} {shard}: {lost}{}{warning}", if warning.is_empty() { "" } else { "; " })
     };
@@ -172,7 +179,8 @@ fn confirm(args: &Args) -> anyhow::Result<()> {
     if args.yes {
         return Ok(());
     }
-    let (input, mut answer) = (std::io::stdin(), String::new());
+    let input = std::io::stdin();
+    let mut answer = String::new();
     ensure!(
         input.is_terminal(),
         "nothing was changed. If these nodes are gone for good, add --yes"
@@ -184,7 +192,8 @@ fn confirm(args: &Args) -> anyhow::Result<()> {
 }
 
 async fn wait(coordinator: &Client, time: Duration) -> anyhow::Result<()> {
-    let (until, mut shown) = (Instant::now() + time, String::new());
+    let until = Instant::now() + time;
+    let mut shown = String::new();
     loop {
         let why = match coordinator.recover(&[], false).await {
             Ok(response) if response.waits_for.is_empty() => return Ok(()),

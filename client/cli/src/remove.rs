@@ -1,7 +1,8 @@
-//! `tristream node remove`: moves the replicas of a node to the other nodes of its zone, and removes it from the cluster.
+//! `tristream node remove`: moves the replicas of a node to the other nodes of its zone, and
+//! removes it from the cluster.
 //!
-//! Invariant: it says that the node can be stopped only once the status no longer lists it. The removal continues without
-//! the command. Must not know how replicas are moved.
+//! Invariant: it says that the node can be stopped only once the status no longer lists it. The
+//! removal continues without the command. Must not know how replicas are moved.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use crate::{moves, screen, when};
 
 /// The cluster version that introduced several nodes in a zone.
 const CLUSTER_VERSION_MIN: u32 = 7;
-/// A status may come from a node that has not heard of the removal yet, so it counts as cancelled only after this many
-/// in a row show the node as staying.
+/// A status may come from a node that has not heard of the removal yet, so it counts as cancelled
+/// only after this many in a row show the node as staying.
 const DENIALS_MAX: u32 = 10;
 
 /// What `--help` adds to the flags.
@@ -59,7 +60,8 @@ pub struct Args {
 #[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut waiting = Waiting::begin(&args.endpoints, args.timeout).await?;
-    let (node, version) = (waiting.node(&args.node)?, waiting.status.cluster_version);
+    let node = waiting.node(&args.node)?;
+    let version = waiting.status.cluster_version;
     let name = node.name();
     ensure!(
         version >= CLUSTER_VERSION_MIN,
@@ -80,9 +82,10 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let words = "has been removed; you can stop its process and delete its data directory";
         ("removed", words.to_owned())
     };
-    screen::line(match args.json {
-        true => json!({ "node": node.id, "name": name, "az": node.az, "state": state }).to_string(),
-        false => format!("{name} {words}"),
+    screen::line(if args.json {
+        json!({ "node": node.id, "name": name, "az": node.az, "state": state }).to_string()
+    } else {
+        format!("{name} {words}")
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -111,9 +114,12 @@ mod tests {
 
     #[test]
     fn the_wait_ends_when_the_node_is_gone_and_fails_when_it_stays() {
-        let (cut_off, mut staying) = (six_nodes(), six_nodes());
+        let cut_off = six_nodes();
+        let mut staying = six_nodes();
         staying.groups[0].group = 0;
-        let (mut leaving, mut gone, mut denials) = (staying.clone(), staying.clone(), 0);
+        let mut leaving = staying.clone();
+        let mut gone = staying.clone();
+        let mut denials = 0;
         leaving.nodes[0].is_leaving = true;
         gone.nodes.remove(0);
         let mut look = |now| obstacle(now, "az-a", &mut denials);

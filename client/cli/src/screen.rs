@@ -13,7 +13,8 @@ pub fn line(text: impl AsRef<[u8]>) -> io::Result<()> {
     out.flush()
 }
 
-/// Writes lines to standard output, each with one write, so that processes that share a file do not mix their lines.
+/// Writes lines to standard output, each with one write, so that processes that share a file do not
+/// mix their lines.
 pub(super) fn whole_lines(lines: Vec<Vec<u8>>) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for mut line in lines {
@@ -23,8 +24,8 @@ pub(super) fn whole_lines(lines: Vec<Vec<u8>>) -> io::Result<()> {
     out.flush()
 }
 
-/// Writes a line to standard error, or queues it after `log::start`. Ignores a failure, because there is nowhere to
-/// report it.
+/// Writes a line to standard error, or queues it after `log::start`. Ignores a failure, because
+/// there is nowhere to report it.
 pub fn say(text: impl AsRef<str>) {
     let _ = log::Stream::Error.write_all(format!("{}\n", text.as_ref()).as_bytes());
 }

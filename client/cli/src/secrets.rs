@@ -1,6 +1,8 @@
-//! The secrets directory: `secret`, and the files that derive from it, `credentials`, `ca.pem` and `worker/`.
+//! The secrets directory: `secret`, and the files that derive from it, `credentials`, `ca.pem` and
+//! `worker/`.
 //!
-//! Invariants: only the owner can read them, a reader never sees a partial file, and [`ensure`] never replaces a secret.
+//! Invariants: only the owner can read them, a reader never sees a partial file, and [`ensure`]
+//! never replaces a secret.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -20,11 +22,12 @@ pub const SECRET: &str = "secret";
 pub const CREDENTIALS: &str = "credentials";
 /// The name of the file with the certificates that native clients trust.
 pub const AUTHORITY: &str = "ca.pem";
-/// The name of the directory with the `credentials` and `ca.pem` of workers, who must not see the secret.
+/// The name of the directory with the `credentials` and `ca.pem` of workers, who must not see the
+/// secret.
 pub const WORKER: &str = "worker";
 
-/// Creates the directory and a random secret unless one exists, and updates the derived files. Processes that race all
-/// return the same secret.
+/// Creates the directory and a random secret unless one exists, and updates the derived files.
+/// Processes that race all return the same secret.
 pub fn ensure(dir: &Path) -> anyhow::Result<Secrets> {
     ensure_with(dir, &random()?.into())
 }
@@ -35,7 +38,8 @@ pub fn ensure_with(dir: &Path, new: &Secrets) -> anyhow::Result<Secrets> {
         let text = new.text();
         let create = || {
             durable::create_dir_all(dir, 0o700)?;
-            // A mounted volume exists already, and may belong to another user. The files are private in any case.
+            // A mounted volume exists already, and may belong to another user. The files are
+            // private in any case.
             let _ = fs::set_permissions(dir, Permissions::from_mode(0o700));
             // Unlike a rename, a link fails if its name is taken.
             write(dir, SECRET, &text, |from, to| match fs::hard_link(from, to) {

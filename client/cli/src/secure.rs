@@ -1,7 +1,8 @@
 //! `tristream secure`: secures a running cluster, and rotates its secret.
 //!
-//! Invariants: the secrets directory changes before any node does, so the command can be repeated after an interruption.
-//! A secret travels over unverified TLS only to a node of an open cluster that has none.
+//! Invariants: the secrets directory changes before any node does, so the command can be repeated
+//! after an interruption. A secret travels over unverified TLS only to a node of an open cluster
+//! that has none.
 
 mod report;
 mod rules;
@@ -95,9 +96,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let _ = durable::write(&dir.join(IN_USE), text.as_bytes(), 0o666);
         advice = report::next_steps(goal, &state, &dir);
     }
-    screen::line(match args.json {
-        true => report::as_json(&state).to_string(),
-        false => report::lines(&state).join("\n"),
+    screen::line(if args.json {
+        report::as_json(&state).to_string()
+    } else {
+        report::lines(&state).join("\n")
     })?;
     if !advice.is_empty() {
         screen::say(format!("\n{advice}"));
@@ -106,7 +108,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 impl Args {
-    /// Asks a node that has the secret, or else one that has none. Only the latter accepts a call in the clear.
+    /// Asks a node that has the secret, or else one that has none. Only the latter accepts a call
+    /// in the clear.
     async fn describe(&self, known: Option<&Secrets>) -> anyhow::Result<State> {
         let endpoints = &self.endpoints;
         let ask = async |access| {
@@ -115,7 +118,8 @@ impl Args {
         };
         let access = known.map_or_else(|| endpoints.access(), |it| root_access(it).map(Some))?;
         let mut described = ask(access).await;
-        // Whoever sits on the network could pretend that a secured cluster is open, in order to be sent its secret.
+        // Whoever sits on the network could pretend that a secured cluster is open, in order to be
+        // sent its secret.
         let is_in_use = endpoints.secrets_dir().is_some_and(|dir| dir.join(IN_USE).exists());
         if known.is_some()
             && !is_in_use
@@ -140,7 +144,8 @@ impl Args {
                 format!("cannot send the secret to {}; repeat this command to continue", node.az)
             })?;
         }
-        let (endpoints, access) = (&self.endpoints, Some(root_access(&secrets)?));
+        let endpoints = &self.endpoints;
+        let access = Some(root_access(&secrets)?);
         let client = connect(&endpoints.endpoints, Options::default(), access)?;
         if goal == Goal::Enforced {
             let state = self.wait(&client, Goal::Trial, &secrets).await?;
@@ -154,7 +159,8 @@ impl Args {
     }
 
     async fn wait(&self, client: &Client, goal: Goal, secrets: &Secrets) -> anyhow::Result<State> {
-        let (began, limit) = (Instant::now(), when::lasting(self.timeout.as_secs()));
+        let began = Instant::now();
+        let limit = when::lasting(self.timeout.as_secs());
         let mut said = String::new();
         loop {
             let why = match client.describe_security().await {
@@ -177,11 +183,13 @@ impl Args {
     }
 }
 
-/// Sends the secrets to one node. It may have read them from a shared directory in the meantime, so the call is signed.
+/// Sends the secrets to one node. It may have read them from a shared directory in the meantime, so
+/// the call is signed.
 async fn send(node: &Posture, secrets: &Secrets) -> anyhow::Result<()> {
-    let access = match node.secret_ids.is_empty() {
-        true => Access::unverified(root_key(secrets))?,
-        false => root_access(secrets)?,
+    let access = if node.secret_ids.is_empty() {
+        Access::unverified(root_key(secrets))?
+    } else {
+        root_access(secrets)?
     };
     let client = Client::connect_secure([&node.peer], Options::default(), access)?;
     Ok(client.set_secrets(secrets.text()).await?)

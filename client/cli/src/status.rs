@@ -100,8 +100,8 @@ async fn jobs(
     }
 }
 
-/// The active faults (`tristream fault`) by the name of their node. Each node is asked directly, because one that is cut off cannot
-/// report through another.
+/// The active faults (`tristream fault`) by the name of their node. Each node is asked directly,
+/// because one that is cut off cannot report through another.
 type Faults = BTreeMap<String, Vec<String>>;
 
 async fn faults(client: &Client, status: &wire::ClusterStatusResponse) -> Faults {
@@ -180,7 +180,8 @@ fn groups(status: &wire::ClusterStatusResponse, names: &BTreeMap<u64, &str>) -> 
     let mut table = Table::new(&heads, 0);
     let name = |node: u64| names.get(&node).map_or_else(|| node.to_string(), |it| (*it).to_owned());
     for group in status.running_groups() {
-        let (none, id) = (|| "-".to_owned(), group.group.to_string());
+        let none = || "-".to_owned();
+        let id = group.group.to_string();
         let (stream, shard, id) = match GroupId(group.group) {
             GroupId::META => ("(metadata)".to_owned(), none(), id),
             GroupId::TABLES => ("(tables)".to_owned(), none(), none()),
@@ -244,9 +245,10 @@ fn warnings(node: &wire::NodeStatus) -> impl Iterator<Item = String> {
 /// A line about a node whose disk is nearly full.
 fn nearly_full(node: &wire::NodeStatus, has_grown: bool) -> Option<String> {
     let storage = node.storage.as_ref().filter(|storage| storage.low)?;
-    let effect = match has_grown {
-        true => "its shards need both other zones for puts until they move or space is freed",
-        false => "puts need room in both other zones until space is freed",
+    let effect = if has_grown {
+        "its shards need both other zones for puts until they move or space is freed"
+    } else {
+        "puts need room in both other zones until space is freed"
     };
     Some(format!(
         "disk of {} nearly full: {} of {} free, {} reserved\n  {effect}",

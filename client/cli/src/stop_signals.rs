@@ -1,5 +1,5 @@
-//! The signals that end a command which must leave things in order: SIGINT (Ctrl-C), SIGTERM and SIGHUP (the terminal
-//! was closed).
+//! The signals that end a command which must leave things in order: SIGINT (Ctrl-C), SIGTERM and
+//! SIGHUP (the terminal was closed).
 //!
 //! Invariant: a SIGHUP that the process ignored from its start, as under `nohup`, stays ignored.
 
@@ -44,8 +44,8 @@ impl StopSignals {
         }
     }
 
-    /// Waits for a signal by which somebody insists. SIGHUP is none: for one closed terminal it may come twice, from
-    /// the shell and from the system.
+    /// Waits for a signal by which somebody insists. SIGHUP is none: for one closed terminal it may
+    /// come twice, from the shell and from the system.
     pub async fn next_urgent(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -54,7 +54,8 @@ impl StopSignals {
     }
 }
 
-/// Whether this process ignores SIGHUP. To be asked before the first `signal(SignalKind::hangup())`, which ends that.
+/// Whether this process ignores SIGHUP. To be asked before the first
+/// `signal(SignalKind::hangup())`, which ends that.
 fn is_hangup_ignored() -> bool {
     match fs::read_to_string("/proc/self/status") {
         Ok(status) => status_ignores_hangup(&status),
@@ -69,8 +70,8 @@ fn status_ignores_hangup(status: &str) -> bool {
         .is_some_and(|mask| mask & 1 == 1)
 }
 
-/// For a system without /proc: a child inherits which signals are ignored, so a shell that survives its own SIGHUP
-/// ignores it.
+/// For a system without /proc: a child inherits which signals are ignored, so a shell that survives
+/// its own SIGHUP ignores it.
 fn child_ignores_hangup() -> bool {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", "kill -HUP $$"]).stdin(Stdio::null()).stdout(Stdio::null());
@@ -86,8 +87,8 @@ mod tests {
     /// Set for the process that signals itself.
     const ALONE: &str = "HANGUP_EXPECTED";
 
-    /// Runs `hangup_alone` in a process of its own, because a signal is for the whole process. `before` is a command
-    /// of the shell that starts it.
+    /// Runs `hangup_alone` in a process of its own, because a signal is for the whole process.
+    /// `before` is a command of the shell that starts it.
     fn run_alone(before: &str, expected: &str) {
         let program = std::env::current_exe().expect("this test");
         let output = Command::new("/bin/sh")

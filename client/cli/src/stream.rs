@@ -1,5 +1,5 @@
-//! `tristream stream`: creates, lists, describes and deletes streams, changes their shards and settings, and shows the
-//! history of their shards.
+//! `tristream stream`: creates, lists, describes and deletes streams, changes their shards and
+//! settings, and shows the history of their shards.
 
 mod account;
 pub(crate) mod api;
@@ -215,7 +215,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The full name of the stream that a name means. A refusal is left to the command's own call, which needs other rights.
+/// The full name of the stream that a name means. A refusal is left to the command's own call,
+/// which needs other rights.
 async fn meant(client: &Client, name: &StreamName) -> Result<StreamName, Error> {
     match client.describe_stream(name).await {
         Ok(stream) => Ok(stream.name.clone()),

@@ -1,6 +1,7 @@
 //! Text tables that fit a terminal of 80 columns.
 //!
-//! Invariant: no line is wider than asked for. One column is flexible: its cells are cut, and `…` marks the cut.
+//! Invariant: no line is wider than asked for. One column is flexible: its cells are cut, and `…`
+//! marks the cut.
 
 /// Width of a table, if nothing else is asked for.
 pub(super) const WIDTH: usize = 80;

@@ -1,4 +1,5 @@
-//! `tristream tail`: prints the records of all shards of a stream as they arrive, through splits and merges.
+//! `tristream tail`: prints the records of all shards of a stream as they arrive, through splits
+//! and merges.
 
 mod caught_up;
 mod group;
@@ -50,18 +51,21 @@ pub struct Args {
     endpoints: Endpoints,
     /// Name of the stream.
     stream: StreamName,
-    /// Where to begin: `latest`, `trim-horizon` (the oldest record), a time such as `2026-11-21T10:00:00Z`,
-    /// `1795255200` or `5m` (5 minutes ago), or `at:NUMBER` or `after:NUMBER` (a sequence number, with one --shard).
+    /// Where to begin: `latest`, `trim-horizon` (the oldest record), a time such as
+    /// `2026-11-21T10:00:00Z`, `1795255200` or `5m` (5 minutes ago), or `at:NUMBER` or
+    /// `after:NUMBER` (a sequence number, with one --shard).
     #[arg(long, default_value = "latest")]
     from: StartArg,
     /// Exit after the records that were stored when the command started.
     #[arg(long)]
     no_follow: bool,
-    /// Read only this shard (`3` or `shardId-000000000003`). Repeat the flag for several shards. Each ends where it
-    /// was split or merged; without --shard the command continues with the children.
+    /// Read only this shard (`3` or `shardId-000000000003`). Repeat the flag for several shards.
+    /// Each ends where it was split or merged; without --shard the command continues with the
+    /// children.
     #[arg(long, value_name = "SHARD", value_parser = shard_id)]
     shard: Vec<ShardId>,
-    /// Join this consumer group, and continue at its checkpoints. --from applies only if the group is new.
+    /// Join this consumer group, and continue at its checkpoints. --from applies only if the group
+    /// is new.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["shard", "history"])]
     group: Option<String>,
     /// Print a JSON object per record. Data that is not UTF-8 is in `data_base64`.
@@ -70,7 +74,8 @@ pub struct Args {
     /// Print only the data of each record, unchanged, followed by a newline.
     #[arg(long)]
     raw: bool,
-    /// Unpack (deaggregate) the aggregated records of the Kinesis Producer Library, and print their user records.
+    /// Unpack (deaggregate) the aggregated records of the Kinesis Producer Library, and print their
+    /// user records.
     #[arg(long)]
     unpack: bool,
     /// Append all records that are read to this file as they are stored, for `tristream verify`.
@@ -190,7 +195,8 @@ impl History<'_> {
         Ok(history)
     }
 
-    /// Records the shards. If no node answers, the list is missing, and `tristream verify` reports that.
+    /// Records the shards. If no node answers, the list is missing, and `tristream verify` reports
+    /// that.
     async fn shards(&mut self) {
         if let Some(recording) = &mut self.recording
             && let Ok(stream) = self.client.describe_stream(self.stream).await
@@ -247,11 +253,12 @@ async fn merged(
     Ok(Consumer::new(subscriptions))
 }
 
-/// The counter of a tip that no node can tell for lack of a quorum. That shard is read to the end of a replica.
+/// The counter of a tip that no node can tell for lack of a quorum. That shard is read to the end
+/// of a replica.
 const UNKNOWN_TIP: u64 = u64::MAX;
 
-/// Where `--no-follow` stops: at the tip that each open shard had when the command started. Closed shards are read
-/// completely; shards that were created later are not read.
+/// Where `--no-follow` stops: at the tip that each open shard had when the command started. Closed
+/// shards are read completely; shards that were created later are not read.
 #[derive(Debug, Default)]
 struct StopAt {
     closed: BTreeSet<ShardId>,

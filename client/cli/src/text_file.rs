@@ -1,4 +1,5 @@
-//! Reads a small text file as editors save it: UTF-8 or UTF-16, with or without a byte-order mark, and with CRLF.
+//! Reads a small text file as editors save it: UTF-8 or UTF-16, with or without a byte-order mark,
+//! and with CRLF.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -13,9 +14,10 @@ const BYTES_MAX: u64 = 1 << 20;
 
 /// The text of a file, or of standard input if the path is `-`, with LF as the end of a line.
 pub fn read(path: &Path) -> anyhow::Result<String> {
-    let text = match path == Path::new("-") {
-        true => decode(io::stdin()),
-        false => File::open(path).map_err(Into::into).and_then(decode),
+    let text = if path == Path::new("-") {
+        decode(io::stdin())
+    } else {
+        File::open(path).map_err(Into::into).and_then(decode)
     };
     text.with_context(|| format!("cannot read {}", path.display()))
 }
@@ -47,6 +49,7 @@ mod tests {
         for bytes in [saved.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             assert_eq!(decode(&bytes[..]).unwrap(), "{\n\"é\"}");
         }
-        assert!(decode(&b"caf\xe9"[..]).is_err() && decode(io::repeat(b'a')).is_err());
+        assert!(decode(&b"caf\xe9"[..]).is_err());
+        assert!(decode(io::repeat(b'a')).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Waits for a state of the cluster, and says on standard error why it is still waiting.
 //!
-//! Invariant: a state is judged on two statuses a moment apart, because under load no replica has the newest entry.
-//! Must not change the cluster.
+//! Invariant: a state is judged on two statuses a moment apart, because under load no replica has
+//! the newest entry. Must not change the cluster.
 
 use std::time::Duration;
 
@@ -47,7 +47,8 @@ impl Waiting {
         &mut self,
         mut obstacle: impl FnMut(&Status, &Status) -> anyhow::Result<Option<String>>,
     ) -> anyhow::Result<()> {
-        let (mut said, mut quiet_until) = (String::new(), Instant::now());
+        let mut said = String::new();
+        let mut quiet_until = Instant::now();
         loop {
             sleep(STEP).await;
             let why = match self.client.cluster_status().await {
@@ -61,12 +62,14 @@ impl Waiting {
             }
             if why != said && Instant::now() >= quiet_until {
                 screen::say(format!("waiting: {why}"));
-                (said, quiet_until) = (why, Instant::now() + LINE_PAUSE);
+                said = why;
+                quiet_until = Instant::now() + LINE_PAUSE;
             }
         }
     }
 
-    /// The error of a change. The client may stop waiting before a node names the cause, so the status supplies it.
+    /// The error of a change. The client may stop waiting before a node names the cause, so the
+    /// status supplies it.
     pub(super) fn explain(&self, error: Error, endpoints: &Endpoints) -> anyhow::Error {
         anyhow!(with_causes(explain(error, endpoints).to_string(), &self.status))
     }
@@ -104,8 +107,8 @@ fn is_spare(status: &Status, node: &NodeStatus) -> bool {
         && !status.running_groups().any(|group| group.members.contains(&node.id))
 }
 
-/// Why a node is not whole, as a sentence; `None` if all are. The nodes in the zone `except` do not count, nor do dead
-/// ones that hold nothing.
+/// Why a node is not whole, as a sentence; `None` if all are. The nodes in the zone `except` do not
+/// count, nor do dead ones that hold nothing.
 pub fn first_shortfall(earlier: &Status, now: &Status, except: Option<&str>) -> Option<String> {
     let counts =
         |node: &&NodeStatus| Some(&*node.az) != except && (node.alive || !is_spare(now, node));

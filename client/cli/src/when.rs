@@ -11,13 +11,15 @@ pub fn now() -> Timestamp {
     Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
 }
 
-/// Reads `2026-11-21T10:00:00Z` (also with a fraction, a blank for the T, or the date alone), milliseconds
-/// or seconds since 1970, or an age such as `90s`, `5m`, `2h`, `1d`. `None` when it is none of these.
+/// Reads `2026-11-21T10:00:00Z` (also with a fraction, a blank for the T, or the date alone),
+/// milliseconds or seconds since 1970, or an age such as `90s`, `5m`, `2h`, `1d`. `None` when it is
+/// none of these.
 pub fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
         let number: u64 = text.parse().ok()?;
-        // Eleven digits of seconds would be beyond the year 5138, of milliseconds before March 1973.
+        // Eleven digits of seconds would be beyond the year 5138, of milliseconds before
+        // March 1973.
         return Some(Timestamp(if text.len() <= 10 { number * 1000 } else { number }));
     }
     duration(text).map(|age| now.before(age)).or_else(|| civil(text))
@@ -54,8 +56,8 @@ pub fn lasting(seconds: u64) -> String {
     }
 }
 
-/// Reads a date, and a time if there is one. It splits the text itself, because the parser of `chrono` also
-/// takes `2026-1-1`, blanks in between and leap seconds.
+/// Reads a date, and a time if there is one. It splits the text itself, because the parser of
+/// `chrono` also takes `2026-1-1`, blanks in between and leap seconds.
 fn civil(text: &str) -> Option<Timestamp> {
     let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, time.strip_suffix(['Z', 'z']).unwrap_or(time)),

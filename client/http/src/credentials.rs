@@ -1,7 +1,8 @@
-//! The source of the access key for each signed request. It follows AWS's shared files, and renews a role's session.
+//! The source of the access key for each signed request. It follows AWS's shared files, and renews
+//! a role's session.
 //!
-//! Invariants: it never asks an instance metadata service, and no error quotes a secret. A failed renewal keeps the
-//! previous key for as long as that is valid.
+//! Invariants: it never asks an instance metadata service, and no error quotes a secret. A failed
+//! renewal keeps the previous key for as long as that is valid.
 
 mod profile;
 mod sts;
@@ -156,12 +157,14 @@ impl Source {
         Source::new(Proof::Key(key).into(), None, Sts::default())
     }
 
-    /// The sessions of a role that is assumed with the token in `file`, which is read for each of them.
+    /// The sessions of a role that is assumed with the token in `file`, which is read for each of
+    /// them.
     pub fn web_identity(role: Role, file: String, sts: Sts) -> Source {
         Source::new(Proof::WebIdentity(role, file).into(), None, sts)
     }
 
-    /// The key in the variables, or that of the profile. It fails if there is none now, and does not connect yet.
+    /// The key in the variables, or that of the profile. It fails if there is none now, and does
+    /// not connect yet.
     pub fn of(environment: Environment, sts: Sts) -> anyhow::Result<Source> {
         Ok(Source::new(environment.recipe()?, Some(environment), sts))
     }
@@ -184,7 +187,8 @@ impl Source {
 
     fn new(recipe: Recipe, environment: Option<Environment>, sts: Sts) -> Source {
         let state = State { recipe, read_at: Instant::now(), session: None, failure: None };
-        let (environment, state) = (environment.map(Arc::new), Arc::new(Mutex::new(state)));
+        let environment = environment.map(Arc::new);
+        let state = Arc::new(Mutex::new(state));
         Source { environment, sts: sts.into(), role: None, state, turn: Arc::default() }
     }
 
@@ -226,7 +230,8 @@ impl Source {
             state.recipe.clone()
         };
         let result = self.sts.follow(&recipe, self.role.as_deref()).await;
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         match result {
             Ok((key, life)) => {
                 if state.recipe == recipe {
@@ -243,8 +248,9 @@ impl Source {
         }
     }
 
-    /// Reports that a server has called the key expired or unknown. Returns whether a session was dropped, so that the next
-    /// request has a new one. A session that was just issued is kept, because its successor would be refused too.
+    /// Reports that a server has called the key expired or unknown. Returns whether a session was
+    /// dropped, so that the next request has a new one. A session that was just issued is kept,
+    /// because its successor would be refused too.
     pub fn refused(&self) -> bool {
         self.state.lock().session.take_if(|it| it.issued.elapsed() > 2 * PAUSE).is_some()
     }

@@ -1,7 +1,8 @@
-//! The HTTP/1.1 clients of nodes, commands and workers: [`Web`] for other servers, and [`Connection`] for the cluster's
-//! own nodes, whose connections may be simulated.
+//! The HTTP/1.1 clients of nodes, commands and workers: [`Web`] for other servers, and
+//! [`Connection`] for the cluster's own nodes, whose connections may be simulated.
 //!
-//! Invariant: every wait and every buffered response has a limit. Must not know what a response means.
+//! Invariant: every wait and every buffered response has a limit. Must not know what a response
+//! means.
 
 #[doc(hidden)]
 pub mod credentials;
@@ -55,7 +56,8 @@ impl Limits {
         Limits { time, body_bytes, is_total: true }
     }
 
-    /// Like [`Limits::new`], but a request through [`Web`] only times out after `time` without progress.
+    /// Like [`Limits::new`], but a request through [`Web`] only times out after `time` without
+    /// progress.
     #[doc(hidden)]
     pub const fn while_moving(time: Duration, body_bytes: usize) -> Limits {
         Limits { time, body_bytes, is_total: false }
@@ -96,7 +98,8 @@ pub async fn request_over<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     limits.in_time(exchange).await
 }
 
-/// Signs a request for one of a node's own pages at `address`. The same address and body must be sent with it.
+/// Signs a request for one of a node's own pages at `address`. The same address and body must be
+/// sent with it.
 pub fn sign(
     request: Builder,
     address: &str,
@@ -236,7 +239,8 @@ mod tests {
 
     use super::*;
 
-    /// The outcome of a request to a server that sends `response` and then keeps the connection open.
+    /// The outcome of a request to a server that sends `response` and then keeps the connection
+    /// open.
     async fn outcome(response: &str) -> Result<(u16, Bytes), String> {
         let (near, mut far) = duplex(1 << 16);
         let server = async {
@@ -259,10 +263,12 @@ mod tests {
         let head = sign(Request::get("/metrics?a=b"), "a:1", b"", &key, Timestamp(0)).unwrap();
         let signature = head.headers_ref().unwrap()["authorization"].to_str().unwrap().to_owned();
         assert!(signature.contains("/tristream/aws4_request, SignedHeaders=host;x-amz-date,"));
-        let ((near, mut far), mut sent) = (duplex(1 << 16), String::new());
+        let (near, mut far) = duplex(1 << 16);
+        let mut sent = String::new();
         let request = request_over(async { Ok(near) }, "a:1", head, Bytes::new(), Limits::KINESIS);
         let _ = tokio::join!(request, far.read_to_string(&mut sent));
-        assert!(sent.starts_with("GET /metrics?a=b ") && sent.contains(&signature), "{sent}");
+        assert!(sent.starts_with("GET /metrics?a=b "), "{sent}");
+        assert!(sent.contains(&signature), "{sent}");
         assert_eq!(sent.matches("host: a:1").count(), 1, "{sent}");
     }
 

@@ -1,4 +1,5 @@
-//! Splits a PEM file into its sections, in the forms in which editors, shells and secret stores save it.
+//! Splits a PEM file into its sections, in the forms in which editors, shells and secret stores
+//! save it.
 //!
 //! Byte-order marks, UTF-16, any line endings or none, and text around the sections are accepted.
 //! Invariant: a damaged section is an error and is never skipped, since the result would be an

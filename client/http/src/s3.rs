@@ -1,7 +1,9 @@
-//! How `object_store` reaches S3, for the archive and for deliveries: credentials, timeouts, retries and kinds of failure.
+//! How `object_store` reaches S3, for the archive and for deliveries: credentials, timeouts,
+//! retries and kinds of failure.
 //!
-//! Invariants: the library always gets our source of credentials, because it would otherwise ask the instance metadata
-//! service. Only the status 412 proves that an object exists; the library takes a 409 as proof too.
+//! Invariants: the library always gets our source of credentials, because it would otherwise ask
+//! the instance metadata service. Only the status 412 proves that an object exists; the library
+//! takes a 409 as proof too.
 
 use std::fmt;
 use std::sync::Arc;
@@ -85,7 +87,8 @@ impl Failure {
 
     /// Also tells `source` if its key was refused, so that a repeat has a new session.
     fn of_response(response: &Response<Bytes>, source: &Source) -> Failure {
-        let (status, body) = (response.status(), response.body());
+        let status = response.status();
+        let body = response.body();
         let body = String::from_utf8_lossy(&body[..body.len().min(4096)]);
         let words = body.to_lowercase().replace([' ', '-'], "");
         let says = |signs: &[&str]| signs.iter().any(|sign| words.contains(sign));
@@ -127,7 +130,8 @@ impl From<object_store::Error> for Failure {
     }
 }
 
-/// Sends the library's requests with our authorities, proxy and limits. Clones share their connections.
+/// Sends the library's requests with our authorities, proxy and limits. Clones share their
+/// connections.
 #[derive(Clone)]
 pub struct Transport {
     source: Source,
@@ -152,7 +156,8 @@ impl Transport {
         let (mut parts, body) = request.into_parts();
         let body = body.collect().await.map_err(Failure::unanswered)?.to_bytes();
         if parts.method == Method::PUT {
-            // Object Lock requires a checksum, and some stores refuse the newer kinds that the library offers.
+            // Object Lock requires a checksum, and some stores refuse the newer kinds that the
+            // library offers.
             let body = body.clone();
             let sum = spawn_blocking(move || BASE64_STANDARD.encode(Md5::digest(body))).await;
             let sum = sum.map_err(Failure::unanswered)?.parse().map_err(Failure::unanswered)?;
@@ -167,17 +172,19 @@ impl Transport {
         Ok(response.map(Into::into))
     }
 
-    /// A server may close an idle connection just as we use it, so a request that breaks at once is repeated on a new one.
-    /// So is a read that stalls briefly, because readers wait for it.
+    /// A server may close an idle connection just as we use it, so a request that breaks at once is
+    /// repeated on a new one. So is a read that stalls briefly, because readers wait for it.
     async fn fetch(&self, parts: Parts, body: Bytes) -> Result<Response<Bytes>, FetchError> {
-        let (begun, is_read) = (Instant::now(), parts.method == Method::GET);
+        let begun = Instant::now();
+        let is_read = parts.method == Method::GET;
         let first = Limits { time: self.limits.time / if is_read { 6 } else { 1 }, ..self.limits };
         match self.pooled.fetch(parts.clone(), body.clone(), first).await {
             Err(error @ FetchError::Interrupted(..))
                 if is_read || begun.elapsed() < self.limits.time / 12 =>
             {
                 let response = self.fresh.fetch(parts, body, self.limits).await?;
-                // The first attempt may have created the object, so it is not known to have existed before.
+                // The first attempt may have created the object, so it is not known to have existed
+                // before.
                 if response.status() == 412 { Err(error) } else { Ok(response) }
             }
             result => result,
@@ -202,7 +209,8 @@ impl CredentialProvider for Transport {
             let failure = Failure { kind, ..Failure::unanswered(error) };
             object_store::Error::Generic { store: "S3", source: failure.into() }
         })?;
-        let (key_id, secret_key) = (credentials.access_key_id, credentials.secret_access_key);
+        let key_id = credentials.access_key_id;
+        let secret_key = credentials.secret_access_key;
         Ok(Arc::new(AwsCredential { key_id, secret_key, token }))
     }
 }

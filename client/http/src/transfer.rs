@@ -1,4 +1,5 @@
-//! Transfers on links of any speed: [`Progress`] ends one that has stalled, and [`Window`] limits how many share a link.
+//! Transfers on links of any speed: [`Progress`] ends one that has stalled, and [`Window`] limits
+//! how many share a link.
 //!
 //! Invariant: no transfer ends only because it takes long. Must not know what is transferred.
 
@@ -14,7 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// Less than this is not progress, so that a server cannot hold a request open with a byte now and then.
+/// Less than this is not progress, so that a server cannot hold a request open with a byte now and
+/// then.
 const STEP_BYTES: usize = 16 << 10;
 /// How much a socket accepts before any of it has arrived. This is the default maximum on Linux.
 const BUFFERED_BYTES_MAX: usize = 4 << 20;
@@ -43,7 +45,8 @@ impl Progress {
         self.sent(0);
     }
 
-    /// Reports that a socket has accepted `bytes` in total. We cannot see them leave its buffer, so they get extra time.
+    /// Reports that a socket has accepted `bytes` in total. We cannot see them leave its buffer, so
+    /// they get extra time.
     fn sent(&self, bytes: usize) {
         let buffered = bytes.min(BUFFERED_BYTES_MAX) as u32;
         let drain = self.time.min(DRAIN_TIME_MAX) * buffered / (1 << 20);
@@ -112,7 +115,8 @@ impl Body for Upload {
     }
 }
 
-/// Limits the uploads to one destination. There is no limit at first. A timeout halves their number, and successes raise it.
+/// Limits the uploads to one destination. There is no limit at first. A timeout halves their
+/// number, and successes raise it.
 #[derive(Default)]
 pub struct Window {
     /// Uploads begin in the order of their arrival.
@@ -125,7 +129,8 @@ pub struct Window {
 struct State {
     running: usize,
     limit: Option<usize>,
-    /// The number of reductions. An upload from before the last one says nothing about the current limit.
+    /// The number of reductions. An upload from before the last one says nothing about the current
+    /// limit.
     epoch: u64,
     successes: usize,
 }
@@ -140,20 +145,22 @@ impl State {
 
     fn learn(&mut self, has_succeeded: bool, is_slow: bool) {
         if !has_succeeded && is_slow {
-            (self.limit, self.successes) = (Some((self.running / 2).max(1)), 0);
+            self.limit = Some((self.running / 2).max(1));
+            self.successes = 0;
             self.epoch += 1;
         } else if has_succeeded && let Some(limit) = self.limit {
             self.successes += 1;
             if !is_slow || self.successes >= ROUNDS_PER_INCREASE * limit {
-                (self.limit, self.successes) = (Some(limit + 1), 0);
+                self.limit = Some(limit + 1);
+                self.successes = 0;
             }
         }
     }
 }
 
 impl Window {
-    /// Runs an upload of `bytes` in its turn. Servers and proxies have timeouts too, and report them in many ways, so any
-    /// failure after a quarter of our own timeout, `time`, counts as one.
+    /// Runs an upload of `bytes` in its turn. Servers and proxies have timeouts too, and report
+    /// them in many ways, so any failure after a quarter of our own timeout, `time`, counts as one.
     pub async fn run<T>(
         &self,
         bytes: usize,
@@ -162,7 +169,8 @@ impl Window {
         has_succeeded: impl FnOnce(&T) -> bool,
     ) -> T {
         let turn = if bytes < UPLOAD_BYTES_MIN { None } else { Some(self.turn().await) };
-        let (begun, result) = (Instant::now(), upload.await);
+        let begun = Instant::now();
+        let result = upload.await;
         let mut state = self.state.lock();
         if turn.as_ref().is_some_and(|turn| turn.epoch == state.epoch) {
             state.learn(has_succeeded(&result), begun.elapsed() >= time / 4);

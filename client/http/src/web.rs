@@ -1,7 +1,7 @@
 //! Requests to a URL with `reqwest`: for KMS, the destinations of workers, and the agent.
 //!
-//! Invariant: it connects only to the host in the URL or to an explicit proxy. It ignores the proxy variables, repeats no
-//! request, and returns a redirect like any other response.
+//! Invariant: it connects only to the host in the URL or to an explicit proxy. It ignores the proxy
+//! variables, repeats no request, and returns a redirect like any other response.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,7 +27,8 @@ const IDLE_CONNECTIONS_MAX: usize = 64;
 /// The most that Linux allows. They take half an hour, which is longer than any of our timeouts.
 const KEEPALIVE_PROBES: u32 = 127;
 
-/// How servers are reached. The default connects directly, and trusts what [`tls`](crate::tls) trusts.
+/// How servers are reached. The default connects directly, and trusts what [`tls`](crate::tls)
+/// trusts.
 #[derive(Clone, Default)]
 pub struct Web {
     tls: Option<Arc<ClientConfig>>,
@@ -73,12 +74,14 @@ impl Web {
         })
     }
 
-    /// Reuses connections. Its requests must be safe to repeat, and all have the same server and limits.
+    /// Reuses connections. Its requests must be safe to repeat, and all have the same server and
+    /// limits.
     pub(crate) fn pooled(self) -> Web {
         Web { pool: Some(Arc::default()), ..self }
     }
 
-    /// Like [`Web::fetch`], but after a timeout this value and its clones send fewer large requests at once.
+    /// Like [`Web::fetch`], but after a timeout this value and its clones send fewer large requests
+    /// at once.
     #[doc(hidden)]
     #[boxed]
     pub async fn deliver(
@@ -90,11 +93,13 @@ impl Web {
         let has_succeeded = |result: &Result<Response<Bytes>, FetchError>| {
             result.as_ref().is_ok_and(|response| response.status().is_success())
         };
-        let (bytes, time) = (body.len(), limits.time.min(STALL_TIME));
+        let bytes = body.len();
+        let time = limits.time.min(STALL_TIME);
         self.deliveries.run(bytes, time, self.fetch(parts, body, limits), has_succeeded).await
     }
 
-    /// Sends a request on a connection of its own, because the failure of a reused one would leave its outcome unknown.
+    /// Sends a request on a connection of its own, because the failure of a reused one would leave
+    /// its outcome unknown.
     #[boxed]
     pub async fn fetch(
         &self,
@@ -125,15 +130,17 @@ impl Web {
             Ok(Response::from_parts(head, collect(body, limits.body_bytes).await?))
         };
         let stalled = || Err(anyhow!("the request timed out without progress"));
-        let result = match limits.is_total {
-            true => limits.in_time(exchange).await,
-            false => progress.watch(exchange).await.unwrap_or_else(stalled),
+        let result = if limits.is_total {
+            limits.in_time(exchange).await
+        } else {
+            progress.watch(exchange).await.unwrap_or_else(stalled)
         };
         result.map_err(|error| {
             let cause = anyhow::Error::msg(error.root_cause().to_string());
-            match error.downcast_ref().is_some_and(reqwest::Error::is_connect) {
-                true => FetchError::Unreachable(host, cause),
-                false => FetchError::Interrupted(host, cause),
+            if error.downcast_ref().is_some_and(reqwest::Error::is_connect) {
+                FetchError::Unreachable(host, cause)
+            } else {
+                FetchError::Interrupted(host, cause)
             }
         })
     }
@@ -164,12 +171,14 @@ impl Web {
             .pool_max_idle_per_host(if self.pool.is_some() { IDLE_CONNECTIONS_MAX } else { 0 })
             .pool_idle_timeout(IDLE_TIME)
             .tcp_keepalive_retries(KEEPALIVE_PROBES)
-            // It ends before the request's own time, so that the caller learns that nothing was sent.
+            // It ends before the request's own time, so that the caller learns that nothing was
+            // sent.
             .connect_timeout(CONNECT_TIME.min(limits.time / 4 * 3));
         if let Some(proxy) = &self.proxy {
             client = client.proxy(Proxy::all(proxy.clone())?);
         }
-        // By default, the kernel would end a request that the server does not read for 30 s, whatever its limits.
+        // By default, the kernel would end a request that the server does not read for 30 s,
+        // whatever its limits.
         #[cfg(target_os = "linux")]
         let client = client.tcp_user_timeout(None);
         let client = client.build()?;

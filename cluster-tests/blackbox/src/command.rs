@@ -13,7 +13,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::clusters::admin::PATIENCE;
 use crate::clusters::processes::Cluster;
 
-/// Says that this machine cannot run a test. Cargo would hide what `println!` prints in a test that passes.
+/// Says that this machine cannot run a test. Cargo would hide what `println!` prints in a test that
+/// passes.
 pub fn skip(reason: &str) -> std::io::Result<()> {
     std::io::Write::write_all(&mut std::io::stderr(), format!("\nSKIPPED: {reason}\n").as_bytes())
 }
@@ -34,8 +35,8 @@ pub async fn first_lines(
     Ok(lines)
 }
 
-/// Runs a command to its end and gives status, stdout and stderr. Fails if the command cannot start or exceeds
-/// `limit`, but not for a non-zero exit status.
+/// Runs a command to its end and gives status, stdout and stderr. Fails if the command cannot start
+/// or exceeds `limit`, but not for a non-zero exit status.
 pub async fn output(command: &mut Command, limit: Duration) -> anyhow::Result<Output> {
     let shown = show(command);
     command.stdin(Stdio::null()).kill_on_drop(true);
@@ -59,7 +60,8 @@ pub async fn stdout(command: &mut Command, limit: Duration) -> anyhow::Result<St
     String::from_utf8(output.stdout).with_context(|| format!("{shown} printed no UTF-8"))
 }
 
-/// Runs `work` until SIGINT or SIGTERM arrives. It is then dropped, which ends the nodes that it started.
+/// Runs `work` until SIGINT or SIGTERM arrives. It is then dropped, which ends the nodes that it
+/// started.
 pub async fn interruptible<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;

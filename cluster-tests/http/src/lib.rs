@@ -1,4 +1,5 @@
-//! Sends one HTTP/1.1 request on a connection of its own, for what the SDK hides: headers, admin pages, refusals.
+//! Sends one HTTP/1.1 request on a connection of its own, for what the SDK hides: headers, admin
+//! pages, refusals.
 //!
 //! Must not become a client: no redirects, no TLS, no keep-alive.
 
@@ -56,8 +57,8 @@ pub async fn kinesis(
     send(address, "POST", "/", &kinesis_headers(&target), &serde_json::to_vec(body)?, limit).await
 }
 
-/// The same over a connection that is already open; `invocation` is what an SDK sends with every attempt of
-/// one call.
+/// The same over a connection that is already open; `invocation` is what an SDK sends with every
+/// attempt of one call.
 pub async fn kinesis_over(
     connection: impl AsyncRead + AsyncWrite + Unpin,
     address: &str,
@@ -91,7 +92,8 @@ pub async fn dynamodb_over(
     body: &Value,
     invocation: &str,
 ) -> anyhow::Result<Answer> {
-    let (target, body) = (format!("DynamoDB_20120810.{operation}"), serde_json::to_vec(body)?);
+    let target = format!("DynamoDB_20120810.{operation}");
+    let body = serde_json::to_vec(body)?;
     let headers = [
         ("content-type", "application/x-amz-json-1.0"),
         ("x-amz-target", &target),
@@ -100,9 +102,11 @@ pub async fn dynamodb_over(
     parse(&exchange(connection, address, "POST", "/", &headers, &body).await?)
 }
 
-/// The text of a Kinesis request, for a caller that manages the connection and reads the response itself.
+/// The text of a Kinesis request, for a caller that manages the connection and reads the response
+/// itself.
 pub fn kinesis_request(host: &str, operation: &str, extra: &[(&str, &str)], body: &str) -> String {
-    let (target, length) = (target(operation), body.len().to_string());
+    let target = target(operation);
+    let length = body.len().to_string();
     let length = [("content-length", length.as_str())];
     head("POST", "/", host, &[&kinesis_headers(&target), extra, &length].concat()) + body
 }

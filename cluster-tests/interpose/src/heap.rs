@@ -1,7 +1,8 @@
 //! The system's allocator, counting what is live.
 //!
-//! A binary that wants to be counted names [`Counting`] as its `#[global_allocator]`. Invariant: what is counted is what
-//! was asked for, not what malloc keeps; so a leak shows, and fragmentation does not. Must not know who asks.
+//! A binary that wants to be counted names [`Counting`] as its `#[global_allocator]`. Invariant:
+//! what is counted is what was asked for, not what malloc keeps; so a leak shows, and fragmentation
+//! does not. Must not know who asks.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -77,7 +78,8 @@ unsafe impl GlobalAlloc for Counting {
 mod tests {
     use super::*;
 
-    /// The one test that looks: others of this binary allocate less than the slack, and before or after.
+    /// The one test that looks: others of this binary allocate less than the slack, and before or
+    /// after.
     const PIECE: usize = 64 << 20;
 
     #[global_allocator]

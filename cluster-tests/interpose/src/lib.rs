@@ -1,8 +1,8 @@
 //! `getrandom` and `clock_gettime` of the C library, replaced on threads that ask for it.
 //!
-//! Hash maps, thread generators and HTTP/2's clocks ask the operating system behind everybody's back; a
-//! run from a seed must answer them from the seed. Invariant: a thread that did not call [`replace`] gets
-//! what the kernel says. Linux only. Must not know who asks.
+//! Hash maps, thread generators and HTTP/2's clocks ask the operating system behind everybody's
+//! back; a run from a seed must answer them from the seed. Invariant: a thread that did not call
+//! [`replace`] gets what the kernel says. Linux only. Must not know who asks.
 //!
 //! [`heap`] and [`loop_mount`] are here because only this crate may use `unsafe`.
 
@@ -22,7 +22,8 @@ thread_local! {
     static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// From here on this thread's randomness comes from `seed`, and its clocks stand still at their epoch.
+/// From here on this thread's randomness comes from `seed`, and its clocks stand still at their
+/// epoch.
 pub fn replace(seed: u64) {
     // Without a reference the linker may drop the two from an archive.
     std::hint::black_box(getrandom as *const ());
@@ -129,7 +130,8 @@ mod tests {
     fn clocks_stand_where_they_are_put() {
         on_a_thread(|| {
             replace(1);
-            let (begin, wall) = (Instant::now(), SystemTime::now());
+            let begin = Instant::now();
+            let wall = SystemTime::now();
             assert_eq!(begin, Instant::now());
             assert_eq!(wall.duration_since(UNIX_EPOCH).expect("after").as_secs(), 1_800_000_000);
             set_clock(Duration::from_millis(1_500));

@@ -10,7 +10,8 @@ use crate::pool::Ref;
 use crate::state::{Caller, Records, State, names, phase, stream};
 use crate::steps::shard_of;
 
-/// The actions of the model, as the validation counts them. A sweep of the simulation must show each.
+/// The actions of the model, as the validation counts them. A sweep of the simulation must show
+/// each.
 pub const ACTIONS: [&str; 16] = [
     "split",
     "merge",

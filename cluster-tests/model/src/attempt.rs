@@ -1,7 +1,7 @@
 //! One attempt of the controller at a reshard: the real asynchronous saga, run as a state machine.
 //!
-//! A future cannot be copied, so an attempt is the list of its responses, and each step runs the saga again from its
-//! start. Must not know who responds.
+//! A future cannot be copied, so an attempt is the list of its responses, and each step runs the
+//! saga again from its start. Must not know who responds.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -29,7 +29,8 @@ pub(crate) struct Attempt {
     pub(crate) reshard: ShardId,
     /// In the order of their arrival, each with the number of its call.
     responses: Vec<(usize, Response)>,
-    /// The calls without a response, and their numbers. Empty once the attempt has succeeded or failed.
+    /// The calls without a response, and their numbers. Empty once the attempt has succeeded or
+    /// failed.
     pub(crate) waiting: Vec<(usize, Call)>,
     /// The last failpoint that it has passed.
     pub(crate) failpoint: &'static str,
@@ -63,7 +64,8 @@ impl Attempt {
         identity.push(format!("{:?}", stream.reshards.iter().find(|it| it.id() == reshard)));
         let waiting = calls.into_iter().enumerate().filter(|(_, it)| !has_ended && it.1.is_none());
         let waiting = waiting.map(|(number, (call, _))| (number, call)).collect();
-        let (stream, identity) = (stream.clone(), identity.concat());
+        let stream = stream.clone();
+        let identity = identity.concat();
         Attempt { stream, reshard, responses, waiting, failpoint, identity }
     }
 }
@@ -83,7 +85,8 @@ struct Replay(Mutex<Progress>);
 struct Progress {
     calls: Vec<(Call, Option<Response>)>,
     failpoint: &'static str,
-    /// How many calls belong to earlier steps. What a step takes from them is in the arguments of its own calls.
+    /// How many calls belong to earlier steps. What a step takes from them is in the arguments of
+    /// its own calls.
     settled: usize,
 }
 

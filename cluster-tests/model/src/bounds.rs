@@ -36,7 +36,10 @@ pub struct Bounds {
 impl Bounds {
     /// Three records, one reshard at a time, and no reader.
     pub const fn new(shards: u8, reshards: u8, faults: u8) -> Bounds {
-        let (reader, concurrent, whole_windows, window_rows) = (false, false, false, None);
+        let reader = false;
+        let concurrent = false;
+        let whole_windows = false;
+        let window_rows = None;
         Bounds {
             shards,
             reshards,
@@ -58,7 +61,8 @@ impl Bounds {
             ("records", self.records, 1..=3),
             ("window rows", self.window_rows.unwrap_or(1), 1..=3),
         ] {
-            let (min, max) = (allowed.start(), allowed.end());
+            let min = allowed.start();
+            let max = allowed.end();
             ensure!(allowed.contains(&value), "the model has {min} to {max} {name}, not {value}");
         }
         Ok(())

@@ -1,7 +1,8 @@
-//! A shard: the real state machine, behind one log that stands for its Raft group, and a leader that follows the real
-//! rules of the appender.
+//! A shard: the real state machine, behind one log that stands for its Raft group, and a leader
+//! that follows the real rules of the appender.
 //!
-//! Invariant: the machine has applied exactly the committed entries. Must not know the bounds of a search.
+//! Invariant: the machine has applied exactly the committed entries. Must not know the bounds of a
+//! search.
 
 use bytes::Bytes;
 use tristream_control::reshard::checked::{Call, Response};
@@ -47,7 +48,8 @@ pub(crate) struct Group {
     /// The committed entries, by index. Raft's own have no command.
     pub(crate) log: Vec<Option<Bytes>>,
     pub(crate) records: Vec<Stored>,
-    /// Puts and seals that are proposed. Other entries take effect at once, since no decision depends on them before.
+    /// Puts and seals that are proposed. Other entries take effect at once, since no decision
+    /// depends on them before.
     pub(crate) in_flight: Vec<Bytes>,
     /// How many of those an earlier leader proposed.
     pub(crate) of_earlier_terms: usize,
@@ -69,7 +71,8 @@ impl Group {
         }
     }
 
-    /// The rule for routers: a put may reach any shard that has owned its key, however late and often.
+    /// The rule for routers: a put may reach any shard that has owned its key, however late and
+    /// often.
     pub(crate) fn admits(&self, map: &ShardMap, key: HashKey) -> Result<(), Refusal> {
         require(map.get(self.shard.id).is_some(), "the shard is not published")?;
         require(self.shard.range.contains(key), "the shard has never owned the key")
@@ -174,9 +177,12 @@ impl Group {
 
     /// The response to a call of the controller. `None` while the call needs another entry.
     pub(crate) fn respond(&self, call: &Call) -> Option<Response> {
-        let window = |after: &u64| match self.scale.has_small_parts {
-            true => self.machine.smallest_window(*after),
-            false => self.machine.window(*after),
+        let window = |after: &u64| {
+            if self.scale.has_small_parts {
+                self.machine.smallest_window(*after)
+            } else {
+                self.machine.window(*after)
+            }
         };
         match call {
             Call::Copy(_, after) => Some(Response::Part(window(after))),

@@ -1,7 +1,9 @@
-//! A model of resharding that runs the real state machines, saga and walker (docs/internals/model.md).
+//! A model of resharding that runs the real state machines, saga and walker
+//! (docs/internals/model.md).
 //!
-//! Invariant: the search and the validation of simulated runs take their steps with the same functions, which are those
-//! of `group`, `attempt` and `reader`. Must not know how a cluster is simulated.
+//! Invariant: the search and the validation of simulated runs take their steps with the same
+//! functions, which are those of `group`, `attempt` and `reader`. Must not know how a cluster is
+//! simulated.
 //!
 //! | part | file |
 //! |---|---|

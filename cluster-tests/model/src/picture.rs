@@ -1,4 +1,5 @@
-//! Draws steps as an SVG picture, with one lane for the controller and one for each shard. Time runs downward.
+//! Draws steps as an SVG picture, with one lane for the controller and one for each shard. Time
+//! runs downward.
 
 use crate::action::Step;
 
@@ -19,8 +20,10 @@ pub fn picture(steps: &[Step], breach: &str) -> String {
         format!(r#"<text class="{class}" x="{x}" y="{}">{words}</text>"#, y + 4)
     };
     let line = |class: &str, path: String| format!(r#"<path class="{class}" d="M{path}"/>"#);
-    let (left, bottom) = (x(Some(shards)) - 30, ROW * (steps.len() + 2));
-    let (width, height) = (left + SENTENCE_WIDTH, bottom + 2 * ROW);
+    let left = x(Some(shards)) - 30;
+    let bottom = ROW * (steps.len() + 2);
+    let width = left + SENTENCE_WIDTH;
+    let height = bottom + 2 * ROW;
     let mut parts = vec![
         format!(
             r#"<svg xmlns="http://www.w3.org/2000/svg" class="steps" viewBox="0 0 {width} {height}" width="{width}" role="img">"#
@@ -33,7 +36,8 @@ pub fn picture(steps: &[Step], breach: &str) -> String {
     ];
     parts.extend((0..shards).map(|it| text("lane", x(Some(it)), ROW, &format!("shard {it}"))));
     for (number, step) in (1..).zip(steps) {
-        let (y, class) = (ROW * (number + 1), if step.is_fault { "bad" } else { "" });
+        let y = ROW * (number + 1);
+        let class = if step.is_fault { "bad" } else { "" };
         let lanes = step.phases.iter().enumerate().map(|(shard, phase)| (Some(shard), *phase));
         for (shard, phase) in lanes.chain([(None, "controller")]) {
             parts.push(line(phase, format!("{} {y}v{ROW}", x(shard))));

@@ -1,5 +1,6 @@
-//! Keeps each distinct value once, and each transition between values, so that a state is a few pointers and the real
-//! code runs once for each distinct input. Values are never freed: a search keeps all of them anyway.
+//! Keeps each distinct value once, and each transition between values, so that a state is a few
+//! pointers and the real code runs once for each distinct input. Values are never freed: a search
+//! keeps all of them anyway.
 
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;

@@ -1,4 +1,5 @@
-//! What must hold in every state. Each check returns the breach as a sentence. The names are those of the checker.
+//! What must hold in every state. Each check returns the breach as a sentence. The names are those
+//! of the checker.
 
 use std::ops::ControlFlow::Break;
 
@@ -35,7 +36,8 @@ fn nothing_stored_twice(_: &World, state: &State) -> Option<String> {
 
 fn order_per_key(_: &World, state: &State) -> Option<String> {
     let stored = |record| state.copies(members(record).next()?).next();
-    let (second, first) = (stored(A2)?, stored(A1)?);
+    let second = stored(A2)?;
+    let first = stored(A1)?;
     let breach = match () {
         () if state.delivered & (A1 | A2) == A2 => "the reader got it first",
         () if second.number <= first.number => "its sequence number is not higher",
@@ -65,7 +67,8 @@ fn one_writer_per_key(_: &World, state: &State) -> Option<String> {
     })
 }
 
-/// When nothing more will happen, all work is done. This finds dead ends, but not retries that never end.
+/// When nothing more will happen, all work is done. This finds dead ends, but not retries that
+/// never end.
 fn heals_when_calm(world: &World, state: &State) -> Option<String> {
     if state.is_beyond_the_window() || world.steps(state, true, &mut |_, _| Break(())).is_break() {
         return None;
@@ -73,11 +76,13 @@ fn heals_when_calm(world: &World, state: &State) -> Option<String> {
     let stream = stream(&state.view);
     let unusable =
         state.groups().find(|it| !it.is_closed_in(&stream.map) && it.machine.closed().is_some());
-    let (unacked, unread) = (world.records() & !state.acked, world.records() & !state.delivered);
+    let unacked = world.records() & !state.acked;
+    let unread = world.records() & !state.delivered;
     Some(match unusable {
         _ if !stream.reshards.is_empty() => "A reshard will never be published.".to_owned(),
         Some(it) => {
-            let (shard, phase) = (it.shard.id.index(), phase(it));
+            let shard = it.shard.id.index();
+            let phase = phase(it);
             format!("The map assigns keys to shard {shard}, which will be {phase} forever.")
         }
         _ if state.reshards < world.bounds.reshards => "No further reshard can begin.".to_owned(),

@@ -1,4 +1,5 @@
-//! A consumer that reads a stream from its beginning: the real walker, and a position in each shard that it has opened.
+//! A consumer that reads a stream from its beginning: the real walker, and a position in each shard
+//! that it has opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -49,7 +49,8 @@ struct Resharding {
     world: World,
     plants: Vec<Plant>,
     promises: Vec<&'static str>,
-    /// Stateright would replace the shortest counterexample with later ones, so only the first is reported.
+    /// Stateright would replace the shortest counterexample with later ones, so only the first is
+    /// reported.
     is_broken: AtomicBool,
     has_handed_over: AtomicBool,
     is_stopped: AtomicBool,
@@ -72,7 +73,8 @@ impl Resharding {
         let promises = Vec::from_iter(all().filter(|name| only.is_none_or(|only| only == *name)));
         ensure!(!promises.is_empty(), "the model's promises are {}", list(all()));
         let [is_broken, has_handed_over, is_stopped] = Default::default();
-        let (world, plants) = (World::new(bounds), plants.to_vec());
+        let world = World::new(bounds);
+        let plants = plants.to_vec();
         Ok(Resharding { world, plants, promises, is_broken, has_handed_over, is_stopped })
     }
 
@@ -149,8 +151,8 @@ impl Model for Resharding {
     }
 }
 
-/// Checks every order of events within the bounds, for all promises or `only` one. `goes_on` is told the number of states
-/// many times a second, and can stop the search.
+/// Checks every order of events within the bounds, for all promises or `only` one. `goes_on` is
+/// told the number of states many times a second, and can stop the search.
 pub fn search(
     bounds: Bounds,
     plants: &[Plant],
@@ -178,7 +180,8 @@ pub fn search(
     })
 }
 
-/// Takes the steps with these sentences. Returns them if they break a promise, and otherwise says why they do not.
+/// Takes the steps with these sentences. Returns them if they break a promise, and otherwise says
+/// why they do not.
 pub fn replay(
     bounds: Bounds,
     plants: &[Plant],

@@ -24,7 +24,8 @@ pub(crate) const A1: Records = 1;
 pub(crate) const A2: Records = 2;
 pub(crate) const B1: Records = 4;
 
-/// The letter of a record is its key. One call puts a1 and b1, and once both are acknowledged, another puts a2.
+/// The letter of a record is its key. One call puts a1 and b1, and once both are acknowledged,
+/// another puts a2.
 pub(crate) struct Sample {
     pub(crate) bit: Records,
     name: &'static str,
@@ -97,7 +98,8 @@ impl State {
         all.fold((0, 0), |(once, twice), bit| (once | bit, twice | once & bit)).1
     }
 
-    /// A window that overflows may store a retry again, without end. So the search stops at the second copy.
+    /// A window that overflows may store a retry again, without end. So the search stops at the
+    /// second copy.
     pub(crate) fn is_beyond_the_window(&self) -> bool {
         self.groups().any(|it| it.has_forgotten) && self.stored_twice() != 0
     }
@@ -119,9 +121,12 @@ impl fmt::Debug for State {
         for group in self.groups() {
             let stored = list(group.records.iter().map(|it| names(bit(it.origin))));
             let known = SAMPLES.iter().filter(|it| group.machine.find(it.origin).is_some());
-            let in_flight = list(group.in_flight.iter().map(|entry| match is_seal(entry) {
-                true => "its seal".to_owned(),
-                false => names(origins(entry).into_iter().map(bit).sum()),
+            let in_flight = list(group.in_flight.iter().map(|entry| {
+                if is_seal(entry) {
+                    "its seal".to_owned()
+                } else {
+                    names(origins(entry).into_iter().map(bit).sum())
+                }
             }));
             write!(f, "Shard {} is {}. ", group.shard.id.index(), phase(group))?;
             let known = list(known.map(|it| it.name));

@@ -1,5 +1,5 @@
-//! Every step that a state allows within the bounds: those of the operator, the producer, the shards, the controller and
-//! the reader, and the faults.
+//! Every step that a state allows within the bounds: those of the operator, the producer, the
+//! shards, the controller and the reader, and the faults.
 //!
 //! Invariant: a step changes the state. Must not know what is checked.
 
@@ -59,7 +59,8 @@ struct Known {
     reads: Steps<Reading, (Ref<Reader>, Records)>,
 }
 
-/// The metadata group has id 0, and the groups of the only stream follow in the order of its shards.
+/// The metadata group has id 0, and the groups of the only stream follow in the order of its
+/// shards.
 pub(crate) fn shard_of(group: GroupId) -> usize {
     group.0 as usize - 1
 }
@@ -108,7 +109,8 @@ impl World {
         };
         let empty = View { cluster_version: cluster_version::NEWEST, ..View::default() };
         let view = self.change(&empty, &create).expect("the stream is new");
-        let (name, incarnation) = (stream(&view).name.clone(), stream(&view).incarnation);
+        let name = stream(&view).name.clone();
+        let incarnation = stream(&view).incarnation;
         let view = self.change(&view, &Command::ActivateStream { name, incarnation });
         self.settle(State {
             view: view.expect("the stream exists"),
@@ -123,7 +125,8 @@ impl World {
         })
     }
 
-    /// Visits the steps from a state. With `is_calm`, these are only the steps that will happen without further faults.
+    /// Visits the steps from a state. With `is_calm`, these are only the steps that will happen
+    /// without further faults.
     pub(crate) fn steps(&self, state: &State, is_calm: bool, visit: Visit) -> ControlFlow<()> {
         if state.is_beyond_the_window() {
             return Continue(());
@@ -147,7 +150,8 @@ impl World {
         self.reader_steps(state, visit)
     }
 
-    /// Opens the groups of new shards, and begins an attempt at each reshard that has none, as the driver does.
+    /// Opens the groups of new shards, and begins an attempt at each reshard that has none, as the
+    /// driver does.
     fn settle(&self, mut state: State) -> State {
         let view = state.view;
         for shard in stream(&view).all_shards() {
@@ -190,23 +194,18 @@ impl World {
             return Continue(());
         }
         for (one, other) in stream.map.open().flat_map(|a| stream.map.open().map(move |b| (a, b))) {
-            let (shard, adjacent) = (one.id, other.id);
+            let shard = one.id;
+            let adjacent = other.id;
             let view = self.known.reshards.get((state.view, shard, adjacent), || {
-                let (name, incarnation) = (stream.name.clone(), stream.incarnation);
-                let (now, while_updating) = (NOW, self.bounds.concurrent);
+                let name = stream.name.clone();
+                let incarnation = stream.incarnation;
+                let now = NOW;
+                let while_updating = self.bounds.concurrent;
                 let at = HashKey(one.range.first.0.midpoint(one.range.last.0) + 1);
-                let command = match shard == adjacent {
-                    true => {
-                        Command::SplitShard { name, incarnation, shard, at, now, while_updating }
-                    }
-                    false => Command::MergeShards {
-                        name,
-                        incarnation,
-                        shard,
-                        adjacent,
-                        now,
-                        while_updating,
-                    },
+                let command = if shard == adjacent {
+                    Command::SplitShard { name, incarnation, shard, at, now, while_updating }
+                } else {
+                    Command::MergeShards { name, incarnation, shard, adjacent, now, while_updating }
                 };
                 self.change(&state.view, &command)
             });
@@ -219,7 +218,8 @@ impl World {
     }
 
     fn producer_steps(&self, state: &State, group: Ref<Group>, visit: Visit) -> ControlFlow<()> {
-        let (shard, map) = (shard_of(group.shard.group), &stream(&state.view).map);
+        let shard = shard_of(group.shard.group);
+        let map = &stream(&state.view).map;
         let sent = self.records() & if self.records() & !state.acked & !A2 == 0 { !0 } else { !A2 };
         let reaching = members(sent).filter(|it| group.admits(map, it.key).is_ok());
         let reaching: Records = reaching.map(|it| it.bit).sum();
@@ -245,7 +245,8 @@ impl World {
         Continue(())
     }
 
-    /// The shard after a put, and the records that it has proposed. A put that waits or is refused is no step.
+    /// The shard after a put, and the records that it has proposed. A put that waits or is refused
+    /// is no step.
     fn put(&self, group: Ref<Group>, records: Records) -> Option<(Ref<Group>, Records)> {
         match group.choose(&Vec::from_iter(members(records).map(|it| Some(it.origin)))).ok()? {
             Choice::Answer => return Some((group, 0)),
@@ -418,7 +419,8 @@ impl World {
                 Some((keep(reader), bit(record.and_then(|it| it.origin))))
             });
             if let Some((reader, records)) = read {
-                let (reader, delivered) = (Some(reader), state.delivered | records);
+                let reader = Some(reader);
+                let delivered = state.delivered | records;
                 let action = Action::Read { shard: shard_of(group.shard.group), records };
                 visit(action, State { reader, delivered, ..*state })?;
             }

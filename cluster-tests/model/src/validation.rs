@@ -1,8 +1,9 @@
-//! Checks that a simulated run is a behavior of the model without bounds: each event is a step that the model allows,
-//! with the same outcome, or else changes nothing that the model sees.
+//! Checks that a simulated run is a behavior of the model without bounds: each event is a step that
+//! the model allows, with the same outcome, or else changes nothing that the model sees.
 //!
-//! An entry is committed when the first replica applies it. The run has ended by now, so it is known in advance which
-//! proposals will be committed, and which elections will succeed. Must not know the faults of the run.
+//! An entry is committed when the first replica applies it. The run has ended by now, so it is
+//! known in advance which proposals will be committed, and which elections will succeed. Must not
+//! know the faults of the run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,8 +29,8 @@ type Term = (u64, NodeId);
 type ReshardId = (Incarnation, ShardId);
 type Entry = Option<(Bytes, Outcome)>;
 
-/// Validates the events that this thread has recorded, against the model without planted bugs. Returns how often each
-/// action occurred, or the first event that the model refuses, and why.
+/// Validates the events that this thread has recorded, against the model without planted bugs.
+/// Returns how often each action occurred, or the first event that the model refuses, and why.
 pub fn validate() -> Result<BTreeMap<&'static str, u64>, String> {
     let events = events::take();
     planted::switch_on(None);
@@ -58,7 +59,8 @@ fn is_proposed(command: &Bytes) -> bool {
 
 #[derive(Default)]
 struct Run<'a> {
-    /// For each term with a committed entry, the puts and seals that it will still propose and commit.
+    /// For each term with a committed entry, the puts and seals that it will still propose and
+    /// commit.
     to_commit: BTreeMap<(GroupId, Term), VecDeque<&'a Bytes>>,
     committed: BTreeMap<(GroupId, u64), (EntryId, &'a Entry)>,
     view: View,
@@ -242,7 +244,8 @@ impl<'a> Run<'a> {
             expected = group.commit()?;
             self.count("commit", true);
         } else if checked::outline(command) == Ok(Outline::Inherit) {
-            let (before, reshard) = (group.clone(), *child_in);
+            let before = group.clone();
+            let reshard = *child_in;
             expected = group.apply(Some(command.clone()));
             if group.machine.inherited() != before.machine.inherited() {
                 let is_next = |it: &_| before.next_inherited(it).as_ref() == Some(command);

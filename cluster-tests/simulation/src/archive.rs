@@ -1,6 +1,8 @@
-//! The archive of a run: its settings, and the checks that compare the bucket with the acknowledged records.
+//! The archive of a run: its settings, and the checks that compare the bucket with the acknowledged
+//! records.
 //!
-//! Invariant: it looks between two ticks, and changes nothing in a node. Must not know the bucket's faults.
+//! Invariant: it looks between two ticks, and changes nothing in a node. Must not know the bucket's
+//! faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +32,8 @@ pub fn has_archive(seed: u64) -> bool {
     SmallRng::seed_from_u64(seed ^ 0xa2c0).random_ratio(1, 3)
 }
 
-/// The kind of a seed's archive. One of five is turned on under faults, as are those of older programs.
+/// The kind of a seed's archive. One of five is turned on under faults, as are those of older
+/// programs.
 pub fn archive_workload(seed: u64) -> Workload {
     let is_late = SmallRng::seed_from_u64(seed ^ 0xa2c1).random_ratio(1, 5);
     if is_late { Workload::LateArchive } else { Workload::Archive }
@@ -51,7 +54,8 @@ impl Setting {
         let mut settings = Settings::new("s3://simulated".to_owned(), store);
         settings.object_bytes = [24 << 10, 64 << 10, 1 << 20][random.random_range(0..3)];
         let mut time = |ms: [u64; 3]| Duration::from_millis(ms[random.random_range(0..3)]);
-        (settings.local, settings.history) = (time([0, 0, 400]), time([0, 0, 1_500]));
+        settings.local = time([0, 0, 400]);
+        settings.history = time([0, 0, 1_500]);
         settings.interval = Some(time([200, 450, 700]));
         settings.deadline = Duration::from_millis(2_400);
         settings
@@ -100,7 +104,8 @@ impl Cluster {
         run: &run::Settings,
         board: &Arc<Board>,
     ) -> Option<Client> {
-        let (seed, is_late) = (run.seed, run.workloads.contains(&Workload::LateArchive));
+        let seed = run.seed;
+        let is_late = run.workloads.contains(&Workload::LateArchive);
         if !is_late && !run.workloads.contains(&Workload::Archive) {
             return None;
         }
@@ -168,7 +173,8 @@ impl Cluster {
         archive.bucket.lock().advance(self.now);
         let windows = Vec::from_iter(self.places.iter().map(|place| place.window()));
         let view = windows.iter().filter_map(|it| it.view()).max_by_key(|view| view.applied);
-        let (view, phase) = (view.unwrap_or_default(), board.phase());
+        let view = view.unwrap_or_default();
+        let phase = board.phase();
         archive.bucket.lock().slows_points = phase == Phase::Audit;
         let shards = view.stream(&board.stream).map_or(&[][..], |stream| stream.map.shards());
         for shard in shards {
@@ -208,7 +214,8 @@ impl Cluster {
 impl Archive {
     /// Returns the groups that have lost objects.
     fn note_changes(&mut self, phase: Phase) -> BTreeSet<u64> {
-        let (mut bucket, mut shrunk) = (self.bucket.lock(), BTreeSet::new());
+        let mut bucket = self.bucket.lock();
+        let mut shrunk = BTreeSet::new();
         let name = |during, after| if phase == Phase::Storm { during } else { after };
         for change in std::mem::take(&mut bucket.changes) {
             match change {
@@ -227,10 +234,12 @@ impl Archive {
                         bucket.breach(COMPLETE, format!("{key} cannot be read"));
                         continue;
                     };
-                    // A former leader may be delayed between the commit of a point's name and its PUT.
+                    // A former leader may be delayed between the commit of a point's name and its
+                    // PUT.
                     let is_overtaken =
                         self.newest(prefix).is_some_and(|it| it.running_ms > running_ms);
-                    let (prefix, is_late) = (prefix.to_owned(), is_late || is_overtaken);
+                    let prefix = prefix.to_owned();
+                    let is_late = is_late || is_overtaken;
                     let point = Point { prefix, running_ms, is_late, is_checked: false, content };
                     if phase >= Phase::Audit && self.garbage.is_none() {
                         // A late PUT may bring a deleted object back, until the weekly listing.
@@ -269,7 +278,8 @@ impl Archive {
                 shard.insert(place.index, (*id, at.clone()));
             }
         }
-        (self.events_seen, self.looked) = (history.events().len(), now);
+        self.events_seen = history.events().len();
+        self.looked = now;
         if let Some(kept) = self.retention_ms {
             for shard in self.retained.values_mut() {
                 shard.retain(|_, (id, _)| now < self.sent_after[id.0] + kept);
@@ -332,7 +342,8 @@ impl Archive {
 
     fn check_objects_of_points(&self, has_shrunk: bool) {
         for (name, point) in self.kept().filter(|(_, it)| has_shrunk || !it.is_checked) {
-            let (mut bucket, cuts) = (self.bucket.lock(), point.content.shards.iter());
+            let mut bucket = self.bucket.lock();
+            let cuts = point.content.shards.iter();
             if let Some((key, _)) = cuts.flat_map(listed).find(|(key, _)| !bucket.has(key)) {
                 bucket.breach(COMPLETE, format!("{name} needs {key}, which the bucket lacks"));
             }
@@ -351,7 +362,8 @@ impl Archive {
         self.points.values_mut().for_each(|point| point.is_checked = true);
     }
 
-    /// In the end the newest point has all records, also those that only the bucket had at a recovery, and garbage is gone.
+    /// In the end the newest point has all records, also those that only the bucket had at a
+    /// recovery, and garbage is gone.
     fn unfinished(&self, view: &View, history: &History) -> Option<String> {
         let newest = view.archive.as_ref().and_then(|state| self.newest(state.writable()?));
         let Some((point, garbage)) = newest.zip(self.garbage.as_ref()) else {

@@ -1,7 +1,9 @@
-//! The phase with lasting faults: two zones are mended, the faults of the third one stay, and clients must be served.
+//! The phase with lasting faults: two zones are mended, the faults of the third one stay, and
+//! clients must be served.
 //!
-//! Invariant: every node of the two zones must serve its client, and so must every other node for as long as it passes its
-//! health check. A node that passes it must also keep up with the metadata. Must not know what the clients call.
+//! Invariant: every node of the two zones must serve its client, and so must every other node for
+//! as long as it passes its health check. A node that passes it must also keep up with the
+//! metadata. Must not know what the clients call.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +16,18 @@ use super::probes::Probes;
 
 /// The word by which a breach is reported.
 const PROMISE: &str = "serves_during_faults";
-/// A client has been served within this time. Some of its calls may first wait for a node that has just restarted.
+/// A client has been served within this time. Some of its calls may first wait for a node that has
+/// just restarted.
 const SERVED_MAX_MS: u64 = 25_000;
 /// A node of the third zone has at least this long to pass its health check.
 const HEALTH_WAIT_MS: u64 = 2_000;
-/// A node that passes its health check has applied the metadata that another node had this long ago.
+/// A node that passes its health check has applied the metadata that another node had this long
+/// ago.
 const BEHIND_MAX_MS: u64 = 6_000;
 
-/// Runs the phase, unless an upgrade is unfinished: an older node cannot relay, and the cluster version, which the tables
-/// and queues need, rises only when all nodes respond. `step` runs one tick.
+/// Runs the phase, unless an upgrade is unfinished: an older node cannot relay, and the cluster
+/// version, which the tables and queues need, rises only when all nodes respond. `step` runs one
+/// tick.
 pub(super) fn check(
     cluster: &mut Cluster,
     probes: &Probes,
@@ -39,7 +44,8 @@ pub(super) fn check(
     // The nodes that have yet to serve, each with the time since which it has had to.
     let members = cluster.growth.present().filter(|node| cluster.growth.stays(*node));
     let mut waiting: BTreeMap<usize, u64> = members.map(|node| (node, begun)).collect();
-    // On links that are all alike, a zone has no excuse unless one of its nodes is down or being replaced.
+    // On links that are all alike, a zone has no excuse unless one of its nodes is down or being
+    // replaced.
     let is_equal = cluster.links.is_limited_everywhere()
         && cluster.replacement.node().or(cluster.growth.lost()).is_none()
         && waiting.keys().all(|node| node % 3 != zone || cluster.runs(*node));
@@ -63,7 +69,9 @@ pub(super) fn check(
             }
             let is_late = now > *since + SERVED_MAX_MS;
             if is_late {
-                let (name, zone, missing) = (name(node), AZS[zone], probes.missing(node));
+                let name = name(node);
+                let zone = AZS[zone];
+                let missing = probes.missing(node);
                 cluster.violate(format!(
                     "{PROMISE} BROKEN: with faults only in {zone}, {name} has not served its client within \
                      {SERVED_MAX_MS} ms\n    {missing}"
@@ -77,13 +85,14 @@ pub(super) fn check(
     Ok(())
 }
 
-/// For each healthy node that is behind, the index of the metadata that it must reach, and since when.
+/// For each healthy node that is behind, the index of the metadata that it must reach, and since
+/// when.
 #[derive(Default)]
 struct Goals(BTreeMap<usize, (u64, u64)>);
 
 impl Goals {
-    /// Whether the node has passed a health check that was sent after its time to catch up had ended. An earlier check
-    /// proves nothing, because the node may have left service since.
+    /// Whether the node has passed a health check that was sent after its time to catch up had
+    /// ended. An earlier check proves nothing, because the node may have left service since.
     fn is_overdue(
         &mut self,
         node: usize,
@@ -108,7 +117,8 @@ fn check_metadata(
 ) {
     let views = cluster.places.iter().map(|place| place.window().view());
     let applied: Vec<u64> = views.map(|view| view.map_or(0, |view| view.applied)).collect();
-    let (newest, now) = (applied.iter().copied().max().unwrap_or_default(), cluster.now());
+    let newest = applied.iter().copied().max().unwrap_or_default();
+    let now = cluster.now();
     for node in nodes {
         if goals.is_overdue(node, (applied[node], newest), probes.healthy_at(node), now) {
             let name = name(node);
@@ -120,7 +130,8 @@ fn check_metadata(
     }
 }
 
-/// The zone whose faults stay: the one with incomplete replicas, or else one with a faulty link, or else one with any fault.
+/// The zone whose faults stay: the one with incomplete replicas, or else one with a faulty link, or
+/// else one with any fault.
 fn faulty_zone(cluster: &mut Cluster) -> usize {
     let between_nodes = cluster.cuts.keys().filter(|(a, b)| *a.max(b) < cluster.places.len());
     let limited = cluster.links.faults.iter().flat_map(|fault| fault.ends());
@@ -139,7 +150,8 @@ mod tests {
 
     const CHECK_EVERY_MS: u64 = 200;
 
-    /// The node falls behind at 0 and leaves service at `leaves`. Its first health check is sent at `first`.
+    /// The node falls behind at 0 and leaves service at `leaves`. Its first health check is sent at
+    /// `first`.
     fn is_blamed(leaves: u64, first: u64) -> bool {
         let mut goals = Goals::default();
         (0..2 * BEHIND_MAX_MS).any(|now| {

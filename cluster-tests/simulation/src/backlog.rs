@@ -1,7 +1,7 @@
 //! The fault `backlog`: a node misses many records, and returns over narrow links.
 //!
-//! The records have their own stream, which nobody reads, so they add nothing to the history. Must not know what is
-//! demanded of the node afterwards.
+//! The records have their own stream, which nobody reads, so they add nothing to the history. Must
+//! not know what is demanded of the node afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -53,7 +53,8 @@ pub(super) fn build(
 /// Puts the records that [`build`] asks for.
 pub(super) async fn producer(board: Arc<Board>) -> turmoil::Result {
     board.reached(Phase::Storm).await;
-    let (client, stream) = (native_client()?, STREAM.parse()?);
+    let client = native_client()?;
+    let stream = STREAM.parse()?;
     create(&stream, HASHES.len() as u32).await?;
     let key = PartitionKey::new("k").ok_or("not a key")?;
     let data = Bytes::from(vec![b'b'; RECORD_KBYTES as usize * 1_000]);

@@ -1,6 +1,8 @@
-//! Finds the blocks of a node's log in its files: where the frame of each entry is, and which records it has.
+//! Finds the blocks of a node's log in its files: where the frame of each entry is, and which
+//! records it has.
 //!
-//! Follows the formats of the node's `log/segment/` and `log/frame.rs`. Pure. Must not know files or disks.
+//! Follows the formats of the node's `log/segment/` and `log/frame.rs`. Pure. Must not know files
+//! or disks.
 
 use std::ops::Range;
 
@@ -54,7 +56,8 @@ pub(super) fn block(bytes: &[u8], at: usize) -> Option<Block> {
     }
     let frames = u32_at(bytes, at + 4)? as usize;
     let payload_bytes = usize::try_from(u64_at(bytes, at + 24)?).ok()?;
-    let (number, segment) = (u64_at(bytes, at + 8)?, u64_at(bytes, at + 32)?);
+    let number = u64_at(bytes, at + 8)?;
+    let segment = u64_at(bytes, at + 32)?;
     let heads = (0..frames).map(|frame| at + HEAD * (frame + 1));
     let entries = heads.filter_map(|head| entry(bytes, head)).collect();
     let end = (at + HEAD * (frames + 1)).checked_add(payload_bytes)?;

@@ -143,7 +143,8 @@ impl Board {
     /// Sets the newest view, and the [`Board::removals`].
     pub(super) fn steer(&self, view: Arc<View>, removals: Vec<(&'static str, bool)>) {
         let mut state = self.state.lock();
-        (state.view, state.removals) = (view, removals);
+        state.view = view;
+        state.removals = removals;
     }
 
     /// The nodes that the operator is to remove now, each with whether to cancel that instead.
@@ -180,7 +181,8 @@ impl Board {
         self.state.lock().clocks_were_set = true;
     }
 
-    /// Whether iterators may have expired early. That they live for minutes is else more than a run takes.
+    /// Whether iterators may have expired early. That they live for minutes is else more than a run
+    /// takes.
     pub(super) fn clocks_were_set(&self) -> bool {
         self.state.lock().clocks_were_set
     }
@@ -277,7 +279,8 @@ impl Board {
         acked.max().cloned()
     }
 
-    /// Makes records under keys that only `producer` uses, and notes that an attempt to put them begins.
+    /// Makes records under keys that only `producer` uses, and notes that an attempt to put them
+    /// begins.
     pub(super) fn send_batch(
         &self,
         producer: &str,

@@ -1,6 +1,7 @@
 //! The bucket of a simulated archive, and its faults.
 //!
-//! Invariant: a call takes effect at one moment, which may be after its caller has given up. Must not know shards.
+//! Invariant: a call takes effect at one moment, which may be after its caller has given up. Must
+//! not know shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -46,7 +47,8 @@ pub fn with_troubles(mut events: Vec<Event>, seed: u64, span_ms: u64) -> Vec<Eve
     use Trouble::*;
     let random = &mut SmallRng::seed_from_u64(seed ^ 0xb0c1);
     let all = [Outage, Hang, LostResponse, LatePut, DamagedRead, MissingObject, Fork];
-    // A recovery cannot take records from a bucket that has lost them, or that belongs to another cluster.
+    // A recovery cannot take records from a bucket that has lost them, or that belongs to another
+    // cluster.
     let recovers = events.iter().any(|event| matches!(event.fault, Fault::LostMajority { .. }));
     for _ in 0..random.random_range(1..=1 + span_ms / 800) {
         let trouble = all[random.random_range(0..if recovers { 5 } else { all.len() })];
@@ -74,7 +76,8 @@ pub(super) struct Bucket {
     prefixes: Vec<String>,
     /// The keys that the cluster has ever written.
     written: BTreeSet<String>,
-    /// The processes that have written a point during this fork. Each may finish the one that it had begun.
+    /// The processes that have written a point during this fork. Each may finish the one that it
+    /// had begun.
     warned: BTreeSet<u64>,
     /// Whether a restore point takes two seconds, so that a quiet cluster costs little to simulate.
     pub(super) slows_points: bool,
@@ -168,9 +171,10 @@ impl Bucket {
     }
 
     fn respond<T>(&mut self, response: T) -> Result<T> {
-        match self.hits(Trouble::LostResponse, "bucket_lost_responses") {
-            true => Err(failure()),
-            false => Ok(response),
+        if self.hits(Trouble::LostResponse, "bucket_lost_responses") {
+            Err(failure())
+        } else {
+            Ok(response)
         }
     }
 }
@@ -239,10 +243,12 @@ impl Store for Access {
             if body.is_empty() || !bucket.hits(Trouble::DamagedRead, "bucket_damaged_reads") {
                 return Ok(body);
             }
-            let (at, mut body) = (bucket.random.random_range(0..body.len()), body.to_vec());
-            match bucket.random.random() {
-                true => body[at] ^= 1,
-                false => body.truncate(at),
+            let at = bucket.random.random_range(0..body.len());
+            let mut body = body.to_vec();
+            if bucket.random.random() {
+                body[at] ^= 1
+            } else {
+                body.truncate(at)
             }
             Ok(body.into())
         };

@@ -1,6 +1,8 @@
-//! Notes for the promises what nodes report of their logs, when successors come to vote, and what replicas hold.
+//! Notes for the promises what nodes report of their logs, when successors come to vote, and what
+//! replicas hold.
 //!
-//! Invariant: it looks between two ticks, before any process is killed, and changes nothing in a node. Must not judge.
+//! Invariant: it looks between two ticks, before any process is killed, and changes nothing in a
+//! node. Must not judge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +56,8 @@ pub(super) fn listed(view: &View) -> impl Iterator<Item = (NodeId, GroupId)> {
 }
 
 impl Cluster {
-    /// Notes what has changed in this tick. `is_news`: whether the view of a run with added nodes has.
+    /// Notes what has changed in this tick. `is_news`: whether the view of a run with added nodes
+    /// has.
     pub(super) fn observe(&mut self, board: &Board, is_news: bool) {
         board.change_history(|history| {
             self.note_marks(history);
@@ -63,7 +66,8 @@ impl Cluster {
                 let now = history.events().len();
                 history.replicas.moved.values_mut().for_each(|since| *since = since.or(Some(now)));
                 self.observer.moves.clear();
-                // A move that begins now may promote its replica unobserved, so it must not be watched from a later time on.
+                // A move that begins now may promote its replica unobserved, so it must not be
+                // watched from a later time on.
                 let views = Vec::from_iter(self.windows().filter_map(|window| window.view()));
                 let ordered = views.iter().flat_map(|view| view.moves());
                 self.observer.known.extend(ordered.map(|order| (order.to, order.group)));
@@ -87,7 +91,8 @@ impl Cluster {
     fn note_marks(&mut self, history: &mut History) {
         let places = self.places.iter().map(|place| &**place).chain(self.replacement.twin());
         for (at, window) in places.map(|place| place.window()).enumerate() {
-            // A process on a copy may open its log while no peer is reachable, and has then told nobody.
+            // A process on a copy may open its log while no peer is reachable, and has then told
+            // nobody.
             let is_copy = at == self.places.len() || self.is_stale(at);
             let mark = window.mark().filter(|_| !is_copy || window.has_met_a_peer());
             if self.observer.marks.insert(at, mark).flatten() == mark {
@@ -114,7 +119,8 @@ impl Cluster {
         self.watch_moves(groups.map(|group| (node, group)).collect(), &view, board, history);
     }
 
-    /// A replica that returns to a node is not watched, because old memberships and views call it a voter.
+    /// A replica that returns to a node is not watched, because old memberships and views call it a
+    /// voter.
     fn note_orders(&mut self, board: &Board, history: &mut History) {
         let view = self.growth.view.clone();
         let Observer { known, moves, .. } = &mut self.observer;
@@ -150,7 +156,8 @@ impl Cluster {
         if self.observer.moves.is_empty() {
             return;
         }
-        let (replicas, now) = (self.replicas(), history.events().len());
+        let replicas = self.replicas();
+        let now = history.events().len();
         let views: Vec<_> = self.windows().filter_map(|window| window.view()).collect();
         let Observer { moves, sizes, newest_mover, .. } = &mut self.observer;
         for (at, node, group, status) in &replicas {
@@ -177,8 +184,9 @@ impl Cluster {
                 };
                 if !called_by.contains(&by) {
                     called_by.push(by);
-                    let (committed, held, is_unaware) =
-                        (*committed, *held, by == VIEW && !*is_aware);
+                    let committed = *committed;
+                    let held = *held;
+                    let is_unaware = by == VIEW && !*is_aware;
                     history.replicas.promotions.push(Promotion {
                         node,
                         group,
@@ -200,10 +208,12 @@ impl Cluster {
     pub(super) fn census(&self) -> Vec<Census> {
         let view =
             self.windows().filter_map(|window| window.view()).max_by_key(|view| view.applied);
-        let (view, seen) = (view.unwrap_or_default(), self.replicas());
+        let view = view.unwrap_or_default();
+        let seen = self.replicas();
         let metadata = seen.iter().filter(|(_, _, id, _)| *id == GroupId::META);
         let newest = metadata.map(|(.., status)| status).max_by_key(|status| status.committed);
-        // In a grown cluster every node has the metadata, and only the membership says which three vote.
+        // In a grown cluster every node has the metadata, and only the membership says which three
+        // vote.
         let is_grown = !view.layout.is_empty();
         let mut voters: Vec<NodeId> = match newest.filter(|_| is_grown) {
             Some(status) => status.members.clone(),

@@ -1,4 +1,5 @@
-//! Producers and a reader that use the native client, and the auditor, who reads every replica at the end.
+//! Producers and a reader that use the native client, and the auditor, who reads every replica at
+//! the end.
 //!
 //! Invariant: an attempt is in the history before it is sent. Must not know faults.
 
@@ -93,7 +94,8 @@ pub(super) async fn producer(number: u64, seed: u64, board: Arc<Board>) -> turmo
     let mut random = SmallRng::seed_from_u64(seed ^ (number + 1) << 32);
     board.reached(Phase::Storm).await;
     let client = native_client()?;
-    let (name, mut made) = (format!("native-{number}"), 0);
+    let name = format!("native-{number}");
+    let mut made = 0;
     while board.phase() < Phase::Audit {
         let batch = board.send_batch(&name, &mut made, &mut random, BATCH_MAX);
         let mut records = Vec::new();
@@ -166,17 +168,19 @@ pub(super) async fn reader(board: Arc<Board>) -> turmoil::Result {
     Ok(())
 }
 
-/// Waits until the stream has not changed for so long that no delayed call can change it: reshards and puts of unknown
-/// outcome may come late.
+/// Waits until the stream has not changed for so long that no delayed call can change it: reshards
+/// and puts of unknown outcome may come late.
 async fn settled(client: &Client, board: &Board) -> Arc<StreamDescription> {
     board.wait_for("the shards to settle".to_owned());
-    let (mut known, mut since) = (None, Instant::now());
+    let mut known = None;
+    let mut since = Instant::now();
     loop {
         if let Ok(stream) = client.describe_stream(&board.stream).await
             && stream.status == StreamStatus::Active
         {
             if known.as_ref() != Some(&stream.map) {
-                (known, since) = (Some(stream.map.clone()), Instant::now());
+                known = Some(stream.map.clone());
+                since = Instant::now();
             } else if since.elapsed() >= SETTLED_AFTER {
                 return stream;
             }
@@ -193,9 +197,11 @@ pub(super) async fn auditor(board: Arc<Board>, reads_max: usize) -> turmoil::Res
     board.count("shards", description.map.shards().len() as u64);
     board.push(Event::Map(description.map.shards().iter().map(ShardSeen::from).collect()));
     let replicas = description.map.shards().iter().flat_map(|it| [0, 1, 2].map(|zone| (it, zone)));
-    let (client, board) = (&client, &*board);
+    let client = &client;
+    let board = &*board;
     let reads = replicas.map(|(shard, zone)| async move {
-        let (ends, az) = (board.newest_ack(&shard.id.to_string()), AZS[zone]);
+        let ends = board.newest_ack(&shard.id.to_string());
+        let az = AZS[zone];
         let upto = ends.as_ref().map_or("its end".to_owned(), ToString::to_string);
         board.wait_for(format!("{} of {az}, up to {upto}", shard.id));
         (shard, az, read_replica(client, board, zone, shard, ends.as_ref()).await)
@@ -294,7 +300,8 @@ async fn read_replica_once(
     Ok(records)
 }
 
-/// Fails if the replica was trimmed while it was read: it must have had all of these records at one moment.
+/// Fails if the replica was trimmed while it was read: it must have had all of these records at one
+/// moment.
 async fn still_begins_with(
     first: &history::Stored,
     board: &Board,

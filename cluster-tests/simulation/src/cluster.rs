@@ -1,7 +1,8 @@
-//! The nodes on their simulated disks: starts them, ends their faults, and restarts those that are down.
+//! The nodes on their simulated disks: starts them, ends their faults, and restarts those that are
+//! down.
 //!
-//! Owns turmoil's simulation. Invariant: a node that stops by itself is a violation, unless a fault of its disk
-//! explains it. Must not know what clients do.
+//! Owns turmoil's simulation. Invariant: a node that stops by itself is a violation, unless a fault
+//! of its disk explains it. Must not know what clients do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -145,8 +146,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// So many nodes with empty disks, of which three start. They keep records for so long, or for longer than a run takes
-    /// if none is given.
+    /// So many nodes with empty disks, of which three start. They keep records for so long, or for
+    /// longer than a run takes if none is given.
     pub(super) fn new(
         seed: u64,
         nodes: usize,
@@ -230,7 +231,8 @@ impl Cluster {
 
     /// The disk of this node, or one that is put in its place.
     pub(super) fn watch(&self, node: usize, disk: SimulatedDisk) -> WatchedDisk {
-        let (tell, decryptor) = (self.tell.clone(), self.decryptor.clone());
+        let tell = self.tell.clone();
+        let decryptor = self.decryptor.clone();
         let tell =
             move |copy: &_| decryptor.records(copy).iter().for_each(|it| tell(name(node), it));
         WatchedDisk::new(disk, Arc::new(tell))
@@ -244,7 +246,8 @@ impl Cluster {
         (0..self.places.len()).map(name).zip(self.places.iter().map(records))
     }
 
-    /// Adds all clients, on one host: every host costs time in every tick. Clients are cut off and delayed together.
+    /// Adds all clients, on one host: every host costs time in every tick. Clients are cut off and
+    /// delayed together.
     pub(super) fn add_clients(&mut self, clients: Vec<Client>) {
         self.sim.client(CLIENTS, async move {
             let mut running = JoinSet::new();
@@ -311,7 +314,8 @@ impl Cluster {
         self.now = self.sim.elapsed().as_millis() as u64;
         let is_news = self.follow_view(board);
         self.observe(board, is_news);
-        // A node that is about to lose power may be the only one to know the key of what it has just written.
+        // A node that is about to lose power may be the only one to know the key of what it has
+        // just written.
         if self.places[0].secrets.get().is_some() {
             self.decryptor.learn();
         }
@@ -451,10 +455,11 @@ impl Cluster {
         self.places.iter().for_each(|place| place.disk().lie());
     }
 
-    /// Ends the faults of all nodes outside `zone` and of the links between them. The others stay until [`Cluster::mend`].
+    /// Ends the faults of all nodes outside `zone` and of the links between them. The others stay
+    /// until [`Cluster::mend`].
     ///
-    /// A fault of all links stays too. There is then no faster path around a faulty node, so the nodes of `zone` only stay
-    /// down.
+    /// A fault of all links stays too. There is then no faster path around a faulty node, so the
+    /// nodes of `zone` only stay down.
     pub(super) fn mend_all_but(&mut self, zone: usize) {
         const NEVER_MS: u64 = 1 << 40;
         tracing::info!(zone = AZS[zone], "the faults of one zone stay");
@@ -480,9 +485,10 @@ impl Cluster {
             }
         }
         for ((from, to), until) in std::mem::take(&mut self.cuts) {
-            match is_inside(from) || is_inside(to) {
-                true => drop(self.cuts.insert((from, to), until)),
-                false => self.sim.repair_oneway(self.host(from), self.host(to)),
+            if is_inside(from) || is_inside(to) {
+                drop(self.cuts.insert((from, to), until))
+            } else {
+                self.sim.repair_oneway(self.host(from), self.host(to))
             }
         }
         (0..nodes).filter(|node| !is_inside(*node)).for_each(|node| self.heal_disk(node));
@@ -493,7 +499,8 @@ impl Cluster {
         self.undo.values().filter_map(|undo| undo.faulty_node()).collect()
     }
 
-    /// Ends all faults: every node runs, every link works, disks are fast and reliable. Clocks stay as they were set.
+    /// Ends all faults: every node runs, every link works, disks are fast and reliable. Clocks stay
+    /// as they were set.
     pub(super) fn mend(&mut self) {
         tracing::info!("calm");
         self.armed.clear();

@@ -55,7 +55,8 @@ impl Command {
     }
 }
 
-/// 0 if nothing is wrong, 1 if a promise was broken, and 2 if the run could not begin. Prints the error.
+/// 0 if nothing is wrong, 1 if a promise was broken, and 2 if the run could not begin. Prints the
+/// error.
 pub fn exit_status(outcome: anyhow::Result<bool>) -> ExitCode {
     let outcome = outcome.inspect_err(|error| complain(&format!("{error:#}")));
     ExitCode::from(outcome.map_or(2, |is_clean| u8::from(!is_clean)))
@@ -78,14 +79,15 @@ pub struct Arguments {
     /// Run each seed in two processes, and fail if their debug logs differ.
     #[arg(long)]
     twice: bool,
-    /// Also fail if a kind of fault never hit, or no write was torn, no node restarted or no leader elected. Sweeps of
-    /// 200 random seeds or more do so by default.
+    /// Also fail if a kind of fault never hit, or no write was torn, no node restarted or no leader
+    /// elected. Sweeps of 200 random seeds or more do so by default.
     #[arg(long)]
     cover: bool,
     /// Do not fail if a kind of fault never hit, however many seeds run.
     #[arg(long, conflicts_with = "cover")]
     no_cover: bool,
-    /// How many times a broken seed may run again to find the fewest faults that still break it; 0 for none.
+    /// How many times a broken seed may run again to find the fewest faults that still break it; 0
+    /// for none.
     #[arg(long, default_value_t = 40)]
     tries: usize,
     /// Write these fewest faults of the first broken seed to this file, as a script.
@@ -134,10 +136,12 @@ fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
     // A simulation step that never ends must be reported, so the process has a time limit.
     let patience = arguments.run.patience;
     thread::spawn(move || {
-        let (mut seconds, mut waited) = (0_u64, 0);
+        let mut seconds = 0_u64;
+        let mut waited = 0;
         while seconds.saturating_sub(waited) < patience {
             thread::sleep(Duration::from_secs(1));
-            (seconds, waited) = (seconds + 1, waited.max(time_without_a_core().as_secs()));
+            seconds = seconds + 1;
+            waited = waited.max(time_without_a_core().as_secs());
         }
         complain(&format!("no end after {patience} s: a task runs on and on"));
         std::process::exit(3);
@@ -169,10 +173,7 @@ fn sweep(arguments: &Arguments) -> anyhow::Result<bool> {
         return Ok(true);
     }
     arguments.run.plant()?;
-    match hunt::is_meant(arguments) {
-        true => hunt::run(arguments),
-        false => run_seeds(arguments),
-    }
+    if hunt::is_meant(arguments) { hunt::run(arguments) } else { run_seeds(arguments) }
 }
 
 fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
@@ -207,7 +208,8 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
     let next = AtomicU64::new(from);
     let broken = Mutex::new(Vec::new());
     let sum = Mutex::new(Sum::default());
-    let (begin, enough) = (Instant::now(), AtomicBool::new(false));
+    let begin = Instant::now();
+    let enough = AtomicBool::new(false);
     thread::scope(|scope| {
         let work = || -> anyhow::Result<()> {
             loop {
@@ -276,10 +278,7 @@ impl Arguments {
     fn one(&self, seed: u64) -> anyhow::Result<Report> {
         // `--only` may name only faults that the seed has.
         self.run.only.as_ref().map(|_| self.run.faults(seed)).transpose()?;
-        match self.twice {
-            true => twice(seed, &self.run),
-            false => in_a_process(seed, &self.run),
-        }
+        if self.twice { twice(seed, &self.run) } else { in_a_process(seed, &self.run) }
     }
 }
 
@@ -314,7 +313,8 @@ fn line(report: &Report, took: Duration) -> String {
         None if report.violations.is_empty() => "clean ",
         None => "LOST  ",
     };
-    let (seed, faults) = (report.seed, report.faults());
+    let seed = report.seed;
+    let faults = report.faults();
     let shown = [
         ("acked_records", "acked"),
         ("unknown_records", "unknown"),
@@ -326,7 +326,8 @@ fn line(report: &Report, took: Duration) -> String {
         ("trims", "trims"),
     ];
     let shown = shown.map(|(what, word)| format!("{} {word}", count(what))).join(", ");
-    let (simulated, took) = (report.simulated_ms as f64 / 1000.0, took.as_secs_f64());
+    let simulated = report.simulated_ms as f64 / 1000.0;
+    let took = took.as_secs_f64();
     format!(
         "seed {seed:<8} {word} {faults} faults, {shown}, {simulated:.1} simulated s in {took:.1} s"
     )

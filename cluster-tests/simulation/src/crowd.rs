@@ -1,7 +1,7 @@
 //! A second stream with many shards, most of which rest when a fault comes.
 //!
-//! Fails the run unless each shard takes a put after the calm, and gives back its acked records in their order, under
-//! their numbers. Must not know faults.
+//! Fails the run unless each shard takes a put after the calm, and gives back its acked records in
+//! their order, under their numbers. Must not know faults.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,10 +27,12 @@ pub(super) async fn create(shards: u32) -> turmoil::Result {
 
 pub(super) async fn write_and_read(seed: u64, board: Arc<Board>) -> turmoil::Result {
     board.reached(Phase::Storm).await;
-    let (client, stream) = (native_client()?, STREAM.parse()?);
+    let client = native_client()?;
+    let stream = STREAM.parse()?;
     let mut random = SmallRng::seed_from_u64(seed ^ 0xc20d);
     let key = PartitionKey::new("k").ok_or("not a key")?;
-    let (mut made, mut acked) = (0u64, BTreeMap::<_, VecDeque<_>>::new());
+    let mut made = 0u64;
+    let mut acked = BTreeMap::<_, VecDeque<_>>::new();
     // Gives the error of a record that was not acked.
     let mut put = async |hashes: &[HashKey]| {
         let record = |hash: &HashKey| {

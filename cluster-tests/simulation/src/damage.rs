@@ -1,7 +1,8 @@
 //! Truncates, zeroes or deletes one file in the data directory of a stopped node.
 //!
-//! Invariant: after a power loss, damage to the newest segment includes a block that the watermark still names. A node
-//! cannot notice the loss of later blocks alone. Must not know what an operator does about it.
+//! Invariant: after a power loss, damage to the newest segment includes a block that the watermark
+//! still names. A node cannot notice the loss of later blocks alone. Must not know what an operator
+//! does about it.
 
 use std::path::{Path, PathBuf};
 
@@ -76,7 +77,8 @@ impl FileKind {
     }
 
     fn find(self, disk: &SimulatedDisk, random: &mut SmallRng) -> Option<PathBuf> {
-        let (data, log) = (Path::new(DATA_DIR), Path::new(LOG_DIR));
+        let data = Path::new(DATA_DIR);
+        let log = Path::new(LOG_DIR);
         let (segments, spares): (Vec<_>, Vec<_>) =
             disk.list(log).ok()?.into_iter().partition(|name| name.ends_with(".seg"));
         Some(match self {
@@ -135,18 +137,20 @@ fn marked(disk: &SimulatedDisk) -> Option<u64> {
 /// Where the segment's last block with a number up to `most` begins.
 fn last_block(path: &Path, bytes: &[u8], most: u64) -> Option<usize> {
     let segment: u64 = path.file_stem()?.to_str()?.parse().ok()?;
-    let (mut last, mut at) = (None, blocks::ALIGN);
+    let mut last = None;
+    let mut at = blocks::ALIGN;
     while let Some(block) = blocks::block(bytes, at)
         && block.segment == segment
         && block.number <= most
     {
-        (last, at) = (Some(at), block.end);
+        last = Some(at);
+        at = block.end;
     }
     last
 }
 
-/// Damages a file in one of three seeds that replace no disk. In half of them a second node is behind, and the third is
-/// down while these two start.
+/// Damages a file in one of three seeds that replace no disk. In half of them a second node is
+/// behind, and the third is down while these two start.
 pub(super) fn add_to(events: &mut Vec<Event>, seed: u64, span_ms: u64) {
     use FileKind::*;
     let random = &mut SmallRng::seed_from_u64(seed ^ 0xda3a);
@@ -165,16 +169,19 @@ pub(super) fn add_to(events: &mut Vec<Event>, seed: u64, span_ms: u64) {
     };
     let from = if random.random_ratio(1, 5) { 0 } else { random.random_range(0..1000) };
     let harms = [Harm::Truncate(from), Harm::ZeroFrom(from), Harm::ZeroSector(from), Harm::Delete];
-    let (harm, node) = (harms[random.random_range(0..4)], random.random_range(0..3));
+    let harm = harms[random.random_range(0..4)];
+    let node = random.random_range(0..3);
     let at = random.random_range(span_ms * 4 / 10..=span_ms * 7 / 10);
     if random.random() {
-        let (step, lag) = (random.random_range(1..3), random.random_range(at / 4..=at));
+        let step = random.random_range(1..3);
+        let lag = random.random_range(at / 4..=at);
         let crash =
             |step: usize, back_after| Fault::ProcessCrash { node: (node + step) % 3, back_after };
         events.push(Event { at: at - lag, fault: crash(step, lag) });
         events.push(Event { at, fault: crash(3 - step, random.random_range(1_500..4_000)) });
     }
-    let (power_loss, back_after) = (random.random_ratio(1, 4), back_after(random) / 4);
+    let power_loss = random.random_ratio(1, 4);
+    let back_after = back_after(random) / 4;
     let damage = Fault::DamagedFile { node, file, harm, power_loss, back_after };
     let faults = [damage, Fault::Wait { until: Milestone::Admitted }];
     events.extend(faults.map(|fault| Event { at, fault }));

@@ -1,7 +1,9 @@
-//! Starts, rotates and stops the encryption of the main stream, and checks what the disks sync meanwhile.
+//! Starts, rotates and stops the encryption of the main stream, and checks what the disks sync
+//! meanwhile.
 //!
-//! Invariants: a record that is first sent after a start has returned is on no disk in the clear, until a stop is sent. No
-//! response calls a record encrypted that is stored only in the clear. Must not know faults.
+//! Invariants: a record that is first sent after a start has returned is on no disk in the clear,
+//! until a stop is sent. No response calls a record encrypted that is stored only in the clear.
+//! Must not know faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -53,7 +55,8 @@ fn secrets() -> Secrets {
 pub(super) struct Secrecy {
     /// Whether the metadata has a secret.
     pub(super) has_secret: bool,
-    /// Whether a start may have come before that. A node that knows no secret then calls every record encrypted.
+    /// Whether a start may have come before that. A node that knows no secret then calls every
+    /// record encrypted.
     was_noted: bool,
     /// While encryption is certainly on: the first record that must be encrypted.
     pub(super) from: Option<RecordId>,
@@ -100,7 +103,8 @@ pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xe2c);
     board.reached(Phase::Storm).await;
     let body = json!({"StreamName": board.stream.as_str(), "EncryptionType": "KMS", "KeyId": "k"});
-    let (mut is_on, mut doubt_until) = (false, Instant::now());
+    let mut is_on = false;
+    let mut doubt_until = Instant::now();
     // Without a secret a start only notes the setting, and promises nothing.
     let notes_early = random.random_ratio(1, 5);
     while board.phase() < Phase::Audit {
@@ -115,8 +119,8 @@ pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
             board.secrecy().from = None;
         }
         let operation = if stops { "StopStreamEncryption" } else { "StartStreamEncryption" };
-        let (began, answer) =
-            (Instant::now(), call(random.random_range(0..3), operation, &body, None));
+        let began = Instant::now();
+        let answer = call(random.random_range(0..3), operation, &body, None);
         match answer.await.map(|answer| answer.status) {
             Ok(200) if has_secret => {
                 let what = if stops {
@@ -156,7 +160,8 @@ pub(super) struct Decryptor {
 }
 
 impl Decryptor {
-    /// Learns the keys of newer views, which a crash may take away. Returns whether the cluster has a secret.
+    /// Learns the keys of newer views, which a crash may take away. Returns whether the cluster has
+    /// a secret.
     pub(super) fn learn(&self) -> bool {
         let places = self.places.lock();
         let views = places.iter().filter_map(|place| place.upgrade()?.window().view());
@@ -182,12 +187,14 @@ impl Decryptor {
         let Some(group) = copy.encrypted_in else { return vec![copy.clone()] };
         self.learn();
         let decrypt = || {
-            let (known, epoch) = (self.known.lock(), DataKey::epoch_of(&copy.data).ok()??);
+            let known = self.known.lock();
+            let epoch = DataKey::epoch_of(&copy.data).ok()??;
             let (key, shard) = known.1.get(&(group, epoch))?;
             key.decrypt(&copy.data, *shard)
         };
         let Some(batch) = decrypt() else { return Vec::new() };
-        let (records, second) = ((0..).zip(batch.records), batch.arrival.seconds());
+        let records = (0..).zip(batch.records);
+        let second = batch.arrival.seconds();
         let at = |position| RecordPosition { position, ..copy.at };
         records.map(|(place, it)| Copy { at: at(place), data: it.data, second, ..*copy }).collect()
     }

@@ -1,4 +1,5 @@
-//! A registered consumer: it subscribes to every shard over HTTP at any node, parents before children.
+//! A registered consumer: it subscribes to every shard over HTTP at any node, parents before
+//! children.
 //!
 //! It goes on at the continuation that the last event named. Must not know faults.
 
@@ -37,7 +38,8 @@ struct Named {
     parents: Vec<String>,
 }
 
-/// Reads all shards from their beginning during the run. Not where records expire: a shard may do so before its turn.
+/// Reads all shards from their beginning during the run. Not where records expire: a shard may do
+/// so before its turn.
 pub(super) async fn reader(seed: u64, board: Arc<Board>) -> turmoil::Result {
     board.reached(Phase::Storm).await;
     if board.expires() {
@@ -47,7 +49,8 @@ pub(super) async fn reader(seed: u64, board: Arc<Board>) -> turmoil::Result {
     let Some((consumer, listed)) = register(&mut random, &board).await? else { return Ok(()) };
     let mut known: BTreeSet<String> = listed.iter().map(|named| named.shard.clone()).collect();
     let mut waiting = listed;
-    let (mut ended, mut at_work) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut ended = BTreeSet::new();
+    let mut at_work = FuturesUnordered::new();
     while board.phase() < Phase::Done {
         let is_due = |named: &mut Named| named.parents.iter().all(|parent| ended.contains(parent));
         for named in waiting.extract_if(.., is_due) {
@@ -167,7 +170,8 @@ fn check_exception(message: &Message) -> anyhow::Result<()> {
     }
 }
 
-/// Notes the records and the lag of an event, and where the next subscription begins. Returns the children at the shard's end.
+/// Notes the records and the lag of an event, and where the next subscription begins. Returns the
+/// children at the shard's end.
 fn take(
     board: &Board,
     tip: &mut Tip,

@@ -12,8 +12,8 @@ use super::reshard_faults::{self, ReshardStep, ReshardVictim};
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
-/// Node `n` is in zone `n % 3`, and its successors keep its number. In a run with three nodes, 3 at the end of a cut link
-/// stands for the clients. Times are in milliseconds.
+/// Node `n` is in zone `n % 3`, and its successors keep its number. In a run with three nodes, 3 at
+/// the end of a cut link stands for the clients. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
@@ -21,7 +21,8 @@ pub enum Fault {
     PowerLoss { nodes: Vec<usize>, back_after: u64 },
     /// The same, as soon as the first of them has unsynced bytes.
     PowerLossUnsynced { nodes: Vec<usize>, back_after: u64 },
-    /// All nodes lose power, as soon as all run and one has unsynced bytes. Each zone is back after its own time.
+    /// All nodes lose power, as soon as all run and one has unsynced bytes. Each zone is back after
+    /// its own time.
     PowerLossEverywhere { back_after: [u64; 3] },
     /// The process dies: unsynced bytes stay readable, but are not durable.
     ProcessCrash { node: usize, back_after: u64 },
@@ -51,8 +52,8 @@ pub enum Fault {
     },
     /// The same for all links between nodes.
     NarrowEverywhere { kbits: u64, lasts: u64 },
-    /// On the link to `peer`, or on each link to another node, a connection hangs at its first write of more than
-    /// `bytes_max`, as with a wrong MTU.
+    /// On the link to `peer`, or on each link to another node, a connection hangs at its first
+    /// write of more than `bytes_max`, as with a wrong MTU.
     GrayLink {
         node: usize,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,11 +61,12 @@ pub enum Fault {
         bytes_max: usize,
         lasts: u64,
     },
-    /// All other faults end, and a node is down until it has missed so many kB of records. Later events are postponed
-    /// until it returns. All links are then narrow, so that no relay is faster.
+    /// All other faults end, and a node is down until it has missed so many kB of records. Later
+    /// events are postponed until it returns. All links are then narrow, so that no relay is
+    /// faster.
     Backlog { node: usize, kbytes: u64, kbits: u64, lasts: u64 },
-    /// So many of a thousand messages to and from a node are lost. Nothing repeats them, so their connections hang
-    /// until one side gives up.
+    /// So many of a thousand messages to and from a node are lost. Nothing repeats them, so their
+    /// connections hang until one side gives up.
     Loss { node: usize, permille: u32, lasts: u64 },
     /// Syncs of a node take up to this long.
     SlowSync { node: usize, up_to: u64, lasts: u64 },
@@ -78,12 +80,14 @@ pub enum Fault {
         #[serde(default)]
         folder: bool,
     },
-    /// The next reads of a node fail, so many of them, for at most so long. A replica that meets one stops for good, so
-    /// the process is killed half-way, and again at the end: its successor meets the remaining failures.
+    /// The next reads of a node fail, so many of them, for at most so long. A replica that meets
+    /// one stops for good, so the process is killed half-way, and again at the end: its successor
+    /// meets the remaining failures.
     FailedReads { node: usize, count: u32, lasts: u64 },
     /// A node's disk has less free space than its reserve.
     NearlyFullDisk { node: usize, lasts: u64 },
-    /// A node's disk is full after so many more writes. The node stops, and gets free space before its next start.
+    /// A node's disk is full after so many more writes. The node stops, and gets free space before
+    /// its next start.
     FullDisk { node: usize, writes: u64 },
     /// So many bits flip in a closed segment of a node's log.
     Rot { node: usize, bits: usize },
@@ -97,11 +101,13 @@ pub enum Fault {
     ClockDrift { node: usize, ppm: i64 },
     /// A node's disk is destroyed, and the node starts on an empty one with `--join`.
     LostDisk { node: usize, back_after: u64 },
-    /// A node's disk is copied, and after `age` the node restarts on that copy. Then an operator uses `--rejoin`.
+    /// A node's disk is copied, and after `age` the node restarts on that copy. Then an operator
+    /// uses `--rejoin`.
     OldDisk { node: usize, age: u64, back_after: u64 },
     /// A node's disk is copied, and after `age` the copy starts as another process on another host.
     SecondCopy { node: usize, age: u64 },
-    /// A node is killed or loses power, and one of its files is damaged. If it refuses to start, an operator replaces it.
+    /// A node is killed or loses power, and one of its files is damaged. If it refuses to start, an
+    /// operator replaces it.
     DamagedFile {
         node: usize,
         file: FileKind,
@@ -110,8 +116,9 @@ pub enum Fault {
         power_loss: bool,
         back_after: u64,
     },
-    /// One node in each of these zones is lost for good, and the first two share a group. An operator starts at least
-    /// `waiting` empty nodes under their names, and calls `recover`. At most once in a run.
+    /// One node in each of these zones is lost for good, and the first two share a group. An
+    /// operator starts at least `waiting` empty nodes under their names, and calls `recover`. At
+    /// most once in a run.
     LostMajority { zones: Vec<usize>, waiting: usize },
     /// The bucket of the archive misbehaves, if the run has one.
     Bucket { trouble: super::Trouble, lasts: u64 },
@@ -128,7 +135,8 @@ pub enum Fault {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         shard: Option<u32>,
     },
-    /// A client merges the shards with these indexes, or any adjacent pair. `shard` has the lower hash keys.
+    /// A client merges the shards with these indexes, or any adjacent pair. `shard` has the lower
+    /// hash keys.
     Merge {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         shard: Option<u32>,
@@ -151,7 +159,8 @@ pub enum Fault {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cancel_after: Option<u64>,
     },
-    /// A node never comes back. Its zone must have another one. An operator removes it once it has been repaired.
+    /// A node never comes back. Its zone must have another one. An operator removes it once it has
+    /// been repaired.
     LostNode { node: usize },
     /// Not a fault: all later events are postponed until the changes of nodes have come this far.
     Wait { until: Milestone },
@@ -397,8 +406,8 @@ pub fn schedule(seed: u64, span_ms: u64, storm: Storm) -> Vec<Event> {
     events
 }
 
-/// Bits flip on one node only, so that a majority has every record undamaged. With two damaged nodes a replica that
-/// lags may be the only one left.
+/// Bits flip on one node only, so that a majority has every record undamaged. With two damaged
+/// nodes a replica that lags may be the only one left.
 fn rot_on_one_node(random: &mut SmallRng, events: &mut [Event]) -> usize {
     let rotten = random.random_range(0..3);
     for event in events {
@@ -409,13 +418,15 @@ fn rot_on_one_node(random: &mut SmallRng, events: &mut [Event]) -> usize {
     rotten
 }
 
-/// In one seed of six a second copy starts. In one of four `node` is replaced, and sometimes another one after it. The
-/// other faults wait for the admission, so that they hit the moves.
+/// In one seed of six a second copy starts. In one of four `node` is replaced, and sometimes
+/// another one after it. The other faults wait for the admission, so that they hit the moves.
 fn replacements(seed: u64, span_ms: u64, mut node: usize) -> Vec<Event> {
     let random = &mut SmallRng::seed_from_u64(seed ^ 0x1057);
-    let (part, mut events) = ((span_ms / 10).max(1), Vec::new());
+    let part = (span_ms / 10).max(1);
+    let mut events = Vec::new();
     if random.random_ratio(1, 6) {
-        let (node, age) = (random.random_range(0..3), random.random_range(100..2_000));
+        let node = random.random_range(0..3);
+        let age = random.random_range(100..2_000);
         let fault = Fault::SecondCopy { node, age };
         events.push(Event { at: random.random_range(0..6 * part), fault });
     }
@@ -427,10 +438,12 @@ fn replacements(seed: u64, span_ms: u64, mut node: usize) -> Vec<Event> {
             faults.push(Fault::Wait { until: Milestone::Whole });
             node = (node + random.random_range(1..3)) % 3;
         }
-        let (age, back_after) = (random.random_range(200..3_000), back_after(random));
-        faults.push(match random.random() {
-            true => Fault::LostDisk { node, back_after },
-            false => Fault::OldDisk { node, age, back_after },
+        let age = random.random_range(200..3_000);
+        let back_after = back_after(random);
+        faults.push(if random.random() {
+            Fault::LostDisk { node, back_after }
+        } else {
+            Fault::OldDisk { node, age, back_after }
         });
         (0..random.random_range(0..4)).for_each(|_| faults.extend(crashes_in_move(random)));
         events.extend(faults.into_iter().map(|fault| Event { at, fault }));
@@ -443,13 +456,15 @@ fn replacements(seed: u64, span_ms: u64, mut node: usize) -> Vec<Event> {
     events
 }
 
-/// One crash. Shards are too small to be copied for long, so the step `Copying` needs a successor that is down.
+/// One crash. Shards are too small to be copied for long, so the step `Copying` needs a successor
+/// that is down.
 fn crashes_in_move(random: &mut SmallRng) -> Vec<Fault> {
     use {Step::*, Victim::*};
     let step = [LearnerAdded, Copying, Joint, Promoted, Finished][random.random_range(0..5)];
     let victims = [Driver, Driver, Leader, Leader, Successor, Successor, SuccessorDisk];
     let victim = victims[random.random_range(0..victims.len())];
-    let (skip, back_after) = (random.random_range(0..3), back_after(random));
+    let skip = random.random_range(0..3);
+    let back_after = back_after(random);
     let crash =
         |step, victim, skip, back_after| Fault::CrashInMove { step, victim, skip, back_after };
     match step {
@@ -461,8 +476,8 @@ fn crashes_in_move(random: &mut SmallRng) -> Vec<Fault> {
     }
 }
 
-/// In one seed of three the clocks of all nodes are set at once, and mostly set right again. Drawn apart from the other
-/// faults, which stay what they are.
+/// In one seed of three the clocks of all nodes are set at once, and mostly set right again. Drawn
+/// apart from the other faults, which stay what they are.
 fn all_clocks_set(seed: u64, span_ms: u64) -> Vec<Event> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xc10c);
     if !random.random_ratio(1, 3) {
@@ -483,8 +498,8 @@ fn all_clocks_set(seed: u64, span_ms: u64) -> Vec<Event> {
     events
 }
 
-/// Two to four times, once in each part of the span except the last, since other faults may keep a node down for a
-/// while.
+/// Two to four times, once in each part of the span except the last, since other faults may keep a
+/// node down for a while.
 fn power_lost_everywhere(random: &mut SmallRng, span_ms: u64) -> Vec<Event> {
     let times = random.random_range(2..=4);
     let part = (span_ms / (times + 1)).max(1);
@@ -546,7 +561,8 @@ fn draw_of_disk(random: &mut SmallRng, node: usize) -> Fault {
     }
 }
 
-/// Often at once, so that a restarted node meets its peers' old state, otherwise after they have elected another leader.
+/// Often at once, so that a restarted node meets its peers' old state, otherwise after they have
+/// elected another leader.
 pub(super) fn back_after(random: &mut SmallRng) -> u64 {
     if random.random() { random.random_range(2..80) } else { random.random_range(80..3_000) }
 }

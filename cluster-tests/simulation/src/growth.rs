@@ -1,7 +1,8 @@
 //! Nodes that are added, removed or lost for good, and the operator who deals with them.
 //!
-//! Invariants: every zone keeps a node that was never asked to leave; a lost node counts as a damaged disk until it is
-//! repaired and removed; a run with three nodes is not affected. Must not know how replicas are moved.
+//! Invariants: every zone keeps a node that was never asked to leave; a lost node counts as a
+//! damaged disk until it is repaired and removed; a run with three nodes is not affected. Must not
+//! know how replicas are moved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ pub(super) enum Standing {
 /// The nodes of a run.
 pub(super) struct Growth {
     pub(super) standings: Vec<Standing>,
-    /// The nodes that were ever asked to leave, and whether they still are. A cancellation may come too late.
+    /// The nodes that were ever asked to leave, and whether they still are. A cancellation may come
+    /// too late.
     asked: BTreeMap<usize, bool>,
     /// The newest view that any node has had. Empty in a run with three nodes.
     pub(super) view: Arc<View>,
@@ -93,7 +95,8 @@ impl Growth {
 
     /// The node that gives and the node that receives a replica, in a move that is under way.
     pub(super) fn ends_of_a_move(&self) -> Option<(usize, usize)> {
-        let (view, Order { group, to, .. }) = (&self.view, self.view.moves().next()?);
+        let view = &self.view;
+        let Order { group, to, .. } = self.view.moves().next()?;
         let from = view.replica_beside(view.replicas(group)?, to)?;
         node_of(view, from).zip(node_of(view, to))
     }
@@ -119,7 +122,8 @@ impl Growth {
 }
 
 impl Cluster {
-    /// The same fault, on the first node of the zone wherever it names a node that is not in the cluster.
+    /// The same fault, on the first node of the zone wherever it names a node that is not in the
+    /// cluster.
     pub(super) fn aim(&self, mut fault: Fault) -> Fault {
         let is_link = matches!(fault, Fault::OneWay { .. } | Fault::Bridge { .. });
         for node in fault.targets() {
@@ -165,7 +169,8 @@ impl Cluster {
         can_spare
     }
 
-    /// Follows the newest view, and tells the clients what they need of it. Returns whether it has changed.
+    /// Follows the newest view, and tells the clients what they need of it. Returns whether it has
+    /// changed.
     pub(super) fn follow_view(&mut self, board: &Board) -> bool {
         if !self.growth.is_on() || self.recovery.is_under_way() {
             return false;
@@ -201,7 +206,8 @@ impl Cluster {
         let standing = self.growth.standings[node];
         match standing {
             Standing::Absent | Standing::Removed => {}
-            // A recovery that did not reach the empty node has removed the lost one, and the empty one joins as a new node.
+            // A recovery that did not reach the empty node has removed the lost one, and the empty
+            // one joins as a new node.
             Standing::Joining
                 if self.recovery.is_planned
                     && view.layout.removed.contains(&id)

@@ -1,15 +1,16 @@
-//! Adds nodes, removals and losses to the faults of a seed, and spreads these faults over the nodes of each zone. Also
-//! draws the seeds that lose a majority.
+//! Adds nodes, removals and losses to the faults of a seed, and spreads these faults over the nodes
+//! of each zone. Also draws the seeds that lose a majority.
 //!
-//! Pure. Invariant: it has random numbers of its own, so the faults keep their kinds, zones and times. Must not know how a
-//! fault is carried out.
+//! Pure. Invariant: it has random numbers of its own, so the faults keep their kinds, zones and
+//! times. Must not know how a fault is carried out.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::fault::{Event, Fault, Milestone, Step, Victim, back_after, draw};
 
-/// Lets one seed of three grow to between four and nine nodes. A run that begins with `nodes` nodes adds none.
+/// Lets one seed of three grow to between four and nine nodes. A run that begins with `nodes` nodes
+/// adds none.
 pub fn with_growth(
     mut events: Vec<Event>,
     seed: u64,
@@ -61,7 +62,8 @@ pub fn recovers(seed: u64) -> bool {
 pub fn with_recovery(seed: u64, span_ms: u64) -> Vec<Event> {
     let random = &mut SmallRng::seed_from_u64(seed ^ 0x2ec1);
     let count = random.random_range(1..=9_usize).max(3);
-    let (spared, step) = (random.random_range(0..3), random.random_range(1..3));
+    let spared = random.random_range(0..3);
+    let step = random.random_range(1..3);
     let mut at = random.random_range(span_ms / 6..=span_ms / 2);
     let mut events: Vec<_> = (3..count).map(|node| (0, Fault::AddNode { node })).collect();
     events.push((0, Fault::Wait { until: Milestone::Admitted }));

@@ -1,8 +1,8 @@
 //! Carries out each fault until its time is over.
 //!
-//! Invariant: a fault counts if its node ran when it began, or if the node noticed it. Faults of links, clocks and slow
-//! disks count if the node runs meanwhile, cuts if both ends do; whether they changed anything is not shown. Must not
-//! know how faults are chosen.
+//! Invariant: a fault counts if its node ran when it began, or if the node noticed it. Faults of
+//! links, clocks and slow disks count if the node runs meanwhile, cuts if both ends do; whether
+//! they changed anything is not shown. Must not know how faults are chosen.
 
 use std::path::Path;
 use std::time::Duration;
@@ -134,7 +134,8 @@ impl Cluster {
     fn inflict_on_disk(&mut self, fault: &Fault) -> bool {
         match *fault {
             Fault::SlowSync { node, up_to, lasts } => {
-                let (seed, max) = (self.random.random(), Duration::from_millis(up_to));
+                let seed = self.random.random();
+                let max = Duration::from_millis(up_to);
                 self.places[node].disk().set_sync_latency(seed, max / 4, max);
                 self.after(lasts, Undo::SyncTime(node));
                 self.runs(node)
@@ -269,8 +270,9 @@ impl Cluster {
         }
     }
 
-    /// Damages one node, the same one until its disk is replaced, so that two undamaged copies of each record remain. Besides
-    /// payloads, bits flip either in the heads of entries or in footers, since a node repairs each from the other.
+    /// Damages one node, the same one until its disk is replaced, so that two undamaged copies of
+    /// each record remain. Besides payloads, bits flip either in the heads of entries or in
+    /// footers, since a node repairs each from the other.
     fn rot(&mut self, node: usize, bits: usize) -> bool {
         if self.damaged().any(|other| other != node) || self.places[node].has_a_strange_disk() {
             return false;

@@ -1,4 +1,5 @@
-//! Calls of the Kinesis API over HTTP, and a reader that sends each one to any node, as an AWS client does.
+//! Calls of the Kinesis API over HTTP, and a reader that sends each one to any node, as an AWS
+//! client does.
 //!
 //! Must not know faults.
 
@@ -58,13 +59,14 @@ pub(super) fn position(shard: Option<&str>, entry: &Value) -> anyhow::Result<Pos
     Ok(Position { shard, number: number.context("an answer without a sequence number")? })
 }
 
-/// Reads all shards with iterators, parents before children, with each call at any node, since an iterator is valid at
-/// all of them. Learns of new shards from `ListShards`.
+/// Reads all shards with iterators, parents before children, with each call at any node, since an
+/// iterator is valid at all of them. Learns of new shards from `ListShards`.
 pub(super) async fn reader(seed: u64, board: Arc<Board>) -> turmoil::Result {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x5244);
     board.reached(Phase::Storm).await;
     let mut places: Vec<Place> = Vec::new();
-    // Parents may have expired before a listing showed them. Reading them after their children would break the order.
+    // Parents may have expired before a listing showed them. Reading them after their children
+    // would break the order.
     let mut passed: BTreeSet<String> = BTreeSet::new();
     let mut round = 0u64;
     while board.phase() < Phase::Done {
@@ -119,8 +121,8 @@ fn learn(
     Ok(())
 }
 
-/// Ends shards that a node did not find and that the listing lacks, and passes parents that expired before any listing
-/// showed them.
+/// Ends shards that a node did not find and that the listing lacks, and passes parents that expired
+/// before any listing showed them.
 fn give_up(
     places: &mut [Place],
     listed: &BTreeSet<&str>,
@@ -155,7 +157,8 @@ struct Place {
 
 impl Place {
     fn new(id: &str, parents: Vec<String>) -> Place {
-        let (last, iterator) = (None, None);
+        let last = None;
+        let iterator = None;
         Place { shard: id.to_owned(), last, iterator, parents, not_found: false, ended: false }
     }
 
@@ -220,7 +223,8 @@ impl Place {
             bail!("{children} children, and the next iterator {:?}", self.iterator);
         }
         if answer["MillisBehindLatest"] == 0 {
-            let (shard, upto) = (self.shard.clone(), self.last.clone());
+            let shard = self.shard.clone();
+            let upto = self.last.clone();
             board.note_tip(Tip { reader: READER, shard, asked, upto });
             board.count("tips_told", 1);
         }
@@ -237,7 +241,8 @@ pub(super) fn names(answer: &Answer, words: &str) -> bool {
     answer.status == 400 && String::from_utf8_lossy(&answer.body).contains(words)
 }
 
-/// The answer; none if the node could not be reached or could not serve. Any other answer is an error.
+/// The answer; none if the node could not be reached or could not serve. Any other answer is an
+/// error.
 pub(super) fn answered(answer: Result<Answer, Silence>) -> anyhow::Result<Option<Value>> {
     match answer {
         Ok(answer) if answer.status == 200 => Ok(Some(answer.json()?)),

@@ -1,8 +1,9 @@
-//! Runs whole clusters in one thread, from a seed: production nodes on a simulated network, clock and disk.
+//! Runs whole clusters in one thread, from a seed: production nodes on a simulated network, clock
+//! and disk.
 //!
-//! Invariant: a seed (and a script of faults, if there is one) gives the same run, to the byte of the debug log, in
-//! every process of the same build. A process runs one seed, since libraries count tasks and runtimes in globals. Linux
-//! only. Must not know how a verdict is shown.
+//! Invariant: a seed (and a script of faults, if there is one) gives the same run, to the byte of
+//! the debug log, in every process of the same build. A process runs one seed, since libraries
+//! count tasks and runtimes in globals. Linux only. Must not know how a verdict is shown.
 //!
 //! | part | file |
 //! |---|---|

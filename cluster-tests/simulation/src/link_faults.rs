@@ -1,7 +1,8 @@
-//! Draws the narrow and gray links of a seed, and the network fault that stays for the check of availability.
+//! Draws the narrow and gray links of a seed, and the network fault that stays for the check of
+//! availability.
 //!
-//! Pure. Invariant: it has random numbers of its own, so the other faults stay what they are. Must not know how a fault is
-//! carried out.
+//! Pure. Invariant: it has random numbers of its own, so the other faults stay what they are. Must
+//! not know how a fault is carried out.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -13,7 +14,8 @@ const DELAY_MAX_MS: u64 = 150;
 /// The clients of a run need about this bandwidth.
 const KBITS_MIN: u64 = 1_500;
 
-/// The last fault hits the node that the `others` damage last, because only the faults of its zone can stay.
+/// The last fault hits the node that the `others` damage last, because only the faults of its zone
+/// can stay.
 pub(super) fn draw(seed: u64, span_ms: u64, others: &[Event]) -> Vec<Event> {
     let random = &mut SmallRng::seed_from_u64(seed ^ 0x1a57);
     let damages = others.iter().filter_map(|event| match event.fault {
@@ -27,14 +29,16 @@ pub(super) fn draw(seed: u64, span_ms: u64, others: &[Event]) -> Vec<Event> {
     let at = span_ms.saturating_sub(100);
     let mut events = Vec::from_iter(last(random, damaged).map(|fault| Event { at, fault }));
     for _ in 0..random.random_range(0..=span_ms / 8_000) {
-        let (at, lasts) = (random.random_range(0..span_ms), random.random_range(500..6_000));
+        let at = random.random_range(0..span_ms);
+        let lasts = random.random_range(500..6_000);
         events.push(Event { at, fault: narrow_or_gray(random, None, lasts) });
     }
     events
 }
 
 fn last(random: &mut SmallRng, node: Option<usize>) -> Option<Fault> {
-    let ((node, peer), lasts) = (link(random, node), 1_000);
+    let (node, peer) = link(random, node);
+    let lasts = 1_000;
     let at_least = DELAY_MAX_MS.min(random.random_range(50..200));
     let kbits = random.random_range(KBITS_MIN..2 * KBITS_MIN);
     Some(match random.random_range(0..24) {
@@ -53,11 +57,10 @@ fn last(random: &mut SmallRng, node: Option<usize>) -> Option<Fault> {
 fn narrow_or_gray(random: &mut SmallRng, node: Option<usize>, lasts: u64) -> Fault {
     let (node, peer) = link(random, node);
     let peer = random.random_bool(0.5).then_some(peer);
-    match random.random_bool(0.5) {
-        true => Fault::GrayLink { node, peer, bytes_max: 1_400, lasts },
-        false => {
-            Fault::NarrowLink { node, peer, kbits: 250 << random.random_range(0..7_u32), lasts }
-        }
+    if random.random_bool(0.5) {
+        Fault::GrayLink { node, peer, bytes_max: 1_400, lasts }
+    } else {
+        Fault::NarrowLink { node, peer, kbits: 250 << random.random_range(0..7_u32), lasts }
     }
 }
 

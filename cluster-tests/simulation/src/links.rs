@@ -1,7 +1,8 @@
-//! Keeps the limits that faults put on the links between nodes: a bandwidth, a largest message, or a delay.
+//! Keeps the limits that faults put on the links between nodes: a bandwidth, a largest message, or
+//! a delay.
 //!
-//! Invariant: where faults overlap, the strictest limit applies. The links of clients have none. Must not know how a
-//! connection obeys a limit.
+//! Invariant: where faults overlap, the strictest limit applies. The links of clients have none.
+//! Must not know how a connection obeys a limit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,7 +94,9 @@ impl Cluster {
         for from in 0..self.places.len() {
             for to in self.others(from) {
                 let hits = |fault: &&LinkFault| fault.ends().all(|end| end == from || end == to);
-                let (mut kbits, mut bytes_max, mut delay) = (None::<u64>, None::<usize>, None);
+                let mut kbits = None::<u64>;
+                let mut bytes_max = None::<usize>;
+                let mut delay = None;
                 for fault in self.links.faults.iter().filter(hits) {
                     match fault.limit {
                         Limit::Kbits(it) => kbits = Some(it.min(kbits.unwrap_or(it))),
@@ -101,7 +104,8 @@ impl Cluster {
                         Limit::DelayMs(it) => delay = delay.max(Some(it)),
                     }
                 }
-                let (from, to) = (self.sim.lookup(name(from)), self.sim.lookup(name(to)));
+                let from = self.sim.lookup(name(from));
+                let to = self.sim.lookup(name(to));
                 socket::limit((from, to), kbits, bytes_max);
                 if let Some(ms) = delay {
                     self.sim.set_link_latency(from, to, Duration::from_millis(ms));

@@ -8,7 +8,8 @@ use tristream_simulation::commands::{Command, exit_status};
 #[global_allocator]
 static ALLOCATOR: tristream_allocator::Allocator = tristream_allocator::Allocator;
 
-/// Simulates clusters of Tristream. Exit status: 0 nothing is wrong, 1 a promise was broken, 2 misuse.
+/// Simulates clusters of Tristream. Exit status: 0 nothing is wrong, 1 a promise was broken, 2
+/// misuse.
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {

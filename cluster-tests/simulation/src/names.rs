@@ -1,7 +1,7 @@
 //! The names of simulated nodes, and the node that a client reaches when it calls a zone.
 //!
-//! Node `n` is in zone `n % 3`. The first three are named after their zones, and the next ones `az-a-2` and so on. A node's
-//! name is also that of its host. Must not know why a node serves.
+//! Node `n` is in zone `n % 3`. The first three are named after their zones, and the next ones
+//! `az-a-2` and so on. A node's name is also that of its host. Must not know why a node serves.
 
 use std::cell::{Cell, RefCell};
 use std::sync::LazyLock;
@@ -71,13 +71,15 @@ pub(super) fn first_in(zone: usize) -> usize {
 
 /// The nodes that serve in a zone, in turn.
 pub(super) fn next_in(zone: usize) -> usize {
-    let (nodes, mut calls) = (serving(zone), CALLS.get());
+    let nodes = serving(zone);
+    let mut calls = CALLS.get();
     calls[zone] += 1;
     CALLS.set(calls);
     calls[zone].checked_rem(nodes.len()).map_or(zone, |turn| nodes[turn])
 }
 
-/// Gives native clients the addresses of so many nodes, because all those that they have learned may be lost at once.
+/// Gives native clients the addresses of so many nodes, because all those that they have learned
+/// may be lost at once.
 pub(super) fn publish(nodes: usize) {
     PUBLISHED.set(nodes);
 }

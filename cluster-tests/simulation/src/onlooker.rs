@@ -1,7 +1,7 @@
 //! Notes phases, faults, moves, shards, leaders and logs of a run that is recorded.
 //!
-//! Invariant: it looks between two ticks, and neither sends, logs nor draws a random number, so a seed is the same run
-//! with and without it. Must not judge.
+//! Invariant: it looks between two ticks, and neither sends, logs nor draws a random number, so a
+//! seed is the same run with and without it. Must not judge.
 
 use std::collections::BTreeMap;
 
@@ -86,8 +86,8 @@ impl Cluster {
                 board.aside(Note::FaultEnds { id: id.to_owned() });
             }
             if let Some((node, what)) = now {
-                let (zones, what) =
-                    (vec![names::name(node).to_owned()], format!("{} {what}", names::name(node)));
+                let zones = vec![names::name(node).to_owned()];
+                let what = format!("{} {what}", names::name(node));
                 board.aside(Note::FaultBegins {
                     id: id.to_owned(),
                     kind: FaultKind::BadDisk,
@@ -98,7 +98,8 @@ impl Cluster {
         }
         let mut sights: Vec<Sight> = Vec::new();
         for (node, (place, was_down)) in self.places.iter().zip(&mut onlooker.down).enumerate() {
-            let (state, zone) = (place.state.lock(), names::name(node));
+            let state = place.state.lock();
+            let zone = names::name(node);
             if state.lives == 0 {
                 continue;
             }
@@ -111,7 +112,8 @@ impl Cluster {
                         _ if state.lost_power => "loses power",
                         _ => "goes down",
                     };
-                    let (zones, what) = (vec![id.clone()], format!("{zone} {how}"));
+                    let zones = vec![id.clone()];
+                    let what = format!("{zone} {how}");
                     board.aside(Note::FaultBegins { id, kind: FaultKind::Down, zones, what });
                 }
                 (true, true) => board.aside(Note::FaultEnds { id }),
@@ -184,8 +186,8 @@ fn name(phase: Phase) -> Option<&'static str> {
     }
 }
 
-/// Kind, nodes, milliseconds and words of a fault. None for one that ends a process or replaces a disk: that is noted
-/// when it happens.
+/// Kind, nodes, milliseconds and words of a fault. None for one that ends a process or replaces a
+/// disk: that is noted when it happens.
 fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, String)> {
     use FaultKind::{BadDisk, Clock, Cut, Lossy, Slow, SlowDisk};
     let host = |number: usize| host(number, count);

@@ -20,8 +20,9 @@ const PAUSE: Duration = Duration::from_millis(80);
 /// Longest pause between two streams.
 const PAUSE_MAX_MS: u64 = 3_000;
 
-/// The creations that were requested under one name. A delayed attempt of an earlier cycle may create the stream of a
-/// later one, and a node that was cut off for long may still describe the stream of an earlier cycle.
+/// The creations that were requested under one name. A delayed attempt of an earlier cycle may
+/// create the stream of a later one, and a node that was cut off for long may still describe the
+/// stream of an earlier cycle.
 #[derive(Default)]
 struct Asked {
     shards: BTreeSet<u32>,

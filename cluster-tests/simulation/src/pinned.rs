@@ -1,4 +1,5 @@
-//! The scripts that find the planted bugs, compiled into the program, so that it finds each bug without a checkout.
+//! The scripts that find the planted bugs, compiled into the program, so that it finds each bug
+//! without a checkout.
 //!
 //! Must not know how a run goes.
 
@@ -64,8 +65,9 @@ pub const PLANTED: [(&str, &str); 50] = planted![
     "backlog-blocks",
 ];
 
-/// The faults that take records at every lower level of durability, whoever leads and however the timing falls: each
-/// power loss follows half a second without syncs, and each zone is cut off for longer than an election takes.
+/// The faults that take records at every lower level of durability, whoever leads and however the
+/// timing falls: each power loss follows half a second without syncs, and each zone is cut off for
+/// longer than an election takes.
 pub const EARLY_ACKS: &str = include_str!("../../scripts/early_acks.json");
 
 /// Bugs that are found by a script with another purpose.

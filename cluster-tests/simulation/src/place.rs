@@ -1,4 +1,5 @@
-//! What outlives a node's process: its disk and its clock. Starts one process after the other on them.
+//! What outlives a node's process: its disk and its clock. Starts one process after the other on
+//! them.
 //!
 //! Invariant: nothing else outlives a process. Must not know faults.
 
@@ -27,7 +28,8 @@ use super::world::{SeededEntropy, SimulatedClock, SimulatedNet};
 
 /// Shorter than some faults last, so that nodes also come back during their repair.
 const REPAIR_AFTER_SECONDS: u64 = 3;
-/// The window of the load of on-demand streams: shorter than a run, so that shards are also merged again.
+/// The window of the load of on-demand streams: shorter than a run, so that shards are also merged
+/// again.
 const ON_DEMAND_WINDOW_SECONDS: u64 = 10;
 pub(super) const DATA_DIR: &str = "/data";
 /// The reserve of free space on a disk.
@@ -109,7 +111,8 @@ pub(super) struct State {
     /// The process ended with the power.
     pub(super) lost_power: bool,
     pub(super) ended: Option<Ended>,
-    /// Kinds of faults that explain why the node stops itself or does not start. Those of syncs end with the process.
+    /// Kinds of faults that explain why the node stops itself or does not start. Those of syncs end
+    /// with the process.
     pub(super) excuses: BTreeSet<&'static str>,
     /// The node was told to stop, and starts again after so many milliseconds.
     pub(super) back_after_stop: Option<u64>,
@@ -123,7 +126,9 @@ impl Place {
         retention_seconds: Option<u64>,
         disk: WatchedDisk,
     ) -> Place {
-        let (clock, stop, state) = (Arc::default(), Notify::new(), Mutex::default());
+        let clock = Arc::default();
+        let stop = Notify::new();
+        let state = Mutex::default();
         let disks = Mutex::new(Disks { plugged: disk, own: None });
         let (begins_older, metrics) = Default::default();
         Place {
@@ -202,7 +207,8 @@ impl Place {
         disks.own.get_or_insert(plugged);
     }
 
-    /// Puts the node's own disk back, and gives the one that was in its place. Only while no process runs.
+    /// Puts the node's own disk back, and gives the one that was in its place. Only while no
+    /// process runs.
     pub(super) fn plug_own(&self) -> Option<WatchedDisk> {
         let mut disks = self.disks.lock();
         let own = disks.own.take()?;
@@ -241,7 +247,8 @@ impl Place {
         };
         let ended = self.run(life).await;
         self.state.lock().ended = Some(ended);
-        // Its remaining tasks end with the process, which the cluster kills at the end of this step.
+        // Its remaining tasks end with the process, which the cluster kills at the end of this
+        // step.
         std::future::pending::<()>().await;
     }
 

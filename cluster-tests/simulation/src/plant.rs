@@ -80,7 +80,8 @@ mod tests {
     fn one_bug_at_a_time_is_on() {
         use planted::Plant::{AckBeforeFsync, AckBeforeQuorum};
         Plant::switch_on(Some(Plant::Node(AckBeforeQuorum)));
-        assert!(planted::is_on(AckBeforeQuorum) && !planted::is_on(AckBeforeFsync));
+        assert!(planted::is_on(AckBeforeQuorum));
+        assert!(!planted::is_on(AckBeforeFsync));
         assert_eq!(planted::reached(), 1);
         Plant::switch_on(Some(Plant::DisksLie));
         assert!(!planted::is_on(AckBeforeQuorum));

@@ -1,7 +1,9 @@
-//! Readers that stay in one zone, and poll the stream's first shards so often that they meet every change of leader.
+//! Readers that stay in one zone, and poll the stream's first shards so often that they meet every
+//! change of leader.
 //!
 //! A writer that waits for no response makes sure that a new leader acknowledges records at once.
-//! The readers note only the tips that they are told of, and end at a shard's end or a refusal. Must not know faults.
+//! The readers note only the tips that they are told of, and end at a shard's end or a refusal.
+//! Must not know faults.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! The clients of the phase with lasting faults. Each stays on one node, as an SDK does, and uses every service once.
+//! The clients of the phase with lasting faults. Each stays on one node, as an SDK does, and uses
+//! every service once.
 //!
-//! They have their own stream, table and queue, so they add nothing to the history. Must not know faults.
+//! They have their own stream, table and queue, so they add nothing to the history. Must not know
+//! faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,7 +81,8 @@ impl Probes {
     }
 }
 
-/// Creates the stream early, so that its shards have leaders before the last faults come. Then runs the clients.
+/// Creates the stream early, so that its shards have leaders before the last faults come. Then runs
+/// the clients.
 pub(super) async fn run(probes: Arc<Probes>, board: Arc<Board>) -> turmoil::Result {
     board.reached(Phase::Storm).await;
     let _ = Client { node: 0, probes: &probes }.create_stream().await;
@@ -151,9 +154,10 @@ impl Client<'_> {
         let (connection, address) = self.connect().await?;
         let invocation = format!("{}-{operation}-{:?}", self.node, turmoil::sim_elapsed());
         let call = async {
-            match body["TableName"].is_string() {
-                true => dynamodb_over(connection, &address, operation, &body, &invocation).await,
-                false => kinesis_over(connection, &address, operation, &body, None).await,
+            if body["TableName"].is_string() {
+                dynamodb_over(connection, &address, operation, &body, &invocation).await
+            } else {
+                kinesis_over(connection, &address, operation, &body, None).await
             }
         };
         let response = timeout(PATIENCE, call).await.context(operation.to_owned())??;
@@ -168,7 +172,8 @@ impl Client<'_> {
         self.call("CreateStream", json!({ "StreamName": NAME, "StreamModeDetails": mode })).await
     }
 
-    /// Here and below, a creation fails once any client has succeeded with it, so only the later calls count.
+    /// Here and below, a creation fails once any client has succeeded with it, so only the later
+    /// calls count.
     async fn change_tags(&self) -> anyhow::Result<()> {
         let _ = self.create_stream().await;
         let tags = json!({ "StreamName": NAME, "Tags": { name(self.node): "served" } });

@@ -1,7 +1,9 @@
-//! Receivers that compete for the records of a queue, each call at any node, while the queue's stream splits.
+//! Receivers that compete for the records of a queue, each call at any node, while the queue's
+//! stream splits.
 //!
-//! They check that no record returns before its deadline or after its acknowledgment, that counts rise, and that stale
-//! handles change nothing. The run ends only when every record is acknowledged or may have expired. Must not know faults.
+//! They check that no record returns before its deadline or after its acknowledgment, that counts
+//! rise, and that stale handles change nothing. The run ends only when every record is acknowledged
+//! or may have expired. Must not know faults.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -97,7 +99,8 @@ impl Clients {
         Ok(Some(response))
     }
 
-    /// An on-demand stream with two shards soon splits both. Each step is refused until the one before it is complete.
+    /// An on-demand stream with two shards soon splits both. Each step is refused until the one
+    /// before it is complete.
     async fn create(&self) -> Value {
         let dead_letters = json!({ "TargetType": "BUILT_IN", "MaxReceiveCount": RECEIVES_MAX });
         let queue = json!({
@@ -132,7 +135,8 @@ impl Clients {
             let entries = Vec::from_iter((0..=self.below(4)).map(|_| {
                 let data = STANDARD.encode(format!("task-{}", self.records.borrow().len()));
                 let is_poison = self.board.phase() == Phase::Storm && self.below(10) == 0;
-                let (sent, deliveries) = (Instant::now(), BTreeMap::new());
+                let sent = Instant::now();
+                let deliveries = BTreeMap::new();
                 let record =
                     Record { sent, is_stored: false, is_poison, acknowledged: None, deliveries };
                 self.records.borrow_mut().insert(data.clone(), record);
@@ -187,10 +191,11 @@ impl Clients {
             let mut done = Vec::new();
             for it in received {
                 let misbehaves = self.board.phase() == Phase::Storm && self.below(4) == 0;
-                match !is_dead && (misbehaves || self.with(it, |record| record.is_poison)?) {
-                    true if self.below(3) > 0 => self.hide(it).await?,
-                    true => {}
-                    false => done.push(it),
+                let fails = !is_dead && (misbehaves || self.with(it, |record| record.is_poison)?);
+                if !fails {
+                    done.push(it);
+                } else if self.below(3) > 0 {
+                    self.hide(it).await?;
                 }
             }
             self.acknowledge(kind, &done).await?;
@@ -218,9 +223,11 @@ impl Clients {
         })
     }
 
-    /// Changes the visibility with this delivery's handle, and tries the same with that of the one before it.
+    /// Changes the visibility with this delivery's handle, and tries the same with that of the one
+    /// before it.
     async fn hide(&self, received: &Value) -> anyhow::Result<()> {
-        let (count, seconds) = (received["ReceiveCount"].as_u64().unwrap_or(0), self.below(3));
+        let count = received["ReceiveCount"].as_u64().unwrap_or(0);
+        let seconds = self.below(3);
         let until = Instant::now() + Duration::from_secs(seconds);
         let entries = self.with(received, |record| {
             record

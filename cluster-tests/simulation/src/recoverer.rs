@@ -1,4 +1,5 @@
-//! The operator who calls `recover`, and then checks that every stream takes puts and that the readers go on.
+//! The operator who calls `recover`, and then checks that every stream takes puts and that the
+//! readers go on.
 //!
 //! Must not know how nodes are lost or started.
 
@@ -27,7 +28,8 @@ use super::{clients, fan_out, kinesis};
 pub(super) const NAME: &str = "recoverer";
 const PAUSE: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Why a recovery is refused if a move or a deletion has just taken the lost nodes' only common group away.
+/// Why a recovery is refused if a move or a deletion has just taken the lost nodes' only common
+/// group away.
 const NEEDLESS: &str = "nothing needs to be recovered";
 
 /// How far a recovery has come.
@@ -49,8 +51,9 @@ pub(super) struct Call {
     pub(super) survivors: Vec<usize>,
     /// Whether a view has successors for all lost nodes.
     pub(super) is_fenced: bool,
-    /// Whether the operator was told to replace the nodes instead. Until the cluster has noticed their silence, it can
-    /// place a new group on them. It then refuses the replacements, and asks for a recovery after all.
+    /// Whether the operator was told to replace the nodes instead. Until the cluster has noticed
+    /// their silence, it can place a new group on them. It then refuses the replacements, and asks
+    /// for a recovery after all.
     pub(super) is_replacing: bool,
     /// Whether a lost node had newer metadata than all survivors.
     pub(super) may_fall_back: bool,
@@ -68,8 +71,8 @@ async fn reached(board: &Board, stage: Stage) {
     }
 }
 
-/// Runs a client that relies on its own changes of the metadata. It ends when a recovery begins, and a new one follows
-/// afterwards, for which `client` gets `true`.
+/// Runs a client that relies on its own changes of the metadata. It ends when a recovery begins,
+/// and a new one follows afterwards, for which `client` gets `true`.
 pub(super) fn interrupted<F: Future<Output = turmoil::Result>>(
     board: &Arc<Board>,
     client: impl Fn(Arc<Board>, bool) -> F + 'static,
@@ -178,7 +181,8 @@ fn note_outcome(board: &Board, plans: &[RecoverResponse]) -> bool {
     let shards = before.map.shards().iter().filter(|_| plan.metadata_lost_majority);
     let gone: Vec<_> =
         shards.filter(|it| after.all_shards().all(|kept| kept.id != it.id)).collect();
-    let (keys, kept) = (&before.settings.data_keys.all, &after.settings.data_keys.all);
+    let keys = &before.settings.data_keys.all;
+    let kept = &after.settings.data_keys.all;
     let has_lost_key = plan.metadata_lost_majority && keys.iter().any(|key| !kept.contains(key));
     board.count("recoveries", 1);
     board.count(
@@ -205,7 +209,8 @@ fn note_outcome(board: &Board, plans: &[RecoverResponse]) -> bool {
 
 /// Puts a record into each open shard. The resharder does that for the main stream.
 async fn put_to_other_streams(board: &Board) -> anyhow::Result<()> {
-    let (client, view) = (native_client()?, board.recovery().after.clone());
+    let client = native_client()?;
+    let view = board.recovery().after.clone();
     for name in view.streams.keys().filter(|name| **name != board.stream) {
         let stream = match client.describe_stream(name).await {
             Err(tristream_client::Error::StreamNotFound(_)) => continue,
@@ -214,7 +219,8 @@ async fn put_to_other_streams(board: &Board) -> anyhow::Result<()> {
         ensure!(stream.status == StreamStatus::Active, "{name} is {:?}", stream.status);
         for shard in stream.map.open() {
             let partition_key = PartitionKey::new("k").context("not a key")?;
-            let (explicit_hash_key, data) = (Some(shard.range.first), "recovered".into());
+            let explicit_hash_key = Some(shard.range.first);
+            let data = "recovered".into();
             client
                 .put(name, Record { partition_key, explicit_hash_key, origin: None, data })
                 .await?;

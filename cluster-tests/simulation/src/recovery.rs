@@ -1,7 +1,8 @@
-//! The loss of a majority for good: which nodes are lost, which ones take their places, and their return.
+//! The loss of a majority for good: which nodes are lost, which ones take their places, and their
+//! return.
 //!
-//! Invariants: two zones keep a survivor or get an empty node at once; no survivor loses data. Must not know how groups
-//! are rebuilt.
+//! Invariants: two zones keep a survivor or get an empty node at once; no survivor loses data. Must
+//! not know how groups are rebuilt.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,7 +69,8 @@ impl Recovery {
 }
 
 impl Cluster {
-    /// The fault `lost_majority`. It prefers a group that is being moved. Returns whether it has happened.
+    /// The fault `lost_majority`. It prefers a group that is being moved. Returns whether it has
+    /// happened.
     pub(super) fn lose_majority(&mut self, zones: &[usize], waiting: usize) -> bool {
         let is_free = self.recovery.stage == Stage::Whole && self.damaged().next().is_none();
         let Some(lost) = self.choose_lost(zones).filter(|_| is_free) else { return false };
@@ -77,11 +79,12 @@ impl Cluster {
             self.recovery.lost.push((node, id, self.places[node].disk().snapshot()));
             self.growth.standings[node] = Standing::Absent;
             self.swap_disk(node, SimulatedDisk::new(), 0);
-            // A process that was started in this very step does not run yet, so the power loss has missed it.
+            // A process that was started in this very step does not run yet, so the power loss has
+            // missed it.
             self.sim.crash(name(node));
         }
-        (self.recovery.stage, self.recovery.survivors) =
-            (Stage::Lost, self.growth.present().collect());
+        self.recovery.stage = Stage::Lost;
+        self.recovery.survivors = self.growth.present().collect();
         if self.growth.is_on() {
             // The settings of an empty node must name a survivor.
             serve(self.recovery.survivors.clone());
@@ -140,7 +143,8 @@ impl Cluster {
         match (self.recovery.stage, call.stage) {
             (Stage::Lost, Stage::Whole) => {
                 call.lost = lost.iter().map(|it| name(it.0).to_owned()).collect();
-                (call.stage, call.survivors) = (Stage::Lost, survivors.clone());
+                call.stage = Stage::Lost;
+                call.survivors = survivors.clone();
             }
             (Stage::Lost, Stage::Confirmed) => {
                 call.may_fall_back = newest.applied < self.recovery.view.applied;
@@ -174,8 +178,8 @@ impl Cluster {
         self.recovery.stage = call.stage;
     }
 
-    /// Notes which survivors have a replica of each shard. Others may have discarded their copies, and so may a
-    /// node to which its former replica is returning.
+    /// Notes which survivors have a replica of each shard. Others may have discarded their copies,
+    /// and so may a node to which its former replica is returning.
     fn note_keepers(&self, board: &Board) {
         let Recovery { view, listed, survivors, .. } = &self.recovery;
         let keepers = |shard: &Shard| {
@@ -211,9 +215,10 @@ impl Cluster {
                 continue;
             };
             self.sim.crash(host.as_str());
-            match reason.contains("was replaced by") || reason.contains("was removed") {
-                true => self.count("lost_nodes_refused", 1),
-                false => self.violate(format!("{host} stopped itself: {reason}")),
+            if reason.contains("was replaced by") || reason.contains("was removed") {
+                self.count("lost_nodes_refused", 1)
+            } else {
+                self.violate(format!("{host} stopped itself: {reason}"))
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Lost, old, damaged and copied disks, and the operator who deals with them as the manual says.
 //!
-//! Invariants: one node at a time loses its memory, and only while no other one has damaged bits, so no group loses a
-//! disk that it needs; a process runs on an outdated copy only while every running peer knows that it is outdated. Must
-//! not know how replicas are moved.
+//! Invariants: one node at a time loses its memory, and only while no other one has damaged bits,
+//! so no group loses a disk that it needs; a process runs on an outdated copy only while every
+//! running peer knows that it is outdated. Must not know how replicas are moved.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use super::names::{AZS, id_of, name};
 use super::place::{Ended, Flags, Place};
 use super::watched::WatchedDisk;
 
-/// A node is admitted only once the others run the new program. The operator restarts them within this time.
+/// A node is admitted only once the others run the new program. The operator restarts them within
+/// this time.
 const UPGRADE_MAX_MS: u64 = 8_000;
 /// The reasons for which a second copy may stop.
 const REFUSALS: [&str; 4] = ["is a copy", "is stale", "was replaced by", "was removed"];
@@ -113,12 +114,14 @@ impl Cluster {
         if can_spare {
             self.swap_disk(node, SimulatedDisk::new(), back_after);
             *self.places[node].flags.lock() = Flags { join: true, rejoin: None };
-            (self.replacement.node, self.replacement.stage) = (node, Stage::Joining);
+            self.replacement.node = node;
+            self.replacement.stage = Stage::Joining;
         }
         can_spare
     }
 
-    /// The fault `damaged_file`. The node must have opened its log, which repairs an earlier damage to its watermark.
+    /// The fault `damaged_file`. The node must have opened its log, which repairs an earlier damage
+    /// to its watermark.
     pub(super) fn damage_file(
         &mut self,
         node: usize,
@@ -130,9 +133,10 @@ impl Cluster {
         let Some((id, _)) = self.places[node].window().mark().filter(|_| is_free) else {
             return false;
         };
-        match loses_power {
-            true => self.power_loss(&[(node, back_after)]),
-            false => self.process_crash(node, back_after),
+        if loses_power {
+            self.power_loss(&[(node, back_after)])
+        } else {
+            self.process_crash(node, back_after)
         };
         let disk = self.places[node].disk();
         let Some(disk) = damage::damaged_copy(&disk, (file, harm), loses_power, &mut self.random)
@@ -141,7 +145,8 @@ impl Cluster {
         };
         self.swap_disk(node, disk, back_after);
         self.count(&format!("damaged_{}", serde_json::json!(file).as_str().unwrap_or_default()), 1);
-        (self.replacement.node, self.replacement.stage) = (node, Stage::Damaged(id, file));
+        self.replacement.node = node;
+        self.replacement.stage = Stage::Damaged(id, file);
         true
     }
 
@@ -191,15 +196,16 @@ impl Cluster {
     pub(super) fn copy_to_restore(&mut self, node: usize, age: u64, back_after: u64) {
         let is_free = self.replacement.node().is_none() && self.can_spare(node);
         if let Some(copy) = self.snapshot(node).filter(|_| is_free) {
-            (self.replacement.node, self.replacement.stage) =
-                (node, Stage::Copied(copy, back_after));
+            self.replacement.node = node;
+            self.replacement.stage = Stage::Copied(copy, back_after);
             self.after(age, Undo::Restore);
         }
     }
 
     pub(super) fn restore(&mut self) {
         let Stage::Copied(copy, back_after) = &self.replacement.stage else { return };
-        let (copy, back_after) = (copy.clone(), *back_after);
+        let copy = copy.clone();
+        let back_after = *back_after;
         tracing::info!(node = copy.node, block = copy.block, "restoring an old copy");
         self.swap_disk(copy.node, copy.disk.clone(), back_after);
         self.count("fault_old_disk", 1);
@@ -243,7 +249,8 @@ impl Cluster {
         self.replacement.twin = Some(Twin { of, running: Some((host, place)) });
     }
 
-    /// Whether each peer that could talk to a process on this copy remembers more of its node, or its replacement.
+    /// Whether each peer that could talk to a process on this copy remembers more of its node, or
+    /// its replacement.
     fn is_known_as_outdated(&self, &Snapshot { node, id, block, .. }: &Snapshot) -> bool {
         let mut peers = self.others(node).map(|peer| self.places[peer].window());
         peers.all(|peer| {
@@ -277,16 +284,18 @@ impl Cluster {
         let Some(Twin { of, running: Some((host, place)) }) = &self.replacement.twin else {
             return;
         };
-        let (ended, original) = (place.state.lock().ended.take(), name(of.node));
+        let ended = place.state.lock().ended.take();
+        let original = name(of.node);
         if ended.is_none() && self.is_known_as_outdated(of) {
             return;
         }
         self.sim.crash(host.as_str());
         self.replacement.twin = None;
         if let Some(Ended::Failed(reason) | Ended::NotStarted(reason)) = ended {
-            match REFUSALS.iter().any(|words| reason.contains(words)) {
-                true => self.count("second_copies_refused", 1),
-                false => self.violate(format!("the copy of {original} stopped itself: {reason}")),
+            if REFUSALS.iter().any(|words| reason.contains(words)) {
+                self.count("second_copies_refused", 1)
+            } else {
+                self.violate(format!("the copy of {original} stopped itself: {reason}"))
             }
         }
     }

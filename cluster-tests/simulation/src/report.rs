@@ -34,7 +34,8 @@ pub struct Report {
     pub losses: Option<Losses>,
 }
 
-/// Events that a sweep must show, besides a fault of each kind and a crash at each step of a reshard.
+/// Events that a sweep must show, besides a fault of each kind and a crash at each step of a
+/// reshard.
 const MUST_HAPPEN: [&str; 77] = [
     "nodes_served_during_faults",
     "acked_records",
@@ -195,12 +196,11 @@ impl fmt::Display for Sum {
             writeln!(f, "  {what:<32} {count}")?;
         }
         let count = |what: &str| self.coverage.get(what).copied().unwrap_or_default();
-        let (lost, kept, torn) = (
-            count("everywhere_writes_lost"),
-            count("everywhere_writes_kept"),
-            count("everywhere_writes_torn"),
-        );
-        let (acked, faults) = (self.median_acked_puts, self.median_faults);
+        let lost = count("everywhere_writes_lost");
+        let kept = count("everywhere_writes_kept");
+        let torn = count("everywhere_writes_torn");
+        let acked = self.median_acked_puts;
+        let faults = self.median_faults;
         writeln!(f, "{} seeds had an archive", count("archive_seeds"))?;
         writeln!(f, "the median seed has {acked} acked puts and {faults} faults")?;
         writeln!(

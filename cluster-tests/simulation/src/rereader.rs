@@ -1,4 +1,5 @@
-//! Reads shards from their beginning again and again while faults come, because other readers rarely need the archive then.
+//! Reads shards from their beginning again and again while faults come, because other readers
+//! rarely need the archive then.
 //!
 //! Must not know faults.
 
@@ -34,7 +35,8 @@ pub(super) async fn run(
             _ => None,
         };
         let shard = board.with_history(|it| it.events().filter_map(acked).choose(&mut random));
-        let (shard, mut records) = (shard.unwrap_or(0), Vec::new());
+        let shard = shard.unwrap_or(0);
+        let mut records = Vec::new();
         let node = board.holder(shard.into(), random.random_range(0..3));
         let read = async {
             let from = WireFrom::TrimHorizon(true);
@@ -52,7 +54,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// An acknowledged record before the last of `records` that they lack, unless it may have expired or been lost.
+/// An acknowledged record before the last of `records` that they lack, unless it may have expired
+/// or been lost.
 fn skipped(history: &History, records: &[Stored]) -> Option<Position> {
     let last =
         &records.last().filter(|_| !history.expires() && history.recovery.is_none())?.position;

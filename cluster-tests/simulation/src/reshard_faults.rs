@@ -1,7 +1,7 @@
 //! The steps and victims of a crash in a reshard, and the reshards and crashes that a seed draws.
 //!
-//! Pure. Invariant: it has random numbers of its own, so the other faults of a seed do not depend on it. Must not know
-//! how a fault is carried out.
+//! Pure. Invariant: it has random numbers of its own, so the other faults of a seed do not depend
+//! on it. Must not know how a fault is carried out.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -57,13 +57,14 @@ pub enum ReshardVictim {
     ChildLeader,
 }
 
-/// One seed of two requests up to three reshards, most of them with a crash. Splits and merges alternate, so that the
-/// stream stays small.
+/// One seed of two requests up to three reshards, most of them with a crash. Splits and merges
+/// alternate, so that the stream stays small.
 pub(super) fn draw(seed: u64, span_ms: u64) -> Vec<Event> {
     use ReshardVictim::*;
     let random = &mut SmallRng::seed_from_u64(seed ^ 0x5b17);
     let rounds = if random.random() { random.random_range(1..=3) } else { 0 };
-    let (part, mut events) = ((span_ms / 4).max(1), Vec::new());
+    let part = (span_ms / 4).max(1);
+    let mut events = Vec::new();
     for round in 0..rounds {
         let at = round * part + random.random_range(0..part);
         let crash = Fault::CrashInReshard {

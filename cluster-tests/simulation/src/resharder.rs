@@ -1,5 +1,6 @@
-//! Splits and merges shards under load, or lets the load decide, and asks any node as an AWS client does. Once faults
-//! are over it shows that a reshard completes and that every open shard accepts a put.
+//! Splits and merges shards under load, or lets the load decide, and asks any node as an AWS client
+//! does. Once faults are over it shows that a reshard completes and that every open shard accepts a
+//! put.
 //!
 //! Must not know faults.
 
@@ -166,8 +167,9 @@ fn draw(random: &mut SmallRng, open: &[Open]) -> (&'static str, Value) {
     ("UpdateShardCount", body)
 }
 
-/// Makes the stream on-demand until it has one more shard than `before`, and then provisioned again. An on-demand
-/// stream has at least 4 shards, so in the calm this must happen. Gives `false` if the change was refused.
+/// Makes the stream on-demand until it has one more shard than `before`, and then provisioned
+/// again. An on-demand stream has at least 4 shards, so in the calm this must happen. Gives `false`
+/// if the change was refused.
 async fn ride(random: &mut SmallRng, board: &Board, before: usize) -> anyhow::Result<bool> {
     board.resharder_waits_for("a stream on demand");
     if !set_mode(random, board, "ON_DEMAND").await? {
@@ -219,7 +221,8 @@ async fn active(random: &mut SmallRng, board: &Board) -> anyhow::Result<()> {
     }
 }
 
-/// Puts a record into every open shard. Begins again if a delayed change moves the ranges meanwhile.
+/// Puts a record into every open shard. Begins again if a delayed change moves the ranges
+/// meanwhile.
 async fn probe(random: &mut SmallRng, board: &Board) -> anyhow::Result<()> {
     'anew: loop {
         for shard in listed(random, board).await? {

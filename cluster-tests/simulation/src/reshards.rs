@@ -1,7 +1,8 @@
-//! Carries out the events `split` and `merge`, and finds the leaders that a crash in a reshard hits.
+//! Carries out the events `split` and `merge`, and finds the leaders that a crash in a reshard
+//! hits.
 //!
-//! Invariant: a request leaves the queue when the metadata shows that it has begun or cannot begin, so a lost response
-//! neither drops nor repeats it. Must not know how a reshard goes on.
+//! Invariant: a request leaves the queue when the metadata shows that it has begun or cannot begin,
+//! so a lost response neither drops nor repeats it. Must not know how a reshard goes on.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ pub(super) struct Requests {
 pub(super) struct Reshards {
     /// The newest view that any node has had.
     view: Arc<View>,
-    /// The first parent and child of the newest reshard of any stream. They are kept after its publication.
+    /// The first parent and child of the newest reshard of any stream. They are kept after its
+    /// publication.
     pub(super) parent: Option<Shard>,
     pub(super) child: Option<Shard>,
 }
@@ -95,8 +97,8 @@ impl Cluster {
         queue.pop_front();
     }
 
-    /// The node that leads a shard in the newest term. Without one it is the first running replica, since a new shard
-    /// prefers that one as its leader.
+    /// The node that leads a shard in the newest term. Without one it is the first running replica,
+    /// since a new shard prefers that one as its leader.
     pub(super) fn leader_of(&self, shard: &Shard) -> Option<usize> {
         let leaders = (0..self.places.len()).filter(|node| self.runs(*node)).filter_map(|node| {
             let replicas = self.places[node].window().replicas();
@@ -118,7 +120,8 @@ impl Reshards {
             Some((stream.map.get(*reshard.parents.first()?)?, reshard.children.first()?))
         });
         if let Some((parent, child)) = under_way.max_by_key(|(_, child)| child.group) {
-            (self.parent, self.child) = (Some(parent.clone()), Some(child.clone()));
+            self.parent = Some(parent.clone());
+            self.child = Some(child.clone());
         }
         self.view = view;
     }

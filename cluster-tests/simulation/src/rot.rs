@@ -1,4 +1,5 @@
-//! Which bits of a node's log may flip: those of entries in segments with a complete footer, and those of footers.
+//! Which bits of a node's log may flip: those of entries in segments with a complete footer, and
+//! those of footers.
 //!
 //! | bits of | flip | because |
 //! |---|---|---|
@@ -9,7 +10,8 @@
 //! | segments without a footer | no | the same; and a node cuts damage at the very end as a torn write |
 //! | segments with part of a footer, after a power loss | no | a node rebuilds the footer from the blocks and their heads |
 //!
-//! Follows the format of footers in the node's `log/segment/footer.rs`. Pure. Must not know which node is damaged, or when.
+//! Follows the format of footers in the node's `log/segment/footer.rs`. Pure. Must not know which
+//! node is damaged, or when.
 
 use std::ops::Range;
 
@@ -93,7 +95,8 @@ mod tests {
 
     const SALT: u32 = 9;
 
-    /// One block of an entry of 5,000 bytes and a vote, and a footer of a group, a mark and an entry.
+    /// One block of an entry of 5,000 bytes and a vote, and a footer of a group, a mark and an
+    /// entry.
     fn segment() -> Vec<u8> {
         let mut bytes = vec![0; 6 * ALIGN];
         let block = ALIGN;
@@ -136,7 +139,8 @@ mod tests {
         assert_eq!(rottable(7, &segment()), expected);
     }
 
-    /// A flipped length or offset would name bytes of the footer, or of another block's header, as a payload.
+    /// A flipped length or offset would name bytes of the footer, or of another block's header, as
+    /// a payload.
     #[test]
     fn an_entry_whose_head_has_rotted_is_spared() {
         for bit in 0..HEAD * 8 {

@@ -1,4 +1,5 @@
-//! One run: faults come, some of them last while the cluster must serve, all of them end, and the cluster must recover.
+//! One run: faults come, some of them last while the cluster must serve, all of them end, and the
+//! cluster must recover.
 //!
 //! Must not know how a verdict is shown.
 
@@ -115,7 +116,8 @@ impl Settings {
         self.script.iter().any(|event| matches!(event.fault, Fault::LostMajority { .. }))
     }
 
-    /// Whether the run has the phase with lasting faults. Other planted bugs and lost records would only confuse it.
+    /// Whether the run has the phase with lasting faults. Other planted bugs and lost records would
+    /// only confuse it.
     fn checks_availability(&self) -> bool {
         use planted::Plant::{BacklogBlocks, NoRelay, ProgressUnchecked};
         let sought = [NoRelay, ProgressUnchecked, BacklogBlocks].map(Plant::Node);
@@ -124,7 +126,8 @@ impl Settings {
         self.workloads.contains(&Workload::Availability) && is_sound && !self.recovers()
     }
 
-    /// Whether the run must be a behavior of the model of resharding, which assumes that Raft loses nothing.
+    /// Whether the run must be a behavior of the model of resharding, which assumes that Raft loses
+    /// nothing.
     fn follows_the_model(&self) -> bool {
         let is_modeled =
             |plant| tristream_model::PLANTED.iter().any(|it| Plant::Node(it.plant) == plant);
@@ -152,14 +155,16 @@ pub fn retention_seconds(seed: u64) -> Option<u64> {
 /// The nodes of a seed that run an older program until they restart: some in one seed of three.
 pub fn older_nodes(seed: u64) -> Vec<usize> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x01de);
-    match random.random_ratio(1, 3) {
-        true => (0..AZS.len()).filter(|_| random.random()).collect(),
-        false => Vec::new(),
+    if random.random_ratio(1, 3) {
+        (0..AZS.len()).filter(|_| random.random()).collect()
+    } else {
+        Vec::new()
     }
 }
 
-/// The clients of a seed besides those of streams: a table, lost responses and the check of availability in every seed, a
-/// consumer group and a queue each in one of two, encryption in one of three, and a flood in a few.
+/// The clients of a seed besides those of streams: a table, lost responses and the check of
+/// availability in every seed, a consumer group and a queue each in one of two, encryption in one
+/// of three, and a flood in a few.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
@@ -228,7 +233,8 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let probes = settings.checks_availability().then(Arc::<Probes>::default);
     clients.extend(probes.clone().map(|it| probes::run(it, board.clone()).boxed_local()));
     cluster.add_clients(clients);
-    let (mut violations, mut fault_notes) = (Vec::new(), Vec::new());
+    let mut violations = Vec::new();
+    let mut fault_notes = Vec::new();
     if let Err(error) = phases(settings, &mut cluster, &board, probes.as_deref(), &mut fault_notes)
     {
         violations.push(error);
@@ -358,7 +364,8 @@ fn phases(
             }
             let fault = cluster.aim(event.fault.clone());
             let after = board.with_history(|history| history.events().len());
-            let (at, what) = (Duration::from_millis(cluster.now()), format!("{fault:?}"));
+            let at = Duration::from_millis(cluster.now());
+            let what = format!("{fault:?}");
             fault_notes.push(FaultNote { after, at, what });
             if let Fault::ClockJumpEverywhere { .. } = event.fault {
                 board.clocks_are_set();
@@ -415,7 +422,8 @@ fn phases(
     Ok(())
 }
 
-/// Waits until nothing is `missing`, and notes how long that took. Gives whether it happened in time.
+/// Waits until nothing is `missing`, and notes how long that took. Gives whether it happened in
+/// time.
 fn hope(
     cluster: &mut Cluster,
     board: &Board,
@@ -425,7 +433,8 @@ fn hope(
 ) -> Result<bool, String> {
     let begun = cluster.now();
     until(cluster, most_ms, board, |cluster| missing(cluster).is_none())?;
-    let (within, took) = (Duration::from_millis(most_ms), cluster.now() - begun);
+    let within = Duration::from_millis(most_ms);
+    let took = cluster.now() - begun;
     let took = missing(cluster).map_or(Ok(Duration::from_millis(took)), Err);
     let came = took.is_ok();
     board.note_hope(Hope { what, within, took });
@@ -482,15 +491,17 @@ fn verdicts(history: &History) -> Vec<Verdict> {
 /// Whether the promise was broken, or the run does not show it and should.
 fn is_violation(verdict: &Verdict) -> bool {
     match verdict.promise {
-        // Why there was no calm is reported elsewhere. Faults may keep every iterator from working in one seed, so only
-        // a sweep must show some.
+        // Why there was no calm is reported elsewhere. Faults may keep every iterator from working
+        // in one seed, so only a sweep must show some.
         "heals_when_calm" | "three_copies_again" | "iterators_begin_as_asked" => verdict.broken > 0,
-        // Not every run has these clients. Where it has, `heals_when_calm` requires that they are served.
+        // Not every run has these clients. Where it has, `heals_when_calm` requires that they are
+        // served.
         "tables_are_linearizable"
         | "groups_deliver_in_order"
         | "batches_repeat_whole"
         | "old_epochs_are_fenced" => verdict.broken > 0,
-        // In one seed, faults and expiry may leave only vacuous checks. A promise without any check was not judged.
+        // In one seed, faults and expiry may leave only vacuous checks. A promise without any check
+        // was not judged.
         _ => verdict.broken > 0 || verdict.checked + verdict.vacuous == 0,
     }
 }

@@ -44,7 +44,8 @@ pub struct Script {
     /// How many nodes the cluster has when the faults begin; none: three.
     #[serde(default)]
     pub nodes: Option<usize>,
-    /// How many shards the main stream begins with. If it is set, only the events reshard while faults come.
+    /// How many shards the main stream begins with. If it is set, only the events reshard while
+    /// faults come.
     #[serde(default)]
     pub shards: Option<NonZeroU32>,
     /// The nodes that run an older program until they restart.
@@ -90,7 +91,8 @@ pub enum Workload {
     Availability,
     /// Producers that lose responses, and so retry calls that are stored.
     LostResponses,
-    /// A producer that fills the queue of a shard once, and meanwhile retries a call that is stored.
+    /// A producer that fills the queue of a shard once, and meanwhile retries a call that is
+    /// stored.
     Flood,
     /// Readers that poll the tip of each shard in each zone, all the time.
     Pollers,
@@ -147,9 +149,10 @@ impl Script {
         }
         let events = self.events.iter().map(serde_json::to_string);
         let events = events.collect::<Result<Vec<_>, _>>()?;
-        let _ = match events.is_empty() {
-            true => write!(text, "  \"events\": []\n}}\n"),
-            false => write!(text, "  \"events\": [\n    {}\n  ]\n}}\n", events.join(",\n    ")),
+        let _ = if events.is_empty() {
+            write!(text, "  \"events\": []\n}}\n")
+        } else {
+            write!(text, "  \"events\": [\n    {}\n  ]\n}}\n", events.join(",\n    "))
         };
         Ok(text)
     }

@@ -1,6 +1,8 @@
-//! One put as an AWS SDK makes it: each attempt goes to any node, with the call's invocation ID and its own number.
+//! One put as an AWS SDK makes it: each attempt goes to any node, with the call's invocation ID and
+//! its own number.
 //!
-//! Invariant: the history gets only the last response of a call, which is all that an application sees. Must not know faults.
+//! Invariant: the history gets only the last response of a call, which is all that an application
+//! sees. Must not know faults.
 
 use std::time::Duration;
 
@@ -92,7 +94,8 @@ impl<'a> SdkCall<'a> {
         self.attempts < self.attempts_max
     }
 
-    /// Makes the next attempt. If an SDK would retry it, returns the pause that the node has asked for.
+    /// Makes the next attempt. If an SDK would retry it, returns the pause that the node has asked
+    /// for.
     pub(super) async fn attempt(&mut self, zone: usize) -> anyhow::Result<Option<Duration>> {
         self.attempts += 1;
         if self.attempts > 1 {
@@ -118,7 +121,8 @@ impl<'a> SdkCall<'a> {
         Ok(is_retried.then(|| Duration::from_millis(RETRY_AFTER_MAX_MS.min(pause_ms))))
     }
 
-    /// Notes the outcomes of the latest attempt as those of the call, and returns its last sequence number.
+    /// Notes the outcomes of the latest attempt as those of the call, and returns its last sequence
+    /// number.
     pub(super) fn end(self) -> Option<SequenceNumber> {
         let last = self.outcomes.iter().rev().find_map(|outcome| match outcome {
             Outcome::Acked(position) => Some(position.number.clone()),
@@ -152,7 +156,8 @@ impl<'a> SdkCall<'a> {
     }
 }
 
-/// The outcome of a call whose last attempt has failed as a whole. `may_be_stored` is about the earlier attempts.
+/// The outcome of a call whose last attempt has failed as a whole. `may_be_stored` is about the
+/// earlier attempts.
 fn failure(response: &Result<Answer, Silence>, may_be_stored: bool) -> anyhow::Result<Outcome> {
     let (nothing_stored, why) = match response {
         Err(Silence::NotConnected) => (!may_be_stored, "no connection".to_owned()),

@@ -1,4 +1,5 @@
-//! Producers that use the Kinesis API. Some of them lose responses, so that nodes get retries of calls that are stored.
+//! Producers that use the Kinesis API. Some of them lose responses, so that nodes get retries of
+//! calls that are stored.
 //!
 //! Must not know faults.
 
@@ -23,13 +24,15 @@ const ATTEMPTS: u32 = 3;
 const FLOOD_RECORDS: usize = 9;
 const FLOOD_RECORD_BYTES: usize = 1_000_000;
 
-/// Puts records until the audit. All producers but number 0 lose most responses, except that of a call's last attempt.
+/// Puts records until the audit. All producers but number 0 lose most responses, except that of a
+/// call's last attempt.
 pub(super) async fn producer(number: u64, seed: u64, board: Arc<Board>) -> turmoil::Result {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x4b69 ^ number << 32);
     let is_lossy = number > 0;
     let name = if is_lossy { format!("lossy-{number}") } else { "http".to_owned() };
     board.reached(Phase::Storm).await;
-    let (mut made, mut last) = (0, None);
+    let mut made = 0;
+    let mut last = None;
     while board.phase() < Phase::Audit {
         let batch = board.send_batch(&name, &mut made, &mut random, BATCH_MAX);
         let attempts = if is_lossy { random.random_range(2..=ATTEMPTS) } else { ATTEMPTS };
@@ -46,14 +49,16 @@ pub(super) async fn producer(number: u64, seed: u64, board: Arc<Board>) -> turmo
     Ok(())
 }
 
-/// Loses the response to one large call, and retries it while further calls fill the queue of its shard.
+/// Loses the response to one large call, and retries it while further calls fill the queue of its
+/// shard.
 pub(super) async fn flood(seed: u64, board: Arc<Board>) -> turmoil::Result {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xf100d);
     board.reached(Phase::Storm).await;
     let zone = random.random_range(0..3);
     let mut large_call = |number: usize, attempts| {
         let record = |at| {
-            let (key, padding) = ("flood".to_owned(), "x".repeat(FLOOD_RECORD_BYTES));
+            let key = "flood".to_owned();
+            let padding = "x".repeat(FLOOD_RECORD_BYTES);
             let data = bytes::Bytes::from(format!("flood-{number}-{at} {padding}"));
             board.change_history(|history| {
                 let id = history.intend(Some(key.clone()), data.clone());

@@ -1,11 +1,13 @@
-//! Finds the faults that a failure needs: leaves out every fault without which the same promise still breaks.
+//! Finds the faults that a failure needs: leaves out every fault without which the same promise
+//! still breaks.
 //!
-//! Pure. Invariant: the faults that remain were seen to break it, unless none was left out. Must not know how a run
-//! goes.
+//! Pure. Invariant: the faults that remain were seen to break it, unless none was left out. Must
+//! not know how a run goes.
 
 use std::collections::BTreeSet;
 
-/// A part of the message with which openraft stops a node that becomes the leader of a term that is already in its log.
+/// A part of the message with which openraft stops a node that becomes the leader of a term that is
+/// already in its log.
 const TERM_LED_TWICE: &str = "must be greater than the leader id of last_log_id";
 
 /// The name of what a violation breaks: a promise, or another end of a run.
@@ -34,8 +36,8 @@ pub fn broken(violations: &[String]) -> BTreeSet<String> {
     violations.iter().map(|violation| word(violation).to_owned()).collect()
 }
 
-/// Leaves out of `0..len` as much as possible while `still_breaks` is true, with at most `tries` calls: first all, then
-/// halves, quarters, and so on to single ones.
+/// Leaves out of `0..len` as much as possible while `still_breaks` is true, with at most `tries`
+/// calls: first all, then halves, quarters, and so on to single ones.
 ///
 /// # Errors
 /// Those of `still_breaks`.
@@ -56,10 +58,7 @@ pub fn shrink<E>(
             tries -= 1;
             let end = (at + piece).min(kept.len());
             let rest = [&kept[..at], &kept[end..]].concat();
-            match still_breaks(&rest)? {
-                true => (kept, shrunk) = (rest, true),
-                false => at = end,
-            }
+            if still_breaks(&rest)? { (kept, shrunk) = (rest, true) } else { at = end }
         }
         // Single ones again and again, until each is needed.
         if piece > 1 || !shrunk {
@@ -107,7 +106,8 @@ mod tests {
     fn tries_are_bounded_and_what_is_left_still_breaks() {
         let (kept, asked) = left(64, 5, &[9]);
         assert_eq!(asked, 5);
-        assert!(kept.contains(&9) && kept.len() < 64, "{kept:?}");
+        assert!(kept.contains(&9), "{kept:?}");
+        assert!(kept.len() < 64, "{kept:?}");
         assert_eq!(left(4, 0, &[1]), (vec![0, 1, 2, 3], 0));
     }
 

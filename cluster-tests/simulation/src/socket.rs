@@ -1,8 +1,8 @@
 //! A simulated TCP connection on a link that may have a bandwidth, or pass only small packets.
 //!
-//! Bytes that cannot leave at once wait in a send buffer, and a full buffer blocks the writer. The connections of a link
-//! take turns packet by packet. Invariant: bytes leave in order, and on a link without limits they leave at once. Must not
-//! know why a link has its limits.
+//! Bytes that cannot leave at once wait in a send buffer, and a full buffer blocks the writer. The
+//! connections of a link take turns packet by packet. Invariant: bytes leave in order, and on a
+//! link without limits they leave at once. Must not know why a link has its limits.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,7 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 use turmoil::net::TcpStream;
 
-/// The size of the send buffer, as a node sets it. Like Linux, it wakes a writer when it is half empty.
+/// The size of the send buffer, as a node sets it. Like Linux, it wakes a writer when it is half
+/// empty.
 const UNSENT_BYTES_MAX: usize = 128 << 10;
 const PACKET_BYTES_MIN: u64 = 1_500;
 /// Packets of a wider link take this long, because each of them costs CPU time.
@@ -56,7 +57,8 @@ pub(super) fn limit(direction: Direction, kbits: Option<u64>, bytes_max: Option<
 }
 
 impl Link {
-    /// How many of the `unsent` bytes leave next, and after what time. None do if they are too many for the link.
+    /// How many of the `unsent` bytes leave next, and after what time. None do if they are too many
+    /// for the link.
     fn take_turn(&mut self, unsent: usize) -> (usize, Duration) {
         if self.bytes_max.is_some_and(|most| unsent > most) {
             return (0, RETRANSMISSION_TIME);
@@ -99,7 +101,8 @@ impl Socket {
     }
 }
 
-/// Sends the buffer. That goes on after the socket was closed, unless the connection hangs or the peer sends something.
+/// Sends the buffer. That goes on after the socket was closed, unless the connection hangs or the
+/// peer sends something.
 async fn drain(direction: Direction, shared: Arc<Mutex<Shared>>) {
     let mut is_abandoned = false;
     loop {
@@ -124,7 +127,8 @@ async fn drain(direction: Direction, shared: Arc<Mutex<Shared>>) {
 
 impl Shared {
     fn has_input(&mut self) -> bool {
-        let (mut cx, mut byte) = (Context::from_waker(Waker::noop()), [0]);
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut byte = [0];
         matches!(self.stream.poll_peek(&mut cx, &mut ReadBuf::new(&mut byte)), Poll::Ready(Ok(1)))
     }
 
@@ -192,9 +196,10 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.shared.lock();
         state.is_shut_down = true;
-        match state.unsent.is_empty() {
-            true => Pin::new(&mut state.stream).poll_shutdown(cx),
-            false => Poll::Ready(Ok(())),
+        if state.unsent.is_empty() {
+            Pin::new(&mut state.stream).poll_shutdown(cx)
+        } else {
+            Poll::Ready(Ok(()))
         }
     }
 }
@@ -217,7 +222,8 @@ mod tests {
         sim.host("server", || async {
             let listener = TcpListener::bind("0.0.0.0:1").await?;
             loop {
-                let (mut stream, mut input) = (listener.accept().await?.0, Vec::new());
+                let mut stream = listener.accept().await?.0;
+                let mut input = Vec::new();
                 tokio::spawn(async move {
                     stream.read_to_end(&mut input).await?;
                     stream.write_all(&input).await
@@ -239,7 +245,8 @@ mod tests {
     async fn echo(bytes: usize) -> (u128, u128) {
         let mut socket = Socket::new(TcpStream::connect("server:1").await.unwrap()).unwrap();
         let data: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
-        let (start, mut back) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut back = Vec::new();
         let tenths = || (start.elapsed().as_millis() + 50) / 100;
         socket.write_all(&data).await.unwrap();
         let written = tenths();

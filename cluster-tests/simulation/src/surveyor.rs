@@ -1,6 +1,6 @@
-//! Asks every node for its list of shards again and again. Closed shards expire like records, and their ranges and
-//! parents must be known when their records are judged. A node that lags may never show a shard that opened and expired
-//! meanwhile, so all nodes are asked.
+//! Asks every node for its list of shards again and again. Closed shards expire like records, and
+//! their ranges and parents must be known when their records are judged. A node that lags may never
+//! show a shard that opened and expired meanwhile, so all nodes are asked.
 //!
 //! Must not know faults.
 

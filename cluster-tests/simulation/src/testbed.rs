@@ -33,7 +33,8 @@ pub(super) async fn subscribe_at(
     shard_index: u32,
     from: WireFrom,
 ) -> anyhow::Result<Subscription> {
-    let (stream, from) = (board.stream.to_string(), Some(from));
+    let stream = board.stream.to_string();
+    let from = Some(from);
     subscribe(node, SubscribeRequest { stream, shard_index, from }).await
 }
 

@@ -1,4 +1,5 @@
-//! Hashes everything that a run logs: two runs are equal if and only if their hashes at debug level are.
+//! Hashes everything that a run logs: two runs are equal if and only if their hashes at debug level
+//! are.
 //!
 //! Must not know what is logged.
 

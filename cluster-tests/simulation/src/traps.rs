@@ -1,6 +1,7 @@
 //! Crashes at the failpoints of a move or a reshard.
 //!
-//! Invariant: the driver stays at the failpoint until the victim has lost power. Must not know how either goes on.
+//! Invariant: the driver stays at the failpoint until the victim has lost power. Must not know how
+//! either goes on.
 
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ pub(super) enum Aim {
     Reshard(ReshardStep, ReshardVictim),
 }
 
-/// The failpoints of one node's processes. All nodes have the same traps, since any may be the driver.
+/// The failpoints of one node's processes. All nodes have the same traps, since any may be the
+/// driver.
 #[derive(Default)]
 pub(super) struct Traps {
     set: Mutex<Vec<Trap>>,

@@ -1,7 +1,8 @@
-//! Changes the settings of the main stream during a run: retention, largest record, tags and consumers.
+//! Changes the settings of the main stream during a run: retention, largest record, tags and
+//! consumers.
 //!
-//! Invariant: the board always knows the shortest retention that may be in force, also after a change whose outcome is
-//! unknown. Must not know faults.
+//! Invariant: the board always knows the shortest retention that may be in force, also after a
+//! change whose outcome is unknown. Must not know faults.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,9 +70,10 @@ async fn retain(
     periods: &mut Periods,
 ) -> anyhow::Result<Fate> {
     let hours = HOURS[random.random_range(0..HOURS.len())];
-    let operation = match hours > periods.acked {
-        true => "IncreaseStreamRetentionPeriod",
-        false => "DecreaseStreamRetentionPeriod",
+    let operation = if hours > periods.acked {
+        "IncreaseStreamRetentionPeriod"
+    } else {
+        "DecreaseStreamRetentionPeriod"
     };
     let body = json!({ "StreamName": board.stream.as_str(), "RetentionPeriodHours": hours });
     let is_new = periods.doubtful.insert(hours);

@@ -1,9 +1,10 @@
 //! Watches a disk and reports which records it has synced, and when.
 //!
-//! A copy counts once the disk has answered the sync that covers its block. Records that a power loss happens to leave
-//! do not count: a node that finds them writes and syncs them again before it reports them. Invariant: watching changes
-//! neither the results nor the timing of the disk, except that the failure of a watermark's sync also hits the next sync.
-//! Must not know which records were acknowledged.
+//! A copy counts once the disk has answered the sync that covers its block. Records that a power
+//! loss happens to leave do not count: a node that finds them writes and syncs them again before it
+//! reports them. Invariant: watching changes neither the results nor the timing of the disk, except
+//! that the failure of a watermark's sync also hits the next sync. Must not know which records were
+//! acknowledged.
 
 use std::collections::HashMap;
 use std::io;
@@ -83,7 +84,8 @@ impl WatchedDisk {
 
 /// Those in the blocks of a segment.
 fn copies_of(number: u64, segment: Bytes) -> Vec<Copy> {
-    let (mut copies, mut at) = (Vec::new(), blocks::ALIGN);
+    let mut copies = Vec::new();
+    let mut at = blocks::ALIGN;
     // A reused file may still have blocks of an earlier segment.
     while let Some(block) = blocks::block(&segment, at).filter(|block| block.segment == number) {
         copies.extend(block.entries.iter().flat_map(|entry| entry.copies(&segment)));
@@ -94,7 +96,8 @@ fn copies_of(number: u64, segment: Bytes) -> Vec<Copy> {
 
 /// Those in the blocks that are written at once.
 fn copies_in(parts: &[Bytes]) -> Vec<Copy> {
-    let (mut copies, mut at) = (Vec::new(), 0);
+    let mut copies = Vec::new();
+    let mut at = 0;
     if !parts.first().is_some_and(|part| blocks::begins(part)) {
         return copies;
     }

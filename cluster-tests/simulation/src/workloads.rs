@@ -26,10 +26,8 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
     let seed = settings.seed;
     // A short run would otherwise spend half of its time in the audit.
     let reads_max = if settings.storm_ms <= 3_000 { 6 } else { 1 };
-    let (mut founder, mut auditor) = (
-        clients::founder(board.clone()).boxed_local(),
-        clients::auditor(board.clone(), reads_max).boxed_local(),
-    );
+    let mut founder = clients::founder(board.clone()).boxed_local();
+    let mut auditor = clients::auditor(board.clone(), reads_max).boxed_local();
     if let Some(shards) = settings.shards {
         founder = crowd::create(shards).and_then(|()| founder).boxed_local();
         auditor = crowd::write_and_read(seed, board.clone()).and_then(|()| auditor).boxed_local();
@@ -98,8 +96,8 @@ fn shared(
     Box::pin(async move { Ok(run(&board).await.map_err(|error| format!("{error:#}"))?) })
 }
 
-/// The additional clients of a run that loses a majority. A recovery may revert settings and table items, so none of these
-/// clients expects them to last.
+/// The additional clients of a run that loses a majority. A recovery may revert settings and table
+/// items, so none of these clients expects them to last.
 fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
     let seed = settings.seed;
     let mut all = vec![

@@ -32,8 +32,8 @@ pub(super) struct SimulatedNet {
 }
 
 impl SimulatedNet {
-    /// A new node that has the secret demands keys until it has learned its cluster's stage. Simulated clients have no
-    /// keys, so they are kept away from it, as a load balancer would.
+    /// A new node that has the secret demands keys until it has learned its cluster's stage.
+    /// Simulated clients have no keys, so they are kept away from it, as a load balancer would.
     fn turns_away(&self, from: SocketAddr) -> bool {
         let file =
             |disk: &SimulatedDisk| disk.synced(&Path::new(DATA_DIR).join(securing::FILE)).ok();
@@ -110,7 +110,8 @@ impl Clock for SimulatedClock {
         self.at(turmoil::sim_elapsed().unwrap_or_default().as_millis() as u64)
     }
 
-    /// In every second period of three seconds, so that faults meet nodes with and without the limit on their entries.
+    /// In every second period of three seconds, so that faults meet nodes with and without the
+    /// limit on their entries.
     fn are_cores_busy(&self) -> bool {
         turmoil::sim_elapsed().unwrap_or_default().as_secs() / 3 % 2 == 1
     }

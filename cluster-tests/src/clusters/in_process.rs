@@ -1,7 +1,8 @@
 //! Three or more nodes in one process, each with a disk and links that a test can break.
 //!
-//! Owns starting, stopping, crashing and restarting single nodes, their disks, and the links between them. Each node
-//! has a tokio runtime of its own, so a crash ends all of its tasks at any await. Must not know what a test checks.
+//! Owns starting, stopping, crashing and restarting single nodes, their disks, and the links
+//! between them. Each node has a tokio runtime of its own, so a crash ends all of its tasks at any
+//! await. Must not know what a test checks.
 //!
 //! | part | file |
 //! |---|---|
@@ -123,13 +124,16 @@ impl Cluster {
         Ok(Cluster { seats, wires, stops: Stops::default(), folder })
     }
 
-    /// Starts an additional node in the next zone, which the others have no address of. Returns its seat once it serves.
+    /// Starts an additional node in the next zone, which the others have no address of. Returns its
+    /// seat once it serves.
     pub async fn add(&mut self) -> anyhow::Result<usize> {
-        let (seat, port) = (self.seats.len(), crate::clusters::ports::free(2, None)?);
+        let seat = self.seats.len();
+        let port = crate::clusters::ports::free(2, None)?;
         let first = &self.seats[seat % 3];
         let mut config = first.config.clone();
         let name = format!("{}-{}", config.az, seat / 3 + 1);
-        (config.data_dir, config.join) = (self.folder.path().join(&name), true);
+        config.data_dir = self.folder.path().join(&name);
+        config.join = true;
         config.name = Some(name);
         config.nodes.push(NodeAddress {
             az: config.az.clone(),
@@ -184,7 +188,8 @@ impl Cluster {
         self.seats[seat].disk.as_ref().expect("the storage is simulated")
     }
 
-    /// The node's clock, which is right until a test sets it, and stays as it is when the node restarts.
+    /// The node's clock, which is right until a test sets it, and stays as it is when the node
+    /// restarts.
     pub fn clock(&self, seat: usize) -> &WrongClock {
         &self.seats[seat].clock
     }
@@ -271,7 +276,8 @@ impl Cluster {
         failed.with_context(|| format!("node {seat} goes on as if nothing had happened"))
     }
 
-    /// Crashes the node: no task runs again and nothing is flushed, but everything written stays readable.
+    /// Crashes the node: no task runs again and nothing is flushed, but everything written stays
+    /// readable.
     pub async fn crash(&mut self, seat: usize) -> anyhow::Result<()> {
         if let Some(disk) = &self.seats[seat].disk {
             disk.process_crash();
@@ -322,7 +328,8 @@ impl Cluster {
     pub async fn wait_whole(&self, seat: usize) -> anyhow::Result<u64> {
         self.wait_ready(&[seat]).await?;
         let client = self.client(&[seat], Options::default())?;
-        let (until, mut earlier) = (Instant::now() + PATIENCE, client.cluster_status().await?);
+        let until = Instant::now() + PATIENCE;
+        let mut earlier = client.cluster_status().await?;
         loop {
             tokio::time::sleep(Duration::from_millis(200)).await;
             let now = client.cluster_status().await?;

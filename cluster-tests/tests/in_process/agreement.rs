@@ -1,4 +1,5 @@
-//! What cluster version 8 stores: the settings that all nodes share, and which streams belong to deliveries.
+//! What cluster version 8 stores: the settings that all nodes share, and which streams belong to
+//! deliveries.
 
 use std::fs;
 use std::path::Path;
@@ -98,7 +99,8 @@ async fn a_restored_cluster_keeps_its_owner_without_the_flag() -> anyhow::Result
     run(&cluster, "put orders first --key k").await?;
     let read = "tail orders --group billing --from trim-horizon";
     command::first_lines(&cluster, read, 1).await?;
-    let (dir, data) = (tempfile::tempdir()?, cluster.data_dir());
+    let dir = tempfile::tempdir()?;
+    let data = cluster.data_dir();
     let backup = dir.path().display();
     run(&cluster, &format!("backup {backup}")).await?;
     cluster.stop().await?;
@@ -129,7 +131,8 @@ async fn a_restored_cluster_keeps_its_owner_without_the_flag() -> anyhow::Result
 #[ignore = "slow: .ci/run processes"]
 async fn a_node_adopts_the_account_and_refuses_another_one() -> anyhow::Result<()> {
     let mut cluster = up(&format!("--no-worker --account {OURS} --stream orders:1")).await?;
-    let (zone, address) = (ZONES[2], cluster.kinesis(ZONES[2])?);
+    let zone = ZONES[2];
+    let address = cluster.kinesis(ZONES[2])?;
     let refusal = format!("the cluster's account is {OURS}, but this node is set to {OTHER}");
     cluster.wipe(zone).await?;
     edit(&cluster, zone, OURS, OTHER)?;
@@ -175,7 +178,8 @@ async fn nodes_that_disagree_at_an_upgrade_keep_serving_until_the_owner_is_clear
     let mut cluster = in_process::Cluster::start_with(Storage::Simulated, |config| {
         config.cluster_version_max = GROWTH;
         if config.az == ZONES[0] {
-            (config.account, config.region) = (OURS.into(), "eu-west-1".into());
+            config.account = OURS.into();
+            config.region = "eu-west-1".into();
         }
     })
     .await?;
@@ -216,7 +220,8 @@ async fn an_older_backup_gets_its_owner_and_its_ordinary_streams_back() -> anyho
     on_path("backup", backup.path(), &["--endpoint", &old.config(0).own().peer]).await?;
     drop(old);
 
-    // One node's value is enough for a restored cluster. A value that all have forgotten can be given later.
+    // One node's value is enough for a restored cluster. A value that all have forgotten can be
+    // given later.
     let mut new = in_process::Cluster::prepare(Storage::Real, |_| {})?;
     new.config_mut(2).region = "eu-west-1".into();
     let dir = new.data_dir(0).display().to_string();
@@ -234,7 +239,8 @@ async fn a_delivery_leaves_an_ordinary_stream_of_its_name_alone() -> anyhow::Res
     let address = cluster.kinesis(ZONES[0])?;
     run(&cluster, &format!("stream create {LOOKALIKE} --shards 1 --wait")).await?;
     let call = async |operation: &str, name: &str, input: &Value, wanted: &str| {
-        let (target, mut input) = (format!("Firehose_20150804.{operation}"), input.clone());
+        let target = format!("Firehose_20150804.{operation}");
+        let mut input = input.clone();
         input["DeliveryStreamName"] = name.into();
         let headers = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", &target)];
         let body = serde_json::to_vec(&input)?;
@@ -243,11 +249,12 @@ async fn a_delivery_leaves_an_ordinary_stream_of_its_name_alone() -> anyhow::Res
         ensure!(text.contains(wanted), "{operation} {name}: {text}");
         Ok(Some(()))
     };
-    let (role, arn) =
-        (format!("arn:aws:iam::{DEFAULT}:role/any"), listed(&address).await?.concat());
+    let role = format!("arn:aws:iam::{DEFAULT}:role/any");
+    let arn = listed(&address).await?.concat();
     let mut delivery =
         json!({"S3DestinationConfiguration": {"BucketARN": "arn:aws:s3:::lake", "RoleARN": role}});
-    let (create, record) = ("CreateDeliveryStream", json!({"Record": {"Data": "eA=="}}));
+    let create = "CreateDeliveryStream";
+    let record = json!({"Record": {"Data": "eA=="}});
     admin::wait("a worker", PATIENCE, async || call(create, "own", &delivery, "200 ").await)
         .await?;
     call("PutRecord", "own", &record, "200 ").await?;

@@ -75,7 +75,8 @@ async fn is_refused(mut command: Command, with: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Restores into the node in `seat` of a new cluster, and starts all three. Checks that the source is not changed.
+/// Restores into the node in `seat` of a new cluster, and starts all three. Checks that the source
+/// is not changed.
 async fn start_from(source: &Path, seat: usize) -> anyhow::Result<(Cluster, Value)> {
     let mut cluster = Cluster::prepare(Storage::Real, |_| {})?;
     let before = files_in(source)?;

@@ -1,5 +1,6 @@
-//! Clocks that are wrong from the beginning and set right under load: no record is gone before its day is over, readers
-//! that resume by time go on, and no number that one node gave out is refused by another.
+//! Clocks that are wrong from the beginning and set right under load: no record is gone before its
+//! day is over, readers that resume by time go on, and no number that one node gave out is refused
+//! by another.
 //!
 //! With three shards each node leads one, so a clock that is wrong alone also stamps records.
 
@@ -23,7 +24,8 @@ const SHARDS: u32 = 3;
 const DAY_MS: i64 = 24 * 3600 * 1000;
 /// Clusters side by side.
 const AT_ONCE: usize = 4;
-/// Load goes on for so long after the clocks were set right. Retention passes over all shards every second.
+/// Load goes on for so long after the clocks were set right. Retention passes over all shards every
+/// second.
 const AFTERWARDS: Duration = Duration::from_millis(3_500);
 
 /// The clocks of these nodes are so many milliseconds ahead.
@@ -101,7 +103,8 @@ async fn in_order(
     key: &str,
     stop: &AtomicBool,
 ) -> anyhow::Result<Vec<Attempt>> {
-    let (mut attempts, mut last) = (Vec::<Attempt>::new(), None);
+    let mut attempts = Vec::<Attempt>::new();
+    let mut last = None;
     while !stop.load(Ordering::Relaxed) {
         let number = attempts.len() as u64;
         let mut body = json!({ "StreamName": STREAM, "PartitionKey": key,
@@ -124,7 +127,8 @@ async fn in_order(
     Ok(attempts)
 }
 
-/// The body; none if the node cannot serve now. Clients do not repeat any other refusal, so it is an error.
+/// The body; none if the node cannot serve now. Clients do not repeat any other refusal, so it is
+/// an error.
 fn served(answer: anyhow::Result<Answer>) -> anyhow::Result<Option<Value>> {
     match answer {
         Ok(answer) if answer.status == 200 => Ok(Some(answer.body)),

@@ -1,4 +1,5 @@
-//! Native consumer groups: where they begin, repeats, fencing, order through reshards, balance, and cleaning up.
+//! Native consumer groups: where they begin, repeats, fencing, order through reshards, balance, and
+//! cleaning up.
 
 use std::time::Duration;
 
@@ -78,8 +79,9 @@ impl Scene<'_> {
 /// Batches of exactly this many records, except at the end of a shard.
 fn options(start: Start, records: usize) -> GroupOptions {
     let mut options = GroupOptions::default();
-    (options.start, options.batch_records_max, options.batch_window) =
-        (start, records, 10 * PATIENCE);
+    options.start = start;
+    options.batch_records_max = records;
+    options.batch_window = 10 * PATIENCE;
     options
 }
 
@@ -95,7 +97,8 @@ async fn next(member: &mut Member) -> anyhow::Result<Batch> {
     Ok(timeout(PATIENCE, batch).await.context("no batch")??)
 }
 
-/// Commits the next batch, and returns its data. The only member of a group keeps its shards even on a busy machine.
+/// Commits the next batch, and returns its data. The only member of a group keeps its shards even
+/// on a busy machine.
 async fn consume(member: &mut Member) -> anyhow::Result<String> {
     let batch = next(member).await?;
     let data = data(&batch);
@@ -143,7 +146,8 @@ async fn an_heir_repeats_the_batch_of_a_fenced_member(cluster: &Cluster) -> anyh
         scene.put(data).await?;
     }
     // This member's runtime stands still between its batch and its commit.
-    let (client, stream) = (cluster.client(&[0, 1, 2], Options::default())?, scene.stream.clone());
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    let stream = scene.stream.clone();
     let (first_sender, first) = tokio::sync::oneshot::channel();
     let (resume, resumed) = std::sync::mpsc::channel();
     let stalled = std::thread::spawn(move || {
@@ -181,14 +185,18 @@ async fn a_step_is_repeatable_and_needs_the_current_epoch(cluster: &Cluster) -> 
     let scene = Scene::new(cluster, "steps", 1).await?;
     let [a, b] = [scene.put("a").await?, scene.put("b").await?].map(|number| number.to_string());
     let incarnation = scene.client.describe_stream(&scene.stream).await?.incarnation.0;
-    let (stream, group, member) = ("steps".to_owned(), "g".to_owned(), "raw".to_owned());
+    let stream = "steps".to_owned();
+    let group = "g".to_owned();
+    let member = "raw".to_owned();
     let start = Some(wire::group_join::Start::TrimHorizon(true));
     let join = wire::GroupJoin { stream, incarnation, group, member, instance: None, start };
     let lease = timeout(PATIENCE, first_lease(cluster, &join)).await??;
     let node = stub(cluster, 0).await?;
     let step = async |from: &wire::BatchBounds, step: Step| {
         let wire::GroupJoin { stream, group, member, .. } = join.clone();
-        let (epoch, bounds, step) = (lease.epoch, Some(from.clone()), Some(step));
+        let epoch = lease.epoch;
+        let bounds = Some(from.clone());
+        let step = Some(step);
         let request = wire::StepRequest {
             expired_unread: String::new(),
             stream,
@@ -333,7 +341,8 @@ async fn a_member_leaves_a_leader_that_is_cut_off(cluster: &Cluster) -> anyhow::
     };
     let seat = (0..3).find(is_leader).unwrap_or(0);
     cluster.wires().freeze_out(seat);
-    // This member gets all shards unless the first one finds the new leader. Then it leaves them to that one.
+    // This member gets all shards unless the first one finds the new leader. Then it leaves them to
+    // that one.
     let others = cluster.client(&[(seat + 1) % 3], Options::default())?;
     wait_until("a new leader admits a member", async || {
         let Ok(member) = others.group(&scene.stream, "g").await else { return false };
@@ -379,8 +388,8 @@ async fn a_group_goes_on_after_its_batches_and_shards_have_expired() -> anyhow::
     let change =
         |config: &mut tristream_server::config::Config| config.retention_override_seconds = Some(5);
     let cluster = Cluster::start_with(Storage::Real, change).await?;
-    let (open, closed) =
-        (Scene::new(&cluster, "open", 1).await?, Scene::new(&cluster, "closed", 1).await?);
+    let open = Scene::new(&cluster, "open", 1).await?;
+    let closed = Scene::new(&cluster, "closed", 1).await?;
     let mut first = open.join("g", Start::Latest, 1).await?;
     let mut stuck = closed.join("g", Start::Latest, 1).await?;
     let (fixed, never_committed) =

@@ -1,4 +1,5 @@
-//! Deleting a stream removes all of its data on every node, and a restart does not bring any of it back.
+//! Deleting a stream removes all of its data on every node, and a restart does not bring any of it
+//! back.
 
 use std::time::Duration;
 
@@ -118,7 +119,8 @@ async fn a_deleted_stream_is_gone_everywhere_and_a_new_one_of_its_name_is_empty(
     let groups = |stream: &tristream_client::StreamDescription| -> Vec<u64> {
         stream.map.shards().iter().map(|shard| shard.group.0).collect()
     };
-    let (old_groups, new_groups) = (groups(&first), groups(&second));
+    let old_groups = groups(&first);
+    let new_groups = groups(&second);
     ensure!(new_groups.iter().all(|new| old_groups.iter().all(|old| new > old)));
     for seat in 0..3 {
         let read = read_all(cluster.kinesis(seat), STREAM).await?;

@@ -1,4 +1,5 @@
-//! A closed shard is no Raft group: it is read without one, and wakes for a subscriber, a replica that lags, and expiry.
+//! A closed shard is no Raft group: it is read without one, and wakes for a subscriber, a replica
+//! that lags, and expiry.
 
 use std::time::Duration;
 
@@ -80,7 +81,8 @@ async fn a_dormant_shard_is_read_and_wakes_for_a_subscriber_and_to_expire() -> a
         ensure!(read(&cluster, seat, "LATEST").await == Some(0));
     }
 
-    let (node, from) = (cluster.kinesis(1), json!({"Type": "TRIM_HORIZON"}));
+    let node = cluster.kinesis(1);
+    let from = json!({"Type": "TRIM_HORIZON"});
     let consumer = &consumer["Consumer"]["ConsumerARN"];
     let input = json!({"ConsumerARN": consumer, "ShardId": PARENT, "StartingPosition": from});
     // A subscription is served without a leader, too, if the election takes long.

@@ -1,5 +1,5 @@
-//! A record is acknowledged only once a majority of disks has synced it. Syncs are held back, fail, or are lost with
-//! the power.
+//! A record is acknowledged only once a majority of disks has synced it. Syncs are held back, fail,
+//! or are lost with the power.
 
 use std::time::Duration;
 
@@ -48,12 +48,10 @@ async fn no_ack_before_a_majority_has_synced() -> anyhow::Result<()> {
     let read = read_whole(cluster.kinesis(0), STREAM).await?;
     let data: Vec<&str> = read.records.iter().map(|record| record.data.as_str()).collect();
     let is_refused = second.is_err_and(|error| error.effect() == Effect::None);
-    match is_refused {
-        true => ensure!(data == ["k/0", "k/1", "k/3"], "{data:?}"),
-        false => ensure!(
-            data == ["k/0", "k/1", "k/3"] || data == ["k/0", "k/1", "k/2", "k/3"],
-            "{data:?}"
-        ),
+    if is_refused {
+        ensure!(data == ["k/0", "k/1", "k/3"], "{data:?}")
+    } else {
+        ensure!(data == ["k/0", "k/1", "k/3"] || data == ["k/0", "k/1", "k/2", "k/3"], "{data:?}")
     }
     cluster.stop(0).await
 }
@@ -69,13 +67,15 @@ async fn a_failed_sync_stops_its_node_and_loses_nothing() -> anyhow::Result<()> 
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
     let follower = (leader + 1) % 3;
     for (seat, seed) in [(follower, 1), (leader, 2)] {
-        // The syncs of the watermark and other small files may come first, and the node tolerates their failure.
+        // The syncs of the watermark and other small files may come first, and the node tolerates
+        // their failure.
         cluster.disk(seat).fail_syncs(8);
         let reason = cluster.failure(seat).await?;
         cluster.disk(seat).fail_syncs(0);
         ensure!(reason.contains("Committer"), "{reason}");
         load.wait_acked(50).await.context("two nodes go on")?;
-        // What the failed sync did not store is still readable from the page cache, so the machine loses power next.
+        // What the failed sync did not store is still readable from the page cache, so the machine
+        // loses power next.
         timeout(Duration::from_secs(20), cluster.stop(seat)).await.context("it stops")??;
         cluster.disk(seat).power_loss(seed);
         cluster.run(seat).await?;
@@ -99,7 +99,8 @@ async fn power_loss_everywhere_loses_no_acked_record() -> anyhow::Result<()> {
         let client = cluster.client(&[0, 1, 2], Options::default())?;
         let load = Load::start(&client, STREAM, &format!("w{seed}"), 8);
         load.wait_acked(100).await?;
-        // A disk in memory syncs at once. Syncs are held back, so that unsynced writes exist when the power fails.
+        // A disk in memory syncs at once. Syncs are held back, so that unsynced writes exist when
+        // the power fails.
         (0..3).for_each(|seat| cluster.disk(seat).hold_syncs());
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.power_loss_everywhere(seed * 10).await?;
@@ -145,7 +146,8 @@ async fn a_put_that_nobody_could_sync_is_not_shown_to_readers() -> anyhow::Resul
     .await
 }
 
-/// No later entry proves that the last one was synced. A node that cuts its unsynced tail must keep it all the same.
+/// No later entry proves that the last one was synced. A node that cuts its unsynced tail must keep
+/// it all the same.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_very_last_acked_record_outlives_all_nodes() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Storage::Simulated).await?;

@@ -1,4 +1,5 @@
-//! A node takes a stream of forwarded puts only if it is the one that the stream is meant for, and no put that comes too late.
+//! A node takes a stream of forwarded puts only if it is the one that the stream is meant for, and
+//! no put that comes too late.
 
 use futures::{TryStreamExt, stream};
 use tonic::Code;

@@ -1,5 +1,5 @@
-//! A node whose disk has less free space than its reserve stores no records and serves everything else, and two such
-//! nodes refuse puts. A node without a reserve stops when its disk is full.
+//! A node whose disk has less free space than its reserve stores no records and serves everything
+//! else, and two such nodes refuse puts. A node without a reserve stops when its disk is full.
 
 use std::time::Duration;
 
@@ -54,8 +54,8 @@ async fn probe(client: &Client) -> Result<(), Error> {
     put(client, PROBED, "k", Bytes::from_static(b"probe")).await.map(drop)
 }
 
-/// Every node refuses puts on its native port and on its HTTP port, and the cluster's status names the nodes whose disks
-/// are low.
+/// Every node refuses puts on its native port and on its HTTP port, and the cluster's status names
+/// the nodes whose disks are low.
 async fn puts_are_refused(cluster: &Cluster, client: &Client, low: &[usize]) -> anyhow::Result<()> {
     wait_until("puts are refused", async || is_full(&probe(client).await)).await?;
     let body = json!({ "StreamName": PROBED, "PartitionKey": "k", "Data": "eA==" });
@@ -220,7 +220,8 @@ async fn a_disk_that_fills_to_the_end_stops_its_node_and_loses_nothing() -> anyh
 async fn one_full_node_hands_over_stores_no_records_serves_reads_and_catches_up()
 -> anyhow::Result<()> {
     let mut cluster = Cluster::start_with(Storage::Simulated, |config| {
-        (config.log.reserve_bytes, config.raft.rebalance_after_ms) = (Some(RESERVE_BYTES), 500);
+        config.log.reserve_bytes = Some(RESERVE_BYTES);
+        config.raft.rebalance_after_ms = 500;
     })
     .await?;
     cluster.create_stream(PROBED, 1).await?;
@@ -267,7 +268,8 @@ async fn one_full_node_hands_over_stores_no_records_serves_reads_and_catches_up(
 #[tokio::test(flavor = "multi_thread")]
 async fn one_full_node_stops_puts_while_a_node_may_be_unable_to_decline() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(Storage::Simulated, |config| {
-        (config.log.reserve_bytes, config.cluster_version_max) = (Some(RESERVE_BYTES), 7);
+        config.log.reserve_bytes = Some(RESERVE_BYTES);
+        config.cluster_version_max = 7;
     })
     .await?;
     cluster.create_stream(PROBED, 1).await?;
@@ -281,7 +283,8 @@ async fn one_full_node_stops_puts_while_a_node_may_be_unable_to_decline() -> any
 #[tokio::test(flavor = "multi_thread")]
 async fn records_expire_on_a_full_node_that_no_trim_reaches() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(Storage::Simulated, |config| {
-        (config.log.reserve_bytes, config.log.segment_bytes) = (Some(RESERVE_BYTES), 8 << 20);
+        config.log.reserve_bytes = Some(RESERVE_BYTES);
+        config.log.segment_bytes = 8 << 20;
         config.retention_override_seconds = Some(6);
     })
     .await?;

@@ -181,7 +181,8 @@ async fn a_node_answers_for_shards_that_it_does_not_hold() -> anyhow::Result<()>
 async fn shards_leave_a_full_disk_and_return_when_the_other_node_is_removed() -> anyhow::Result<()>
 {
     let (mut cluster, client) = start(2, |config| {
-        (config.placement.balance, config.log.reserve_bytes) = (false, Some(1 << 30));
+        config.placement.balance = false;
+        config.log.reserve_bytes = Some(1 << 30);
     })
     .await?;
     // Far larger than the metadata, which the first node keeps.
@@ -287,7 +288,8 @@ async fn the_status_shows_moves_or_planning_until_new_nodes_have_their_share() -
 async fn a_move_pauses_while_the_disk_of_its_destination_is_full() -> anyhow::Result<()> {
     const BYTES: u64 = 30_000_000;
     let (mut cluster, client) = start(1, |config| {
-        (config.placement.balance, config.log.reserve_bytes) = (false, Some(1 << 30));
+        config.placement.balance = false;
+        config.log.reserve_bytes = Some(1 << 30);
     })
     .await?;
     for _ in 0..BYTES / 1_000_000 {

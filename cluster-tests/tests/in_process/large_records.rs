@@ -52,7 +52,8 @@ async fn read(cluster: &Cluster, seat: usize, count: usize) -> anyhow::Result<St
     let begin =
         json!({ "StreamName": STREAM, "ShardId": "0", "ShardIteratorType": "TRIM_HORIZON" });
     let mut iterator = ask(cluster, seat, "GetShardIterator", begin).await?["ShardIterator"].take();
-    let (mut stored, plain) = (vec![], film(0));
+    let mut stored = vec![];
+    let plain = film(0);
     while stored.len() < count {
         let page = json!({ "ShardIterator": iterator });
         let mut page = ask(cluster, seat, "GetRecords", page).await?;
@@ -141,7 +142,8 @@ async fn subscribers_that_never_read_keep_other_readers_waiting_only_for_a_while
     let arn = format!("arn:aws:kinesis:us-east-1:000000000000:stream/{STREAM}");
     let size = json!({ "StreamARN": arn, "MaxRecordSizeInKiB": 10_240 });
     ask(&cluster, 0, "UpdateMaxRecordSize", size).await?;
-    let (client, record) = (cluster.client(&[0], Options::default())?, film(1));
+    let client = cluster.client(&[0], Options::default())?;
+    let record = film(1);
     wait_until("the put", async || put(&client, STREAM, KEY, record.clone()).await.is_ok()).await?;
 
     let endpoint = Endpoint::from_shared(format!("http://{}", cluster.config(0).own().peer))?;

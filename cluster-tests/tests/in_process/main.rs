@@ -1,5 +1,6 @@
-//! Tests of whole clusters that need the node's crates. Most run three nodes in this process, and break their disks, links
-//! and clocks. The table in `docs/internals/promises.md` says which promise each test shows.
+//! Tests of whole clusters that need the node's crates. Most run three nodes in this process, and
+//! break their disks, links and clocks. The table in `docs/internals/promises.md` says which
+//! promise each test shows.
 
 mod accounts;
 mod addresses;

@@ -1,4 +1,5 @@
-//! The dashboard and the alert rules in `docs/monitoring` name only metrics, labels and values that real nodes have.
+//! The dashboard and the alert rules in `docs/monitoring` name only metrics, labels and values that
+//! real nodes have.
 
 mod alerts;
 mod names;
@@ -68,7 +69,8 @@ async fn create_delivery(address: &str) -> anyhow::Result<()> {
 /// Repeats an operation on that delivery until it succeeds.
 async fn firehose(address: &str, operation: &str, mut input: Value) -> anyhow::Result<()> {
     input["DeliveryStreamName"] = "clicks".into();
-    let (target, body) = (format!("Firehose_20150804.{operation}"), input.to_string());
+    let target = format!("Firehose_20150804.{operation}");
+    let body = input.to_string();
     let headers = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", &target)];
     admin::wait(operation, LIMIT, async || {
         let response =
@@ -79,7 +81,8 @@ async fn firehose(address: &str, operation: &str, mut input: Value) -> anyhow::R
     .await
 }
 
-/// Only a node with a TLS port has the metric of its certificate, and the default ports may be in use.
+/// Only a node with a TLS port has the metric of its certificate, and the default ports may be in
+/// use.
 async fn start_with_tls(flags: &[&str]) -> anyhow::Result<Cluster> {
     let first = ports::free(9, None)?;
     let mut up_arguments = vec!["--tls-port".to_owned(), (first + 6).to_string()];

@@ -1,5 +1,6 @@
-//! A node of release 0.4.0 that is started from an older copy of its directory. Such a node reports no marks, so it is not
-//! refused (`stale_directories.rs`), and only the leaders' alarm shows the loss.
+//! A node of release 0.4.0 that is started from an older copy of its directory. Such a node reports
+//! no marks, so it is not refused (`stale_directories.rs`), and only the leaders' alarm shows the
+//! loss.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,11 +23,9 @@ pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        match from.is_dir() {
-            true => copy(&from, &to)?,
-            false => drop(std::fs::copy(from, to)?),
-        }
+        let from = entry.path();
+        let to = to.join(entry.file_name());
+        if from.is_dir() { copy(&from, &to)? } else { drop(std::fs::copy(from, to)?) }
     }
     Ok(())
 }
@@ -72,7 +71,8 @@ async fn a_folder_from_the_past_is_noticed_and_made_whole_by_new_leaders() -> an
     load.wait_acked(50).await?;
     let mut attempts = load.finish().await?;
     cluster.stop(PAST).await?;
-    let (dir, past) = (cluster.data_dir(PAST), cluster.folder().join("past"));
+    let dir = cluster.data_dir(PAST);
+    let past = cluster.folder().join("past");
     copy(&dir, &past)?;
     cluster.run(PAST).await?;
     cluster.wait_ready(&[PAST]).await?;

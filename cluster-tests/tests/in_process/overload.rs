@@ -1,5 +1,5 @@
-//! A node refuses puts above its limits with a throttling error, keeps its memory bounded, and accepts puts again when
-//! the load ends.
+//! A node refuses puts above its limits with a throttling error, keeps its memory bounded, and
+//! accepts puts again when the load ends.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ const RECORD_BYTES: usize = 900 << 10;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_shard_throttles_and_recovers() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(Storage::Simulated, |config| {
-        // The load delays heartbeats on a small machine, and no election succeeds while two disks hang.
+        // The load delays heartbeats on a small machine, and no election succeeds while two disks
+        // hang.
         config.raft.election_timeout_ms_min = 5_000;
         config.raft.election_timeout_ms_max = 6_000;
     })

@@ -1,5 +1,5 @@
-//! A leader without its followers acknowledges nothing, the other two nodes go on, and all three agree once links are
-//! back.
+//! A leader without its followers acknowledges nothing, the other two nodes go on, and all three
+//! agree once links are back.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ enum Way {
     Freeze,
 }
 
-/// The leader loses both links while writers go on, some of them through the leader's own HTTP port.
+/// The leader loses both links while writers go on, some of them through the leader's own HTTP
+/// port.
 async fn a_leader_alone(way: Way) -> anyhow::Result<()> {
     let cluster = Cluster::start(Storage::Simulated).await?;
     cluster.create_stream(STREAM, 1).await?;
@@ -194,8 +195,9 @@ async fn links_that_break_all_the_time_lose_and_repeat_nothing() -> anyhow::Resu
     .await
 }
 
-/// While a node is cut off, a stream is deleted and another of the same name is created. The node is asked for that
-/// stream while it is still cut off, and its links come back before the call gives up.
+/// While a node is cut off, a stream is deleted and another of the same name is created. The node
+/// is asked for that stream while it is still cut off, and its links come back before the call
+/// gives up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_comes_back_does_not_deny_the_stream_of_a_name_that_it_slept_through()
 -> anyhow::Result<()> {
@@ -250,7 +252,8 @@ async fn active_at(address: &str, stream: &str) -> anyhow::Result<bool> {
     Ok(answer.body["StreamDescriptionSummary"]["StreamStatus"] == "ACTIVE")
 }
 
-/// A node that lags cannot tell where a time begins: records that it lacks may be older than that time.
+/// A node that lags cannot tell where a time begins: records that it lacks may be older than that
+/// time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lags_begins_at_no_record_that_is_older_than_was_asked_for()
 -> anyhow::Result<()> {
@@ -306,7 +309,8 @@ async fn first_records(
     Ok(answer.body["Records"].as_array().cloned().unwrap_or_default())
 }
 
-/// The first record that a node pushes to a subscription from this time on. Subscribes again until the node accepts.
+/// The first record that a node pushes to a subscription from this time on. Subscribes again until
+/// the node accepts.
 async fn pushed_from(cluster: &Cluster, seat: usize, time_ms: u64) -> anyhow::Result<Bytes> {
     let config = cluster.config(seat);
     let peer = config.nodes.get(seat).context("a seat")?.peer.clone();

@@ -7,8 +7,9 @@ use std::process::Command;
 use tristream_cluster_tests::clusters::binary;
 use tristream_simulation::Plant;
 
-/// The names of the bugs, what they do, and parts of their code are in a binary that has them. `--workspace` builds such a
-/// `tristream`, which must say so. CI repeats this test on the binary that it packages.
+/// The names of the bugs, what they do, and parts of their code are in a binary that has them.
+/// `--workspace` builds such a `tristream`, which must say so. CI repeats this test on the binary
+/// that it packages.
 #[test]
 fn the_product_has_none_of_the_bugs() {
     let mut words: BTreeSet<String> = ["planted5table"].map(str::to_owned).into();
@@ -24,7 +25,8 @@ fn the_product_has_none_of_the_bugs() {
     assert_eq!(!found.is_empty(), version.contains("planted"), "{version} has {found:?}");
 }
 
-/// Which of the words are in a file. `grep` searches a program of a hundred megabytes faster than an unoptimised test.
+/// Which of the words are in a file. `grep` searches a program of a hundred megabytes faster than
+/// an unoptimised test.
 fn found_in(file: &Path, words: &BTreeSet<String>) -> BTreeSet<String> {
     let patterns = words.iter().flat_map(|word| ["-e", word]);
     let output = Command::new("grep")
@@ -37,7 +39,8 @@ fn found_in(file: &Path, words: &BTreeSet<String>) -> BTreeSet<String> {
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
-/// `cargo run` selects the default members. `cargo install`, the Dockerfile and `cargo x dist` select the node.
+/// `cargo run` selects the default members. `cargo install`, the Dockerfile and `cargo x dist`
+/// select the node.
 #[test]
 fn nothing_that_the_product_is_made_of_can_plant_a_bug() {
     let has_bugs = |selection: &[&str]| {

@@ -1,4 +1,5 @@
-//! Clients do not notice that a follower without readers learns of commits late, and a quiet shard keeps its leader.
+//! Clients do not notice that a follower without readers learns of commits late, and a quiet shard
+//! keeps its leader.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ async fn the_first_read_at_each_node_has_the_last_record() -> anyhow::Result<()>
     Ok(())
 }
 
-/// Release 0.8.0 reopened every replica after each burst with these settings, which are still accepted.
+/// Release 0.8.0 reopened every replica after each burst with these settings, which are still
+/// accepted.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_replica_is_reopened_after_a_burst_and_a_subscriber_misses_nothing() -> anyhow::Result<()>
 {
@@ -54,7 +56,8 @@ async fn no_replica_is_reopened_after_a_burst_and_a_subscriber_misses_nothing() 
         client.subscribe(&STREAM.parse()?, ShardId::from(0), Start::TrimHorizon).await?;
     let renewals =
         async |seat| admin::metric(cluster.kinesis(seat), "tristream_renewals_total").await;
-    let (mut stored, mut pushed) = (Vec::new(), Vec::new());
+    let mut stored = Vec::new();
+    let mut pushed = Vec::new();
     for _ in 0..2 {
         for _ in 0..30 {
             stored.push(put(&client, STREAM, "k", stored.len().to_string().into()).await?);

@@ -1,5 +1,6 @@
-//! What a shard takes and gives in a second, whichever nodes the load comes in through. The limits are a tenth of AWS's
-//! or less, so that any machine can exceed them, and what is right follows from the time that passed.
+//! What a shard takes and gives in a second, whichever nodes the load comes in through. The limits
+//! are a tenth of AWS's or less, so that any machine can exceed them, and what is right follows
+//! from the time that passed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,11 +52,13 @@ fn call(records_per_shard: usize) -> Value {
     json!({ "StreamName": STREAM, "Records": records })
 }
 
-/// Sends calls to a node for so long. Returns how many records were refused for the quota, and for how long the shards
-/// were certainly under load.
+/// Sends calls to a node for so long. Returns how many records were refused for the quota, and for
+/// how long the shards were certainly under load.
 async fn load(address: &str, call: &Value, time: Duration) -> anyhow::Result<(usize, Duration)> {
     let mut ticks = tokio::time::interval(TICK);
-    let (begun, mut refused, mut calls) = (Instant::now(), 0, Vec::new());
+    let begun = Instant::now();
+    let mut refused = 0;
+    let mut calls = Vec::new();
     while begun.elapsed() < time {
         ticks.tick().await;
         let sent = Instant::now();
@@ -66,14 +69,15 @@ async fn load(address: &str, call: &Value, time: Duration) -> anyhow::Result<(us
         let records = answer.body["Records"].as_array().context("records")?;
         refused += records.iter().filter(|record| record["ErrorCode"] == REFUSED).count();
     }
-    // A call arrives at some time before its response, and a shard saves up no more than a second between two calls.
+    // A call arrives at some time before its response, and a shard saves up no more than a second
+    // between two calls.
     let (first, last) = calls.first().zip(calls.last()).context("no call was answered")?;
     let stall = |pair: &[(Instant, Instant)]| (pair[1].1 - pair[0].0).saturating_sub(3 * TICK);
     Ok((refused, (last.0 - first.1).saturating_sub(calls.windows(2).map(stall).sum())))
 }
 
-/// Sends so many times the limit through these nodes, has `meanwhile` happen, and holds what each shard stored against
-/// the limit.
+/// Sends so many times the limit through these nodes, has `meanwhile` happen, and holds what each
+/// shard stored against the limit.
 async fn overload(
     cluster: &mut Cluster,
     seats: &[usize],
@@ -149,7 +153,8 @@ async fn readers_of_all_nodes_share_the_limit_and_metrics_tell_what_was_refused(
     });
     let iterator = ask(0, "GetShardIterator", first).await?.body["ShardIterator"].clone();
     let begun = Instant::now();
-    let (mut answered, mut refused) = (0, 0);
+    let mut answered = 0;
+    let mut refused = 0;
     for call in 0..12 {
         let read = ask(call % 3, "GetRecords", json!({ "ShardIterator": iterator })).await?;
         match read.status {

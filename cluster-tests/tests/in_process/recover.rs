@@ -47,8 +47,8 @@ async fn fill(cluster: &Cluster, stream: &str, name: &str) -> anyhow::Result<Vec
 
 /// Six nodes, all of which have their part of the returned puts to each stream.
 async fn six_nodes() -> anyhow::Result<(Cluster, Vec<Vec<Attempt>>)> {
-    let (mut cluster, mut kept) =
-        (Cluster::start_with(Storage::Real, |it| it.placement.balance = false).await?, Vec::new());
+    let mut cluster = Cluster::start_with(Storage::Real, |it| it.placement.balance = false).await?;
+    let mut kept = Vec::new();
     for _ in 0..3 {
         cluster.add().await?;
     }

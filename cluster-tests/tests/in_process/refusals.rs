@@ -1,5 +1,5 @@
-//! Starts that a node must refuse: each ends with one sentence that says why, and changes no file. Also requests that a
-//! failing disk prevents, whose errors must name that disk.
+//! Starts that a node must refuse: each ends with one sentence that says why, and changes no file.
+//! Also requests that a failing disk prevents, whose errors must name that disk.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,16 +22,17 @@ fn snapshot(dir: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut all = BTreeMap::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        match path.is_dir() {
-            true => all.extend(snapshot(&path)?),
-            false => drop(all.insert(path.clone(), std::fs::read(&path)?)),
+        if path.is_dir() {
+            all.extend(snapshot(&path)?)
+        } else {
+            drop(all.insert(path.clone(), std::fs::read(&path)?))
         }
     }
     Ok(all)
 }
 
-/// Starts the node, which must refuse at once or soon after, and gives its words. Nothing below its folder may
-/// have changed.
+/// Starts the node, which must refuse at once or soon after, and gives its words. Nothing below its
+/// folder may have changed.
 async fn refused(cluster: &mut Cluster, seat: usize) -> anyhow::Result<String> {
     let dir = cluster.data_dir(seat);
     let before = snapshot(&dir)?;
@@ -97,7 +98,8 @@ async fn wrong_folders_and_ports_are_refused_untouched() -> anyhow::Result<()> {
     ensure!(reason.contains("must not vote without it"), "{reason}");
     std::fs::rename(&aside, dir.join("log"))?;
 
-    // A file where the folder should be. (File permissions would not stop a test that runs as root.)
+    // A file where the folder should be. (File permissions would not stop a test that runs as
+    // root.)
     std::fs::rename(&dir, &aside)?;
     std::fs::write(&dir, "no folder")?;
     let error = cluster.run(seat).await.err().context("a file is no folder")?;
@@ -141,9 +143,10 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
-        match entry.path().is_dir() {
-            true => copy(&entry.path(), &target)?,
-            false => drop(std::fs::copy(entry.path(), target)?),
+        if entry.path().is_dir() {
+            copy(&entry.path(), &target)?
+        } else {
+            drop(std::fs::copy(entry.path(), target)?)
         }
     }
     Ok(())
@@ -169,7 +172,8 @@ async fn shows(address: &str, path: &str, words: &str) -> anyhow::Result<()> {
 async fn stalled_disks_are_named() -> anyhow::Result<()> {
     let cluster = Cluster::start(Storage::Simulated).await?;
     cluster.create_stream(STREAM, 1).await?;
-    let (client, healthy) = (cluster.client(&[2], Options::default())?, cluster.kinesis(2));
+    let client = cluster.client(&[2], Options::default())?;
+    let healthy = cluster.kinesis(2);
     (0..2).for_each(|seat| cluster.disk(seat).hold_syncs());
     let both = "az-a has a stalled disk and az-b has a stalled disk (check those nodes)";
     admin::wait("a put to name the disks", PATIENCE, async || {

@@ -166,7 +166,8 @@ async fn a_slow_move_is_shown_serves_reads_and_keeps_other_zones_from_being_repl
     wait_until("the status shows the move", is_under_way).await?;
 
     // The new node serves the end of the shard, which it does not have yet, through another one.
-    let (aws, shard) = (sdk::client(cluster.kinesis(2), 3), "shardId-000000000000");
+    let aws = sdk::client(cluster.kinesis(2), 3);
+    let shard = "shardId-000000000000";
     let at = ShardIteratorType::AtSequenceNumber;
     let iterator = aws.get_shard_iterator().stream_name("bulk").shard_id(shard);
     let iterator = iterator.shard_iterator_type(at).starting_sequence_number(number.to_string());
@@ -196,10 +197,13 @@ async fn a_slow_move_is_shown_serves_reads_and_keeps_other_zones_from_being_repl
     };
     ensure!(tokio::time::timeout(PATIENCE, pushed).await?? == newest.to_string());
 
-    // The shard still needs both original nodes, so an empty directory in the place of one must wait.
+    // The shard still needs both original nodes, so an empty directory in the place of one must
+    // wait.
     cluster.stop(1).await?;
-    let (own, empty) = (cluster.data_dir(1), cluster.folder().join("empty"));
-    (cluster.config_mut(1).data_dir, cluster.config_mut(1).join) = (empty, true);
+    let own = cluster.data_dir(1);
+    let empty = cluster.folder().join("empty");
+    cluster.config_mut(1).data_dir = empty;
+    cluster.config_mut(1).join = true;
     cluster.run(1).await?;
     waits_for(&cluster, 1, "has yet to receive 1 groups").await?;
     cluster.stop(1).await?;

@@ -1,7 +1,9 @@
-//! Splits and merges leave no memory behind: after 96 of them the heap holds hardly more than before.
+//! Splits and merges leave no memory behind: after 96 of them the heap holds hardly more than
+//! before.
 //!
-//! `tristream_interpose::heap` counts the bytes that all three nodes have allocated and not freed, so the allocator's
-//! own reserves do not matter. The test starts itself again in a process of its own, so that it counts no other test's memory.
+//! `tristream_interpose::heap` counts the bytes that all three nodes have allocated and not freed,
+//! so the allocator's own reserves do not matter. The test starts itself again in a process of its
+//! own, so that it counts no other test's memory.
 
 #![allow(clippy::print_stdout)]
 
@@ -25,13 +27,14 @@ const WARM_UP: u32 = 2;
 /// Cycles between the two measurements.
 const CYCLES: u32 = 6;
 const RESHARDS: i64 = CYCLES as i64 * churn::RESHARDS_PER_CYCLE as i64;
-/// Live bytes that a reshard may leave on one node, for the metadata and the index of their log. A leak of the sessions
-/// of closed groups leaves 29 KiB.
+/// Live bytes that a reshard may leave on one node, for the metadata and the index of their log. A
+/// leak of the sessions of closed groups leaves 29 KiB.
 const BYTES_PER_RESHARD_MAX: i64 = 16 << 10;
-/// Live allocations that a reshard may leave on one node: 4 to 7 are expected, and 30 with leaked sessions.
+/// Live allocations that a reshard may leave on one node: 4 to 7 are expected, and 30 with leaked
+/// sessions.
 const ALLOCATIONS_PER_RESHARD_MAX: i64 = 15;
-/// Tasks that one node may have more than before: up to 14 are expected, since calls and connections come and go, and
-/// 192, two for each reshard, with leaked sessions.
+/// Tasks that one node may have more than before: up to 14 are expected, since calls and
+/// connections come and go, and 192, two for each reshard, with leaked sessions.
 const TASKS_MORE_MAX: usize = 48;
 /// How long the least is looked for.
 const LOOK: Duration = Duration::from_secs(3);

@@ -1,8 +1,9 @@
-//! A node dies at each step of a reshard: the reshard completes all the same, and no promise breaks.
+//! A node dies at each step of a reshard: the reshard completes all the same, and no promise
+//! breaks.
 //!
-//! The node that drives the reshard is held at a named point. Then it or another node dies, and the reshard continues
-//! under load. In the last case the driver is cut off instead, and resumes a step that the other nodes have completed
-//! meanwhile.
+//! The node that drives the reshard is held at a named point. Then it or another node dies, and the
+//! reshard continues under load. In the last case the driver is cut off instead, and resumes a step
+//! that the other nodes have completed meanwhile.
 
 #![allow(clippy::print_stdout)]
 
@@ -168,7 +169,8 @@ impl Case {
         cluster.stops().arm(self.point);
         self.ask(cluster).await.context("the change is refused")?;
         let held = cluster.stops().held().await?;
-        // What the death hits shall be under load. Between the seals and the new map puts wait for that map.
+        // What the death hits shall be under load. Between the seals and the new map puts wait for
+        // that map.
         if ![STEPS[3], STEPS[4]].contains(&self.point) {
             self.producers
                 .wait_acks(5, PATIENCE)
@@ -222,7 +224,8 @@ impl Case {
         cluster.wait_ready(&[victim]).await
     }
 
-    /// The driver is cut off while it is held, the others do everything; then it wakes up and goes on where it was.
+    /// The driver is cut off while it is held, the others do everything; then it wakes up and goes
+    /// on where it was.
     async fn sleep(&mut self, cluster: &Cluster, held: usize) -> anyhow::Result<()> {
         cluster.wires().isolate(held);
         let rest: Vec<usize> = SEATS.into_iter().filter(|seat| *seat != held).collect();
@@ -257,7 +260,8 @@ impl Case {
                     && group.shard.as_deref().is_some_and(&is)
             };
             let leaders = view.groups.iter().filter(is_meant).filter_map(|group| group.leader);
-            // On a slow machine a parent is dormant by the last step. Then any of its replicas will do.
+            // On a slow machine a parent is dormant by the last step. Then any of its replicas will
+            // do.
             let dormant = view.dormant_groups.iter().filter(is_meant).map(|_| 1);
             // Nodes are numbered from 1 by AZ, and the seats are in that order.
             Ok(leaders.chain(dormant).find(|node| *node > 0).map(|node| node as usize - 1))
@@ -269,7 +273,8 @@ impl Case {
         sdk::client(cluster.kinesis(seat), 3)
     }
 
-    /// Waits until these nodes say that the stream is ACTIVE, with the shards that it shall have, all led.
+    /// Waits until these nodes say that the stream is ACTIVE, with the shards that it shall have,
+    /// all led.
     async fn wait_changed(&self, cluster: &Cluster, seats: &[usize]) -> anyhow::Result<()> {
         let expected = match self.change {
             Change::Split => 2,
@@ -282,7 +287,8 @@ impl Case {
             let what = format!("seat {seat} sees the change");
             let changed = wait_until(&what, async || {
                 let summary = client.describe_stream_summary().stream_name(&self.stream).send();
-                let (summary, view) = (summary.await, admin::view(cluster.kinesis(seat)).await);
+                let summary = summary.await;
+                let view = admin::view(cluster.kinesis(seat)).await;
                 seen = format!("{seat} says: {summary:?}, {view:?}");
                 let (Ok(summary), Ok(view)) = (summary, view) else { return false };
                 let summary = summary.stream_description_summary();

@@ -1,4 +1,5 @@
-//! Expired records disappear for readers on every node and from every disk, also for a replica that was away meanwhile.
+//! Expired records disappear for readers on every node and from every disk, also for a replica that
+//! was away meanwhile.
 //!
 //! Records expire after a few seconds here, so the hourly work of retention happens all the time.
 
@@ -50,7 +51,8 @@ async fn fill(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     for number in 0..24 {
         let mut data = format!("{name}/{number} ").into_bytes();
         data.resize(256 << 10, b'x');
-        let (key, data) = (format!("{name}{number}"), Bytes::from(data));
+        let key = format!("{name}{number}");
+        let data = Bytes::from(data);
         wait_until("a put is acked", async || {
             put(&client, STREAM, &key, data.clone()).await.is_ok()
         })
@@ -125,14 +127,16 @@ async fn expired_records_are_gone_for_readers_and_from_the_disks() -> anyhow::Re
     Ok(())
 }
 
-/// Whether both show records, and the same ones at the end of each shard: two nodes may trim at different moments.
+/// Whether both show records, and the same ones at the end of each shard: two nodes may trim at
+/// different moments.
 fn same_tail(one: &Contents, other: &Contents) -> anyhow::Result<bool> {
     let of = |contents: &Contents, shard: &str| -> Vec<Stored> {
         contents.records.iter().filter(|r| r.shard == shard).cloned().collect()
     };
     let mut shown = 0;
     for shard in [0, 1].map(|id| ShardId::from(id).to_string()) {
-        let (one, other) = (of(one, &shard), of(other, &shard));
+        let one = of(one, &shard);
+        let other = of(other, &shard);
         let both = one.len().min(other.len());
         ensure!(one[one.len() - both..] == other[other.len() - both..], "{shard} differs");
         shown += both;
@@ -235,14 +239,16 @@ async fn puts_and_reshards_go_on_while_records_expire() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How many records a node shows, once it shows the same ones from the trim horizon and from before the first.
+/// How many records a node shows, once it shows the same ones from the trim horizon and from before
+/// the first.
 async fn shown(cluster: &Cluster, seat: usize, shards: &[Value]) -> anyhow::Result<usize> {
     let mut all = 0;
     for shard in shards {
         let mut ask = json!({ "StreamName": STREAM, "ShardId": shard["ShardId"] });
         let mut pages = vec![];
         for (kind, time) in [("TRIM_HORIZON", Value::Null), ("AT_TIMESTAMP", json!(1))] {
-            (ask["ShardIteratorType"], ask["Timestamp"]) = (json!(kind), time);
+            ask["ShardIteratorType"] = json!(kind);
+            ask["Timestamp"] = time;
             let body = json!({ "ShardIterator": iterator(cluster, seat, ask.clone()).await? });
             let page = kinesis(cluster.kinesis(seat), "GetRecords", &body, LIMIT).await?;
             pages.push(page.body["Records"].as_array().context("no records")?.clone());
@@ -316,8 +322,8 @@ async fn a_retention_that_changes_holds_for_what_is_stored() -> anyhow::Result<(
 const DAY_MS: i64 = 24 * 3600 * 1000;
 const KEYS: usize = 12;
 
-/// Puts records while the clocks of these nodes are wrong, and sets them right. Returns when each was first sent, by its
-/// data.
+/// Puts records while the clocks of these nodes are wrong, and sets them right. Returns when each
+/// was first sent, by its data.
 async fn put_by_wrong_clocks(
     cluster: &Cluster,
     name: &str,

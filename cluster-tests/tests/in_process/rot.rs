@@ -1,5 +1,5 @@
-//! Bits flip on the disks, under a running leader or while nodes are down: a node fetches damaged entries from the
-//! replicas that still have them.
+//! Bits flip on the disks, under a running leader or while nodes are down: a node fetches damaged
+//! entries from the replicas that still have them.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -18,7 +18,8 @@ pub(super) const STREAM: &str = "orders";
 const RECORDS: usize = 24;
 /// All together are too few for a checkpoint, so a node that starts reads them again.
 const RECORD_BYTES: usize = 36 << 10;
-/// A stream whose records lie between them, so that they spread over several segments and leave the memory.
+/// A stream whose records lie between them, so that they spread over several segments and leave the
+/// memory.
 const FILLER: &str = "filler";
 const FILLER_BYTES: usize = 104 << 10;
 const LIMIT: Duration = Duration::from_secs(30);
@@ -46,7 +47,8 @@ async fn cluster_with_lease(lease_ms: u64) -> anyhow::Result<Cluster> {
             })
             .await?;
         }
-        // Gives the last record a block of its own on each disk: a node takes damage there for a torn write.
+        // Gives the last record a block of its own on each disk: a node takes damage there for a
+        // torn write.
         if number >= RECORDS - 2 {
             is_on_every_disk(&cluster, number).await?;
         }
@@ -88,7 +90,8 @@ pub(super) fn rot(cluster: &Cluster, seat: usize, number: usize) -> anyhow::Resu
     let copies = copies(cluster, seat, number)?;
     ensure!(!copies.is_empty(), "record {number} is not on the disk of seat {seat}");
     for (path, start) in copies {
-        let (at, mut byte) = (start as u64 + 100, [0]);
+        let at = start as u64 + 100;
+        let mut byte = [0];
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
         file.read_exact_at(&mut byte, at)?;
         file.write_all_at(&[byte[0] ^ 0x10], at)?;
@@ -127,8 +130,9 @@ async fn a_node_that_restarts_with_damage_is_repaired_by_the_others() -> anyhow:
     let mut cluster = cluster().await?;
     let seat = cluster.leader(&[0, 1, 2], STREAM).await?;
     cluster.crash(seat).await?;
-    // Damage in segments with a footer, and in the last one, which has none. (A node takes damage at the very end of
-    // the log for a torn write: it cuts the entry off and gets it from the leader again.)
+    // Damage in segments with a footer, and in the last one, which has none. (A node takes damage
+    // at the very end of the log for a torn write: it cuts the entry off and gets it from the
+    // leader again.)
     for number in [0, 9, RECORDS - 2] {
         rot(&cluster, seat, number)?;
     }
@@ -167,8 +171,9 @@ async fn nodes_that_are_all_damaged_in_different_places_repair_each_other() -> a
     check(&cluster, 0).await
 }
 
-/// No replica has the damaged entries any longer, since their stream was deleted meanwhile. The node learns this while
-/// it waits for a repair, and the groups of other streams do not wait with it.
+/// No replica has the damaged entries any longer, since their stream was deleted meanwhile. The
+/// node learns this while it waits for a repair, and the groups of other streams do not wait with
+/// it.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_rotted_of_a_stream_that_was_deleted_holds_nothing_up() -> anyhow::Result<()> {
     let mut cluster = cluster().await?;
@@ -176,7 +181,8 @@ async fn what_rotted_of_a_stream_that_was_deleted_holds_nothing_up() -> anyhow::
     cluster.crash(seat).await?;
     rot(&cluster, seat, 3)?;
     let others = cluster.client(&[0, 1], Options::default())?;
-    let (old, new) = (STREAM.parse()?, "later".parse()?);
+    let old = STREAM.parse()?;
+    let new = "later".parse()?;
     others.delete_stream(&old).await?;
     wait_until("the stream is gone", async || others.describe_stream(&old).await.is_err()).await?;
     others.create_stream(&new, Some(2)).await?;
@@ -193,11 +199,12 @@ fn put_body(data: &str) -> serde_json::Value {
     serde_json::json!({ "StreamName": STREAM, "PartitionKey": "k", "Data": data })
 }
 
-/// Puts records to a leader that is cut off. Before it notices, it writes them to its log, each in a block of its own,
-/// and acknowledges none.
+/// Puts records to a leader that is cut off. Before it notices, it writes them to its log, each in
+/// a block of its own, and acknowledges none.
 async fn put_alone(cluster: &Cluster, leader: usize) -> anyhow::Result<()> {
     let alone = (RECORDS..RECORDS + 2).map(|number| {
-        let (address, body) = (cluster.kinesis(leader), put_body(&data(number)));
+        let address = cluster.kinesis(leader);
+        let body = put_body(&data(number));
         async move {
             // In a block of its own, which proves that the one before it was synced.
             wait_until("the record before is written", async || {
@@ -213,8 +220,8 @@ async fn put_alone(cluster: &Cluster, leader: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Entries that only a cut-off leader wrote were never committed. If they are damaged, no replica has them, and none
-/// needs them.
+/// Entries that only a cut-off leader wrote were never committed. If they are damaged, no replica
+/// has them, and none needs them.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_never_committed_and_rots_does_not_keep_its_node_away() -> anyhow::Result<()> {
     // The leader takes puts only within its lease.

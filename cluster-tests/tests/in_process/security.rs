@@ -1,4 +1,5 @@
-//! Secured clusters: every door, accounts and policies, the conversion of a running cluster, and its secret.
+//! Secured clusters: every door, accounts and policies, the conversion of a running cluster, and
+//! its secret.
 
 #![allow(clippy::unwrap_used)]
 

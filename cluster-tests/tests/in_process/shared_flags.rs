@@ -1,4 +1,5 @@
-//! What every command meets at its start: the flags and variables that commands share, and files of earlier starts.
+//! What every command meets at its start: the flags and variables that commands share, and files of
+//! earlier starts.
 
 use std::fs;
 use std::net::TcpListener;
@@ -13,7 +14,8 @@ use tristream_cluster_tests::command;
 fn commands() -> Vec<(Vec<String>, clap::Command)> {
     let mut root = tristream_node::cli::command();
     root.build();
-    let (mut all, mut open) = (vec![], vec![(vec![], root)]);
+    let mut all = vec![];
+    let mut open = vec![(vec![], root)];
     while let Some((words, parent)) = open.pop() {
         for child in parent.get_subcommands().filter(|it| it.get_name() != "help") {
             open.push(([&words[..], &[child.get_name().to_owned()]].concat(), child.clone()));
@@ -44,8 +46,10 @@ fn sample(arg: &clap::Arg, endpoint: &str) -> Vec<String> {
 #[tokio::test]
 #[ignore = "slow: .ci/run processes"]
 async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Result<()> {
-    let (dir, listener) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0")?);
-    let (endpoint, commands) = (listener.local_addr()?.to_string(), commands());
+    let dir = tempfile::tempdir()?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let endpoint = listener.local_addr()?.to_string();
+    let commands = commands();
     let set = "SECRETS CA SECRET_FILE UP_DIR DATA_DIR AZ FAULT_TOKEN SECURE JOIN STREAMS TLS_NAMES";
     // Compose passes a variable that is not set as an empty one.
     let optional = "SECRETS CA SECURE JOIN STREAMS TLS_NAMES ALLOW_ORIGIN";
@@ -82,7 +86,8 @@ async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Resul
 async fn commands_reach_a_secured_cluster_by_each_flag_and_variable() -> anyhow::Result<()> {
     let mut options = secured::options(true);
     options.up_arguments.extend(["--enable-faults", "--stream=s:1"].map(str::to_owned));
-    let (cluster, dir) = (Cluster::start(options).await?, tempfile::tempdir()?);
+    let cluster = Cluster::start(options).await?;
+    let dir = tempfile::tempdir()?;
     let secrets = cluster.data_dir().join("secrets");
     let ca = secrets.join("ca.pem");
     fs::write(dir.path().join("lines"), "line\n")?;
@@ -99,9 +104,10 @@ async fn commands_reach_a_secured_cluster_by_each_flag_and_variable() -> anyhow:
             let mut run = cluster.tristream(line);
             run.current_dir(&dir).env_clear();
             run.env("AWS_SHARED_CREDENTIALS_FILE", secrets.join("credentials"));
-            match way.starts_with("--") {
-                true => run.arg(way).arg(path).args(["--endpoint", &cluster.peers().join(",")]),
-                false => run.env(way, path).env("TRISTREAM_ENDPOINTS", cluster.peers().join(",")),
+            if way.starts_with("--") {
+                run.arg(way).arg(path).args(["--endpoint", &cluster.peers().join(",")])
+            } else {
+                run.env(way, path).env("TRISTREAM_ENDPOINTS", cluster.peers().join(","))
             };
             command::stdout(&mut run, PROCESS_LIMIT).await.map_err(|error| error.context(way))?;
         }

@@ -71,9 +71,11 @@ async fn run(cluster: &mut Cluster, seed: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lets an old copy of the second node's directory elect a leader that lacks the first node's records. No witness remains.
+/// Lets an old copy of the second node's directory elect a leader that lacks the first node's
+/// records. No witness remains.
 pub(crate) async fn diverge(cluster: &mut in_process::Cluster) -> anyhow::Result<()> {
-    let (directory, old) = (cluster.data_dir(1), cluster.folder().join("old"));
+    let directory = cluster.data_dir(1);
+    let old = cluster.folder().join("old");
     cluster.stop(2).await?;
     cluster.stop(1).await?;
     command::stdout(Command::new("cp").arg("-R").arg(&directory).arg(&old), PATIENCE).await?;

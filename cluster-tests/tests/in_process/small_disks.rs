@@ -1,4 +1,5 @@
-//! Real processes on small file systems that fill up. Without the privilege to mount one, the tests say that they skip.
+//! Real processes on small file systems that fill up. Without the privilege to mount one, the tests
+//! say that they skip.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -69,7 +70,8 @@ async fn metric(cluster: &Cluster, zone: &str, name: &str) -> anyhow::Result<f64
 }
 
 async fn deleting_frees(cluster: &Cluster, zones: &[&str]) -> anyhow::Result<()> {
-    let (address, body) = (cluster.kinesis("az-c")?, json!({ "StreamName": "large" }));
+    let address = cluster.kinesis("az-c")?;
+    let body = json!({ "StreamName": "large" });
     ensure!(kinesis(&address, "DeleteStream", &body, PROCESS_LIMIT).await?.status == 200);
     for zone in zones {
         let size = async || metric(cluster, zone, "tristream_log_bytes").await;

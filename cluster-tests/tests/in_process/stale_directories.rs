@@ -1,4 +1,5 @@
-//! Data directories that must not vote: an older copy, a second copy, and that of a node which was replaced.
+//! Data directories that must not vote: an older copy, a second copy, and that of a node which was
+//! replaced.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -49,7 +50,8 @@ async fn refusal(cluster: &mut Cluster, dir: &Path) -> anyhow::Result<String> {
 }
 
 async fn rejoin(cluster: &mut Cluster, dir: &Path, attempts: &[Attempt]) -> anyhow::Result<()> {
-    (cluster.config_mut(SEAT).data_dir, cluster.config_mut(SEAT).rejoin) = (dir.to_owned(), true);
+    cluster.config_mut(SEAT).data_dir = dir.to_owned();
+    cluster.config_mut(SEAT).rejoin = true;
     cluster.run(SEAT).await?;
     ensure!(cluster.wait_whole(SEAT).await? == 4);
     ensure!(dir.join("set-aside/identity.toml").exists());
@@ -61,9 +63,10 @@ fn files(dir: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut all = BTreeMap::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        match path.is_dir() {
-            true => all.extend(files(&path)?),
-            false => drop(all.insert(path.clone(), std::fs::read(path)?)),
+        if path.is_dir() {
+            all.extend(files(&path)?)
+        } else {
+            drop(all.insert(path.clone(), std::fs::read(path)?))
         }
     }
     Ok(all)
@@ -72,7 +75,8 @@ fn files(dir: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_copy_is_refused_and_then_rejoins() -> anyhow::Result<()> {
     let (mut cluster, mut attempts, copied) = with_copy().await?;
-    let (original, marks) = (cluster.data_dir(SEAT), cluster.data_dir(0).join("marks"));
+    let original = cluster.data_dir(SEAT);
+    let marks = cluster.data_dir(0).join("marks");
     attempts.extend(write(&cluster, "after").await?);
     let before = std::fs::read(&marks)?;
     attempts.extend(write(&cluster, "later").await?);
@@ -134,8 +138,8 @@ async fn a_second_copy_is_refused_and_rejoins_once_the_original_has_stopped() ->
     let (mut cluster, mut attempts, copied) = with_copy().await?;
     let mut config = cluster.config(SEAT).clone();
     config.data_dir = copied.clone();
-    (config.peer_listen, config.kinesis_listen) =
-        (Some("127.0.0.1:0".into()), Some("127.0.0.1:0".into()));
+    config.peer_listen = Some("127.0.0.1:0".into());
+    config.kinesis_listen = Some("127.0.0.1:0".into());
     let second = Node::start_with(
         config,
         World { net: Arc::new(cluster.wires().of(SEAT)), ..World::real() },

@@ -38,7 +38,8 @@ async fn a_thousand_subscribers_of_one_shard_get_its_records_and_others_are_serv
     let patient = || Options { deadline: LIMIT, attempt_timeout: LIMIT / 4, ..Options::default() };
     let crowd = cluster.client(&[0, 1, 2], patient())?;
     let other = cluster.client(&[0, 1, 2], patient())?;
-    let (name, shard) = (STREAM.parse()?, ShardId::from(0));
+    let name = STREAM.parse()?;
+    let shard = ShardId::from(0);
     let store = async |data: &'static str| {
         anyhow::Ok((put(&other, STREAM, "k", data.into()).await?, Bytes::from(data)))
     };

@@ -39,7 +39,8 @@ async fn a_repeated_call_gets_its_first_response_after_a_failover_and_a_restart(
     let groups = client.cluster_status().await?.groups;
     ensure!(groups.len() == 1, "a released client would take the tables for the metadata");
 
-    let (take, early) = (renewal("shard", 0, "a"), renewal("shard", 1, "b"));
+    let take = renewal("shard", 0, "a");
+    let early = renewal("shard", 1, "b");
     let is_repeated = async |address: &str| {
         let refused = call_as(address, "UpdateItem", &early, "early").await?;
         is_error(&refused, 400, "ConditionalCheckFailedException")?;
@@ -55,7 +56,8 @@ async fn a_repeated_call_gets_its_first_response_after_a_failover_and_a_restart(
     is_error(&another, 400, "ConditionalCheckFailedException")?;
 
     let lost = leader(&cluster).await?;
-    let (second, third) = ((lost + 1) % 3, (lost + 2) % 3);
+    let second = (lost + 1) % 3;
+    let third = (lost + 2) % 3;
     cluster.crash(lost).await?;
     is_repeated(cluster.kinesis(second)).await.context("after a failover")?;
 
@@ -82,7 +84,8 @@ async fn a_repeated_call_gets_its_first_response_after_a_failover_and_a_restart(
 async fn the_tables_move_to_each_new_node_while_leases_are_renewed() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Storage::Simulated).await?;
     leases::create(cluster.kinesis(0)).await?;
-    let (padding, mut counter) = ("x".repeat(20_000), 0);
+    let padding = "x".repeat(20_000);
+    let mut counter = 0;
     for seat in [2, 0, 1] {
         let address = cluster.kinesis((seat + 1) % 3).to_owned();
         let mut renew = async || {
@@ -133,7 +136,8 @@ async fn concurrent_writes_to_one_lease_have_one_winner_and_items_expire() -> an
     leases::create(cluster.kinesis(0)).await?;
     for counter in 0..5 {
         let take = async |taker: usize| {
-            let (input, id) = (renewal("shard", counter, "a"), format!("{counter}-{taker}"));
+            let input = renewal("shard", counter, "a");
+            let id = format!("{counter}-{taker}");
             call_as(cluster.kinesis(taker % 3), "UpdateItem", &input, &id).await
         };
         let answers = try_join_all((0..24).map(take)).await?;
@@ -143,7 +147,8 @@ async fn concurrent_writes_to_one_lease_have_one_winner_and_items_expire() -> an
 
     let elsewhere =
         "AWS4-HMAC-SHA256 Credential=123456789012/20261226/eu-west-1/dynamodb/aws4_request";
-    let (table, signed) = (json!({ "TableName": TABLE }), [("authorization", elsewhere)]);
+    let table = json!({ "TableName": TABLE });
+    let signed = [("authorization", elsewhere)];
     let foreign = attempt(cluster.kinesis(1), "DescribeTable", &table, &signed).await?;
     is_error(&foreign, 400, "ResourceNotFoundException")?;
 

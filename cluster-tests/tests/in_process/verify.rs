@@ -54,7 +54,8 @@ fn verify(arguments: &[&str]) -> (Option<i32>, String, String) {
 #[test]
 fn the_exit_status_tells_clean_from_broken_from_misuse() {
     let folder = tempfile::tempdir().unwrap();
-    let (honest, lossy) = (recording(folder.path(), true), recording(folder.path(), false));
+    let honest = recording(folder.path(), true);
+    let lossy = recording(folder.path(), false);
     let (status, out, err) = verify(&["--all-puts", &honest]);
     assert_eq!(status, Some(0), "{out}{err}");
     assert!(out.contains("acked_records_survive   held            1 checked"), "{out}");
@@ -77,7 +78,8 @@ fn the_exit_status_tells_clean_from_broken_from_misuse() {
 #[test]
 fn programs_get_json() {
     let folder = tempfile::tempdir().unwrap();
-    let (honest, lossy) = (recording(folder.path(), true), recording(folder.path(), false));
+    let honest = recording(folder.path(), true);
+    let lossy = recording(folder.path(), false);
     for (file, clean) in [(&honest, true), (&lossy, false)] {
         let (_, out, err) = verify(&["--json", file]);
         let judged: Value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{err}"));
@@ -92,16 +94,19 @@ fn programs_get_json() {
 #[test]
 fn a_page_replaces_only_a_page() {
     let folder = tempfile::tempdir().unwrap();
-    let (honest, page) = (recording(folder.path(), true), folder.path().join("true.html"));
+    let honest = recording(folder.path(), true);
+    let page = folder.path().join("true.html");
     for _ in 0..2 {
         assert_eq!(verify(&[&honest]).2.trim(), format!("page: {}", page.display()));
     }
     std::fs::write(&page, "mine").unwrap();
     let (status, _, err) = verify(&[&honest]);
-    assert!(status == Some(0) && err.contains("no page was written"), "{err}");
+    assert!(status == Some(0), "{err}");
+    assert!(err.contains("no page was written"), "{err}");
     assert_eq!(std::fs::read_to_string(&page).unwrap(), "mine");
     let (status, _, err) = verify(&[&honest, "-o", &honest]);
-    assert!(status == Some(2) && err.contains("is the recording"), "{err}");
+    assert!(status == Some(2), "{err}");
+    assert!(err.contains("is the recording"), "{err}");
 }
 
 /// `verify` judges the recording of a seed as `simulate` judges the seed.

@@ -26,8 +26,8 @@ pub(super) fn is_script(block: &Block) -> bool {
     ["sh", "bash", "shell"].contains(&block.language.as_str())
 }
 
-/// The commands of a block. One that is no script may still show some, each at the start of a line and perhaps with
-/// its meaning behind a gap.
+/// The commands of a block. One that is no script may still show some, each at the start of a line
+/// and perhaps with its meaning behind a gap.
 fn commands(block: &Block) -> Vec<Vec<String>> {
     if is_script(block) {
         return shell::commands(&block.text);
@@ -50,7 +50,8 @@ pub(super) fn faults(page: &Page) -> Vec<String> {
     for block in page.blocks() {
         for words in commands(&block) {
             if let Err(fault) = judge(&words) {
-                let (path, line) = (page.path.display(), block.line);
+                let path = page.path.display();
+                let line = block.line;
                 faults.push(format!("{path}, block at line {line}: {}: {fault}", words.join(" ")));
             }
         }
@@ -58,8 +59,8 @@ pub(super) fn faults(page: &Page) -> Vec<String> {
     faults
 }
 
-/// What is wrong with the commands that a page names in its sentences. There they may lack words, or have `N` for a
-/// number.
+/// What is wrong with the commands that a page names in its sentences. There they may lack words,
+/// or have `N` for a number.
 pub(super) fn faults_in_sentences(page: &Page) -> Vec<String> {
     let is_partial = |fault: &str| {
         let known = ["unexpected argument", "unrecognized subcommand"];
@@ -142,8 +143,8 @@ fn tristream(arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// The lab's types are within its program, which reads all words up to `--help` before it shows its help. That a word
-/// is missing is not seen.
+/// The lab's types are within its program, which reads all words up to `--help` before it shows its
+/// help. That a word is missing is not seen.
 fn lab(arguments: &[&str]) -> Result<(), String> {
     let mut program = Command::new(env!("CARGO_BIN_EXE_tristream-lab"));
     let output = program.args(arguments).arg("--help").output().map_err(|e| e.to_string())?;

@@ -1,4 +1,5 @@
-//! Pages state the present: no dates, seeds or commits. Only docs/reference/performance.md names the days of its figures.
+//! Pages state the present: no dates, seeds or commits. Only docs/reference/performance.md names
+//! the days of its figures.
 
 use super::page::Page;
 
@@ -57,7 +58,8 @@ fn is_number(word: &str) -> bool {
     word.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// `2026-01-31`, `31 January` and `January 2026`. A point in time, such as `2026-01-31T10:00:00Z`, is a value.
+/// `2026-01-31`, `31 January` and `January 2026`. A point in time, such as `2026-01-31T10:00:00Z`,
+/// is a value.
 fn dates(line: &str) -> Vec<String> {
     let words: Vec<&str> = words(line).collect();
     let is_day = |word: &&&str| {

@@ -41,7 +41,8 @@ fn seconds(time: Duration) -> String {
 fn states(text: &str, figure: &str) -> bool {
     let is_digit = |letter: char| letter.is_ascii_digit();
     text.match_indices(figure).any(|(at, _)| {
-        let (before, after) = (&text[..at], &text[at + figure.len()..]);
+        let before = &text[..at];
+        let after = &text[at + figure.len()..];
         !before.trim_end_matches(',').ends_with(is_digit)
             && !after.trim_start_matches(',').starts_with(is_digit)
     })
@@ -56,7 +57,8 @@ fn rows_of_limits() -> Vec<[String; 2]> {
 
 #[test]
 fn limits_are_those_of_the_code() {
-    let (http, aws) = (http::Limits::default(), Figures::default());
+    let http = http::Limits::default();
+    let aws = Figures::default();
     let expected = [
         ("open shards", vec![count(limits::ACCOUNT_SHARDS_MAX)]),
         (
@@ -104,7 +106,8 @@ fn limits_are_those_of_the_code() {
         ("HTTP body", vec![size(http.body_bytes_max)]),
         ("gRPC message", vec![size(limits::GRPC_MESSAGE_BYTES_MAX)]),
     ];
-    let (rows, mut wrong) = (rows_of_limits(), Vec::new());
+    let rows = rows_of_limits();
+    let mut wrong = Vec::new();
     for (what, figures) in expected {
         let row = rows.iter().find(|[name, _]| name.starts_with(what));
         let limit = row.map_or("no such row", |[_, limit]| limit);
@@ -117,7 +120,8 @@ fn limits_are_those_of_the_code() {
 
 #[test]
 fn calls_per_second_are_those_that_a_node_admits() {
-    let (calls, now) = (Calls::new(Some(&Figures::default())), Instant::now());
+    let calls = Calls::new(Some(&Figures::default()));
+    let now = Instant::now();
     let mut checked = 0;
     for [what, limit] in rows_of_limits() {
         for operation in what.split(", ").filter(|name| calls.counts(name).is_some()) {
@@ -130,7 +134,8 @@ fn calls_per_second_are_those_that_a_node_admits() {
     assert!(checked >= 22, "limits.md has only {checked} operations");
 }
 
-/// Constants that are private to their modules: the page, its words, the file below `node`, and the declaration.
+/// Constants that are private to their modules: the page, its words, the file below `node`, and the
+/// declaration.
 #[rustfmt::skip]
 const PRIVATE: [[&str; 4]; 26] = [
     ["deduplication.md", "| 10 minutes |", "state/src/shard/dedupe_window.rs", "AGE_MAX: Duration = Duration::from_secs(10 * 60);"],
@@ -178,8 +183,8 @@ fn other_figures_are_those_of_the_code() {
 
 #[test]
 fn the_states_of_the_model_are_those_of_its_list() {
-    let (list, tables) =
-        (read("cluster-tests/tests/manual/model-bounds.txt"), page("model.md").tables());
+    let list = read("cluster-tests/tests/manual/model-bounds.txt");
+    let tables = page("model.md").tables();
     let rows =
         tables.iter().find_map(|it| it.columns(["Flags of `tristream-lab model`", "States"]));
     for [flags, states] in rows.expect("model.md has results") {
@@ -187,7 +192,8 @@ fn the_states_of_the_model_are_those_of_its_list() {
     }
 }
 
-/// An operator who takes the default for the retention of every stream discards records that are still needed.
+/// An operator who takes the default for the retention of every stream discards records that are
+/// still needed.
 #[test]
 fn instructions_for_operators_assume_no_retention_period() {
     let operating = pages().into_iter().filter(|page| page.path.starts_with("docs/operating"));
@@ -201,6 +207,9 @@ fn instructions_for_operators_assume_no_retention_period() {
 
 #[test]
 fn a_part_of_a_number_is_not_that_number() {
-    assert!(states("4,096, 256 requests", "256") && states("4,096, 256 requests", "4,096"));
-    assert!(!states("10,000", "10") && !states("1,256", "256") && !states("160 s", "60 s"));
+    assert!(states("4,096, 256 requests", "256"));
+    assert!(states("4,096, 256 requests", "4,096"));
+    assert!(!states("10,000", "10"));
+    assert!(!states("1,256", "256"));
+    assert!(!states("160 s", "60 s"));
 }

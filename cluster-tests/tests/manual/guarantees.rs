@@ -1,4 +1,5 @@
-//! promises.md defines every promise that chaos prints, and everything that promises.txt names exists.
+//! promises.md defines every promise that chaos prints, and everything that promises.txt names
+//! exists.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,9 @@ fn tests_in(path: &Path) -> Vec<String> {
         return entries.flatten().flat_map(|entry| tests_in(&entry.path())).collect();
     }
     let text = fs::read_to_string(path).unwrap_or_default();
-    let (mut tests, mut is_marked, mut is_pinned) = (Vec::new(), false, false);
+    let mut tests = Vec::new();
+    let mut is_marked = false;
+    let mut is_pinned = false;
     for line in text.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
         is_marked |= line.starts_with("#[test]") || line.starts_with("#[tokio::test");
         // This macro declares one test for each planted bug.
@@ -95,7 +98,8 @@ fn printed_promises() -> Vec<String> {
     names
 }
 
-/// Whether a page gives the promise a meaning, an example of two lines, and a command that breaks it.
+/// Whether a page gives the promise a meaning, an example of two lines, and a command that breaks
+/// it.
 fn defines(page: &str, promise: &str) -> bool {
     let Some((_, section)) = page.split_once(&format!("### `{promise}`\n\n")) else { return false };
     let [_meaning, example, command, ..] = Vec::from_iter(section.split("\n\n"))[..] else {

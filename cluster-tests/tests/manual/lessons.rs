@@ -1,7 +1,7 @@
 //! Runs every `sh` block of the lessons, each lesson against a cluster of its own.
 //!
-//! A lesson must print what it teaches, and draw the picture that it shows. `TRISTREAM_REDRAW=1` puts the new pictures
-//! into `docs/guides/lessons`.
+//! A lesson must print what it teaches, and draw the picture that it shows. `TRISTREAM_REDRAW=1`
+//! puts the new pictures into `docs/guides/lessons`.
 
 use anyhow::{Context, ensure};
 use futures::{TryStreamExt, stream};
@@ -71,7 +71,8 @@ async fn take(lesson: &Page, (says, pictures, shows): Teaches, redraw: bool) -> 
     let folder = tempfile::tempdir()?;
     std::os::unix::fs::symlink(cluster.data_dir(), folder.path().join("tristream-data"))?;
     std::os::unix::fs::symlink(binary::workspace_root().join("docs"), folder.path().join("docs"))?;
-    let (peers, kinesis) = (cluster.peers().join(","), cluster.kinesis("az-a")?);
+    let peers = cluster.peers().join(",");
+    let kinesis = cluster.kinesis("az-a")?;
     let ports =
         format!("export TRISTREAM_ENDPOINTS={peers} AWS_ENDPOINT_URL_KINESIS=http://{kinesis}");
     let name = lesson.path.display();

@@ -75,7 +75,8 @@ fn fence(line: &str) -> Option<(usize, &str)> {
 impl Page {
     /// The fenced blocks, and the numbered lines outside them.
     fn parts(&self) -> (Vec<Block>, Vec<(usize, &str)>) {
-        let (mut blocks, mut prose) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        let mut prose = Vec::new();
         let mut runner = None;
         let mut open: Option<(Block, usize, usize)> = None;
         for (number, line) in (1..).zip(self.text.lines()) {

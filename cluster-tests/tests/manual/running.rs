@@ -3,9 +3,10 @@
 //! The README's `sh` blocks are all run, and those of other pages that say so: by this test (`<!-- run by: manual -->`,
 //! which the README may leave out) or by another step of `.ci/run`.
 //!
-//! The blocks of a page run here one after another in one shell, in an empty folder, against a cluster of their own. It
-//! is on the default ports, its data are in `./tristream-data`, and it allows faults; `tristream`, `tristream-lab` and
-//! `aws` are on the path. So a block may use what an earlier one set or made, and none may run for ever.
+//! The blocks of a page run here one after another in one shell, in an empty folder, against a
+//! cluster of their own. It is on the default ports, its data are in `./tristream-data`, and it
+//! allows faults; `tristream`, `tristream-lab` and `aws` are on the path. So a block may use what
+//! an earlier one set or made, and none may run for ever.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -41,7 +42,8 @@ fn script(page: &Page) -> Option<String> {
 
 /// One script of the chosen blocks.
 pub(super) fn script_of(page: &Page, chosen: impl Fn(&Block) -> bool) -> Option<String> {
-    // A block may start something in the background: it ends with the script, or nobody would see its output's end.
+    // A block may start something in the background: it ends with the script, or nobody would see
+    // its output's end.
     let mut script =
         "set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n".to_owned();
     let blocks = page.blocks();
@@ -92,8 +94,9 @@ async fn blocks_run() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs every block of the operating pages that begins with `tristream` or `curl`, with the variables of the chart. Only
-/// those that need a broken cluster, a blocked job, the disk of a lost node or a bucket are left out.
+/// Runs every block of the operating pages that begins with `tristream` or `curl`, with the
+/// variables of the chart. Only those that need a broken cluster, a blocked job, the disk of a lost
+/// node or a bucket are left out.
 #[tokio::test]
 #[ignore = "needs the AWS CLI: .ci/run aws-cli"]
 async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::Result<()> {
@@ -110,7 +113,9 @@ async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::
     let mut script: String = operating.filter_map(|page| script_of(&page, is_chosen)).collect();
 
     let kinesis = ports::free(20, None)?;
-    let (peer, tls, added) = (kinesis + 6, kinesis + 12, kinesis + 18);
+    let peer = kinesis + 6;
+    let tls = kinesis + 12;
+    let added = kinesis + 18;
     let local = |port: u16| format!("127.0.0.1:{port}");
     let node = |n: u16| format!("{}/{}", local(peer + n), local(kinesis + n));
     let until_ready = format!("until curl -sf http://{}/readyz; do sleep 0.2; done", local(added));
@@ -177,8 +182,8 @@ pub(super) async fn run(
         shell.env_remove(name);
     }
     let output = command::output(&mut shell, PAGE_LIMIT).await?;
-    let (out, err) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     println!("{out}\n{err}");
     ensure!(output.status.success(), "a block failed:\n{}", command::tail(&err, 30));
     Ok(out.into_owned())
@@ -198,9 +203,13 @@ mod tests {
     fn only_the_readme_need_not_mark_its_blocks() {
         let script = |path| script(&page(path)).expect("a block");
         let readme = script("README.md");
-        assert!(readme.contains("one\n") && readme.contains("two\n") && !readme.contains("three"));
+        assert!(readme.contains("one\n"));
+        assert!(readme.contains("two\n"));
+        assert!(!readme.contains("three"));
         let other = script("docs/internals/testing.md");
-        assert!(!other.contains("one\n") && other.contains("two\n") && !other.contains("three"));
+        assert!(!other.contains("one\n"));
+        assert!(other.contains("two\n"));
+        assert!(!other.contains("three"));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! docs/reference/configuration.md against the program: keys come from the settings type, flags and their variables from the
-//! command line's description, other variables from the sources.
+//! docs/reference/configuration.md against the program: keys come from the settings type, flags and
+//! their variables from the command line's description, other variables from the sources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,7 +21,8 @@ const NODE_COMMANDS: [&str; 2] = ["node", "up"];
 /// Variables that every process has, or that cargo sets.
 const NOT_OURS: [&str; 6] = ["AWS_ENDPOINT_URL", "CARGO", "CARGO_HOME", "HOME", "PATH", "TERM"];
 
-/// The keys of the settings file, as `log.segment_bytes`, and whether each may have no value at all.
+/// The keys of the settings file, as `log.segment_bytes`, and whether each may have no value at
+/// all.
 fn keys() -> BTreeMap<String, bool> {
     let mut keys = BTreeMap::new();
     let trace = Trace { path: String::new(), optional: false, keys: &mut keys };
@@ -46,7 +47,8 @@ impl Trace<'_> {
 impl<'de> Deserializer<'de> for Trace<'_> {
     type Error = Error;
 
-    /// A key with several forms, of which a switch is one. No other type that this test does not know takes it.
+    /// A key with several forms, of which a switch is one. No other type that this test does not
+    /// know takes it.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let path = self.path.clone();
         self.note();
@@ -243,7 +245,8 @@ fn is_key(name: &str) -> bool {
     keys().contains_key(name)
 }
 
-/// Each flag with the head of its column, which names its commands, and its variable, default and optional key.
+/// Each flag with the head of its column, which names its commands, and its variable, default and
+/// optional key.
 fn flag_rows(page: &Page) -> Vec<[String; 5]> {
     let mut found = Vec::new();
     for table in page.tables() {
@@ -265,7 +268,8 @@ fn fixed_default(arg: &Arg) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// Flags of `node` and `up` that are missing on the page, that the program does not have, or that are told wrong.
+/// Flags of `node` and `up` that are missing on the page, that the program does not have, or that
+/// are told wrong.
 fn flag_faults(page: &Page) -> Vec<String> {
     let rows = flag_rows(page);
     let program = cli::command();

@@ -1,9 +1,11 @@
 //! The commands that a shell script runs, each as its words.
 //!
-//! Knows quotes, line continuations, comments, pipes, lists, redirections, here documents, assignments, keywords and
-//! `$(...)`. What only a run could tell, such as the value of a variable, counts as the word `1`.
+//! Knows quotes, line continuations, comments, pipes, lists, redirections, here documents,
+//! assignments, keywords and `$(...)`. What only a run could tell, such as the value of a variable,
+//! counts as the word `1`.
 
-/// Stands for a value that only a run could tell: it passes for a name, a number, a port and a file.
+/// Stands for a value that only a run could tell: it passes for a name, a number, a port and a
+/// file.
 const UNKNOWN: &str = "1";
 /// Words that may stand before a command's own.
 const PREFIXES: [&str; 14] = [

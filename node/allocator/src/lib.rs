@@ -1,7 +1,7 @@
 //! The allocator of the `tristream` binary: mimalloc.
 //!
-//! This is the only `unsafe` code in the product. Invariant: every allocation goes to mimalloc as it came. Must not know who
-//! allocates.
+//! This is the only `unsafe` code in the product. Invariant: every allocation goes to mimalloc as
+//! it came. Must not know who allocates.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use libmimalloc_sys as mi;
 
-/// mimalloc aligns every block to this, and its plain functions are quicker than those that take an alignment.
+/// mimalloc aligns every block to this, and its plain functions are quicker than those that take an
+/// alignment.
 const PLAIN_ALIGN_MAX: usize = size_of::<usize>();
 /// The least time between two collections of one thread.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,8 +20,9 @@ unsafe extern "C" {
     safe fn mi_collect(force: bool);
 }
 
-/// Returns the calling thread's unused pages to the system, unless it has just done so. mimalloc does that only every ten
-/// thousand allocations of its slow path, which an idle node rarely reaches.
+/// Returns the calling thread's unused pages to the system, unless it has just done so. mimalloc
+/// does that only every ten thousand allocations of its slow path, which an idle node rarely
+/// reaches.
 #[doc(hidden)]
 #[expect(clippy::disallowed_methods, reason = "the simulation does not use this allocator")]
 pub fn collect() {
@@ -35,15 +37,17 @@ pub fn collect() {
 /// See the crate.
 pub struct Allocator;
 
-// SAFETY: mimalloc returns blocks of at least the requested size and alignment, or null, and frees a block by its address.
+// SAFETY: mimalloc returns blocks of at least the requested size and alignment, or null, and frees
+// a block by its address.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: any size is allowed, and the alignment of a layout is a power of two.
         unsafe {
-            match layout.align() <= PLAIN_ALIGN_MAX {
-                true => mi::mi_malloc(layout.size()).cast(),
-                false => mi::mi_malloc_aligned(layout.size(), layout.align()).cast(),
+            if layout.align() <= PLAIN_ALIGN_MAX {
+                mi::mi_malloc(layout.size()).cast()
+            } else {
+                mi::mi_malloc_aligned(layout.size(), layout.align()).cast()
             }
         }
     }

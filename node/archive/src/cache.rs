@@ -1,7 +1,9 @@
-//! Keeps the headers and blocks that readers still need or have used last, and shares their fetches.
+//! Keeps the headers and blocks that readers still need or have used last, and shares their
+//! fetches.
 //!
-//! Invariants: a fetch outlives its caller, so that a slow store delays a reader and does not starve it. Errors are not kept.
-//! A block that a reader needs is evicted only when other readers would otherwise time out.
+//! Invariants: a fetch outlives its caller, so that a slow store delays a reader and does not
+//! starve it. Errors are not kept. A block that a reader needs is evicted only when other readers
+//! would otherwise time out.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -154,8 +156,8 @@ impl<T> Lru<T> {
         }
     }
 
-    /// Keeps an item that has arrived, or drops it if it is the only one that nobody needs. Returns `false` if all are
-    /// needed, unless it `must` make room.
+    /// Keeps an item that has arrived, or drops it if it is the only one that nobody needs. Returns
+    /// `false` if all are needed, unless it `must` make room.
     fn settle(&mut self, key: &Key, must: bool) -> bool {
         self.release_abandoned();
         let Item { cost, need, .. } = self.items[key].1;
@@ -174,12 +176,14 @@ impl<T> Lru<T> {
 
 impl Cache {
     pub(crate) fn new(bytes: usize, tasks: Tasks) -> Cache {
-        let (headers, blocks) = (Lru::new(bytes / 16), Lru::new(bytes / 2));
+        let headers = Lru::new(bytes / 16);
+        let blocks = Lru::new(bytes / 2);
         let fetches = Budget::new(bytes / 16 * 7);
         Cache { headers, blocks, fetches, is_slow: AtomicBool::new(false), tasks }
     }
 
-    /// Whether so many more bytes can be kept until they are read. Half of the cache is left to readers that come later.
+    /// Whether so many more bytes can be kept until they are read. Half of the cache is left to
+    /// readers that come later.
     pub(crate) fn may_prefetch(&self, bytes: usize) -> bool {
         let mut blocks = self.blocks.lock();
         blocks.release_abandoned();
@@ -190,7 +194,8 @@ impl Cache {
         self.is_slow.load(Relaxed)
     }
 
-    /// Of a shard's blocks here, the first that ends after the entry `index`, and the one before it.
+    /// Of a shard's blocks here, the first that ends after the entry `index`, and the one before
+    /// it.
     pub(crate) fn around(&self, group: GroupId, index: u64) -> [Option<Place>; 2] {
         let blocks = self.blocks.lock();
         let after = blocks.items.range(ending_in(group, index..u64::MAX)).next();
@@ -223,7 +228,8 @@ impl Cache {
 }
 
 impl Archive {
-    /// Notes that a reader has consumed these entries, so that their blocks can make room for others.
+    /// Notes that a reader has consumed these entries, so that their blocks can make room for
+    /// others.
     #[doc(hidden)]
     pub fn passed(&self, group: GroupId, entries: Range<u64>) {
         let mut blocks = self.0.cache.blocks.lock();
@@ -248,8 +254,9 @@ impl Archive {
         place: &Place,
         need: Need,
     ) -> Fetch<Vec<LogEntry>> {
-        let (archive, key, (_, header, at)) =
-            (self.clone(), block_key(group, place), place.clone());
+        let archive = self.clone();
+        let key = block_key(group, place);
+        let (_, header, at) = place.clone();
         self.fetch(&self.0.cache.blocks, key, Some(place.clone()), need, async move {
             let begun = Instant::now();
             let entries = archive.block(&header, at).await?;
@@ -284,12 +291,15 @@ impl Archive {
             return fetch;
         }
         let block = place.as_ref().map(|(_, it, at)| it.fields.blocks[*at]).unwrap_or_default();
-        let (cost, used) = (block.raw_bytes as usize, Instant::now());
+        let cost = block.raw_bytes as usize;
+        let used = Instant::now();
         let item = Item { fetch: fetch.clone(), place, cost, need, used, is_kept: false };
         locked.insert(key.clone(), item);
         drop(locked);
-        let (lru, budget) = (lru.clone(), self.0.cache.fetches.clone());
-        // Fetches get memory in the order of their requests, so those behind this one have not waited longer.
+        let lru = lru.clone();
+        let budget = self.0.cache.fetches.clone();
+        // Fetches get memory in the order of their requests, so those behind this one have not
+        // waited longer.
         let due = used + self.settings().patience() * 3 / 5;
         self.0.cache.tasks.spawn(Kind::Helper, async move {
             let mut memory = budget.reserve(cost + block.bytes as usize + FETCH_COST_BYTES).await;
@@ -303,8 +313,9 @@ impl Archive {
             };
             lru.lock().touch(&key, |item| (item.cost, item.need) = (cost, item.need.max(need)));
             let _ = sender.send(Ok(Arc::new(loaded)));
-            // Until the cache has room, the item is read from the memory of its fetch, which holds back further fetches.
-            // A small one holds more than its size, so that the memory runs out before `FETCHES_MAX` is reached.
+            // Until the cache has room, the item is read from the memory of its fetch, which holds
+            // back further fetches. A small one holds more than its size, so that the memory runs
+            // out before `FETCHES_MAX` is reached.
             let held = cost.max(2 * budget.bytes / FETCHES_MAX);
             drop(memory.as_mut().and_then(|it| it.split(it.num_permits().saturating_sub(held))));
             let must = || Instant::now() >= due && budget.free.available_permits() == 0;

@@ -1,6 +1,7 @@
 //! A store in a directory that all nodes share.
 //!
-//! Invariant: only a marker creates the directory of a prefix, so that nothing is written where a mount is missing.
+//! Invariant: only a marker creates the directory of a prefix, so that nothing is written where a
+//! mount is missing.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -47,8 +48,11 @@ impl Directory {
         if key.starts_with('/') || key.split('/').any(|part| part == "..") {
             return Err(Error::Refused(format!("{key:?} is not a key")));
         }
-        let (progress, late) = (Progress::new(self.stall_time), stalled(key));
-        let (root, key, reported) = (self.root.clone(), key.to_owned(), progress.clone());
+        let progress = Progress::new(self.stall_time);
+        let late = stalled(key);
+        let root = self.root.clone();
+        let key = key.to_owned();
+        let reported = progress.clone();
         let thread = progress.watch(self.threads.clone().acquire_owned()).await;
         let thread = thread.ok_or_else(|| late.clone())?;
         progress.advance();
@@ -83,7 +87,8 @@ fn unless<T>(kind: ErrorKind, result: io::Result<T>) -> io::Result<Option<T>> {
 
 fn create(root: &Path, key: &str, body: &[u8], progress: &Progress) -> io::Result<bool> {
     let (prefix, rest) = key.split_once('/').ok_or(ErrorKind::InvalidInput)?;
-    let (prefix, path) = (root.join(prefix), root.join(key));
+    let prefix = root.join(prefix);
+    let path = root.join(key);
     if rest == "marker" {
         unless(ErrorKind::AlreadyExists, fs::create_dir(&prefix))?;
     }
@@ -164,7 +169,8 @@ impl Store for Directory {
     }
 
     fn with_stall_time(&self, stall_time: Duration) -> Option<Arc<dyn Store>> {
-        let (root, threads) = (self.root.clone(), self.threads.clone());
+        let root = self.root.clone();
+        let threads = self.threads.clone();
         Some(Arc::new(Directory { root, threads, stall_time }))
     }
 }

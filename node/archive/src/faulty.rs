@@ -22,9 +22,10 @@ impl Settings {
 
 impl Faulty {
     fn reach(&self, key: &str) -> Result<&dyn Store> {
-        match self.1.hits_archive() {
-            true => Err(Error::Unavailable(format!("{key}: an outage was injected"))),
-            false => Ok(&*self.0),
+        if self.1.hits_archive() {
+            Err(Error::Unavailable(format!("{key}: an outage was injected")))
+        } else {
+            Ok(&*self.0)
         }
     }
 }

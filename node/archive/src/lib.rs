@@ -1,4 +1,5 @@
-//! The archive: old records and restore points in a bucket or a shared directory (docs/internals/archive.md).
+//! The archive: old records and restore points in a bucket or a shared directory
+//! (docs/internals/archive.md).
 //!
 //! ```text
 //!  PREFIX/marker                  proves that a node sees the right store
@@ -8,8 +9,8 @@
 //!  PREFIX/released                the operator's permission to delete here after a recovery (`sweep`)
 //! ```
 //!
-//! Invariants: no object is ever overwritten, and a call ends when it stops making progress. Must not know Raft, or
-//! what an entry holds.
+//! Invariants: no object is ever overwritten, and a call ends when it stops making progress. Must
+//! not know Raft, or what an entry holds.
 
 mod cache;
 mod directory;
@@ -46,11 +47,13 @@ pub use read::{Objects, Wait, archived_bytes, archived_end};
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
 const MARKER: Bytes =
     Bytes::from_static(b"This prefix holds the archive of a Tristream cluster.\n");
-/// Readers that may wait for the store, so that an outage leaves the node's other slots to local reads.
+/// Readers that may wait for the store, so that an outage leaves the node's other slots to local
+/// reads.
 const READERS_MAX: usize = 256;
 const CHECK_RETRIES_MAX: u32 = 5;
 
-/// Why a call has failed. After `Unavailable`, a write may still take effect. Every call can be repeated.
+/// Why a call has failed. After `Unavailable`, a write may still take effect. Every call can be
+/// repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -77,7 +80,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// A bucket or a directory. Keys have `/` between their parts.
 #[async_trait::async_trait]
 pub trait Store: Send + Sync + 'static {
-    /// Stores an object, whole and durably. Returns `false`, and changes nothing, if the key exists.
+    /// Stores an object, whole and durably. Returns `false`, and changes nothing, if the key
+    /// exists.
     async fn create(&self, key: &str, body: Bytes) -> Result<bool>;
     /// An object, or as much of `range` as it has.
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes>;
@@ -85,8 +89,8 @@ pub trait Store: Send + Sync + 'static {
     async fn list(&self, dir: &str) -> Result<Vec<String>>;
     /// Deletes an object, if it exists.
     async fn delete(&self, key: &str) -> Result<()>;
-    /// The same store, whose calls fail by themselves after `time` without progress. `None` if it cannot observe progress,
-    /// in which case the archive limits each whole call to that time.
+    /// The same store, whose calls fail by themselves after `time` without progress. `None` if it
+    /// cannot observe progress, in which case the archive limits each whole call to that time.
     #[doc(hidden)]
     fn with_stall_time(&self, _time: Duration) -> Option<Arc<dyn Store>> {
         None
@@ -116,7 +120,8 @@ pub struct Settings {
 impl Settings {
     /// The defaults for a store.
     pub fn new(url: String, store: Arc<dyn Store>) -> Settings {
-        let (day, deadline) = (Duration::from_secs(24 * 3600), STALL_TIME);
+        let day = Duration::from_secs(24 * 3600);
+        let deadline = STALL_TIME;
         Settings {
             url,
             store,
@@ -213,7 +218,8 @@ impl Archive {
     /// See [`Store::create`].
     #[boxed]
     pub async fn create(&self, key: &str, body: Bytes) -> Result<bool> {
-        let (bytes, create) = (body.len(), self.in_time(key, self.store().create(key, body)));
+        let bytes = body.len();
+        let create = self.in_time(key, self.store().create(key, body));
         let uploading = (bytes > MARKER.len()).then(|| self.0.uploading.clone());
         let result =
             self.0.window.run(bytes, self.settings().deadline, create, Result::is_ok).await;
@@ -223,14 +229,15 @@ impl Archive {
         result
     }
 
-    /// How much longer than usual a restore point may wait for slow uploads. It is zero if the store cannot tell them from
-    /// stalled ones.
+    /// How much longer than usual a restore point may wait for slow uploads. It is zero if the
+    /// store cannot tell them from stalled ones.
     #[doc(hidden)]
     pub fn time_for_slow_uploads(&self) -> Duration {
         self.0.timed.as_ref().map_or(Duration::ZERO, |_| self.settings().deadline * 60)
     }
 
-    /// Whether an upload has just succeeded, or one is under way and the one before it has not failed.
+    /// Whether an upload has just succeeded, or one is under way and the one before it has not
+    /// failed.
     #[doc(hidden)]
     pub fn is_uploading(&self) -> bool {
         match *self.0.last_upload.lock() {
@@ -290,7 +297,8 @@ impl Archive {
         tried.await.and(self.check_again(|| self.delete(&key)).await)
     }
 
-    /// Runs a check of the settings, and repeats it a few times while the store is unavailable, or once if it hangs.
+    /// Runs a check of the settings, and repeats it a few times while the store is unavailable, or
+    /// once if it hangs.
     #[doc(hidden)]
     pub async fn check_again<T, F: Future<Output = Result<T>>>(
         &self,
@@ -321,11 +329,10 @@ impl Archive {
 
     async fn try_marker(&self, prefix: &str) -> Result<()> {
         self.find_marker(prefix).await?;
-        match self.create(&marker(prefix), MARKER).await? {
-            true => Err(Error::Refused(
-                "the store ignores conditional writes (If-None-Match)".to_owned(),
-            )),
-            false => Ok(()),
+        if self.create(&marker(prefix), MARKER).await? {
+            Err(Error::Refused("the store ignores conditional writes (If-None-Match)".to_owned()))
+        } else {
+            Ok(())
         }
     }
 
@@ -369,7 +376,8 @@ fn marker(prefix: &str) -> String {
     format!("{prefix}/marker")
 }
 
-/// Runs blocking work outside the runtime's threads. The simulation has only one, and must stay deterministic.
+/// Runs blocking work outside the runtime's threads. The simulation has only one, and must stay
+/// deterministic.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {

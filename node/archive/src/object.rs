@@ -4,8 +4,9 @@
 //!  "TSAO" | format u8 | length u32 | CRC-32C u32 | ObjectHeader | blocks
 //! ```
 //!
-//! Invariants: it holds only the entries that stored records, so their indexes have gaps. A retained record that follows one
-//! of its entries is its next entry, or else the first one of the next object.
+//! Invariants: it holds only the entries that stored records, so their indexes have gaps. A
+//! retained record that follows one of its entries is its next entry, or else the first one of the
+//! next object.
 
 use std::ops::Range;
 
@@ -52,7 +53,9 @@ pub(crate) fn wrap(magic: &[u8; 4], content: &[u8]) -> Vec<u8> {
 pub(crate) fn unwrap<'a>(magic: &[u8; 4], key: &str, bytes: &'a [u8]) -> Result<&'a [u8]> {
     let rest = bytes.strip_prefix(magic).filter(|_| bytes.len() >= ENVELOPE_BYTES);
     let mut rest = rest.ok_or_else(|| damaged(key, "it has no header"))?;
-    let (format, length, sum) = (rest.get_u8(), rest.get_u32_le(), rest.get_u32_le());
+    let format = rest.get_u8();
+    let length = rest.get_u32_le();
+    let sum = rest.get_u32_le();
     if format != FORMAT {
         return Err(damaged(key, format!("this release does not know format {format}")));
     }
@@ -137,15 +140,17 @@ fn decode_block(key: &str, block: &ObjectBlock, bytes: &[u8]) -> Result<Vec<LogE
     let raw =
         zstd::bulk::decompress(bytes, block.raw_bytes as usize).map_err(|it| damaged(key, it))?;
     let entries = GroupEntries::decode(Bytes::from(raw)).map_err(|it| damaged(key, it))?.entries;
-    match entries.last().and_then(|last| index(last).checked_add(1)) == Some(block.end) {
-        true => Ok(entries),
-        false => Err(damaged(key, "a block does not match the header")),
+    if entries.last().and_then(|last| index(last).checked_add(1)) == Some(block.end) {
+        Ok(entries)
+    } else {
+        Err(damaged(key, "a block does not match the header"))
     }
 }
 
 /// The entries of a whole object.
 pub fn decode(key: &str, bytes: &[u8]) -> Result<Vec<LogEntry>> {
-    let (header, mut entries) = (Header::decode(key, bytes)?, Vec::new());
+    let header = Header::decode(key, bytes)?;
+    let mut entries = Vec::new();
     for (at, block) in header.fields.blocks.iter().enumerate() {
         let Range { start, end } = header.range(at);
         let bytes = bytes.get(start as usize..end as usize).unwrap_or_default();
@@ -184,7 +189,8 @@ impl Builder {
     pub async fn add(&mut self, entries: Vec<LogEntry>) -> Result<bool> {
         for entry in entries {
             if self.blocks.is_empty() && self.pending.is_empty() {
-                (self.header.begin, self.header.oldest_ms) = (index(&entry), entry.stamp_ms);
+                self.header.begin = index(&entry);
+                self.header.oldest_ms = entry.stamp_ms;
             }
             self.pending_bytes += entry.encoded_len();
             self.pending.push(entry);
@@ -200,13 +206,16 @@ impl Builder {
 
     async fn compress(&mut self) -> Result<()> {
         let Some(last) = self.pending.last() else { return Ok(()) };
-        let (end, newest_ms, key) = (index(last) + 1, last.stamp_ms, self.header.key.clone());
+        let end = index(last) + 1;
+        let newest_ms = last.stamp_ms;
+        let key = self.header.key.clone();
         let all = GroupEntries { entries: std::mem::take(&mut self.pending), ..Default::default() };
         self.raw_bytes += std::mem::take(&mut self.pending_bytes);
         let (block, compressed) = blocking(move || {
             let raw = all.encode_to_vec();
             let compressed = zstd::bulk::compress(&raw, 1).map_err(|it| damaged(&key, it))?;
-            let (bytes, raw_bytes) = (compressed.len() as u32, raw.len() as u32);
+            let bytes = compressed.len() as u32;
+            let raw_bytes = raw.len() as u32;
             let block = ObjectBlock {
                 bytes,
                 raw_bytes,
@@ -215,9 +224,10 @@ impl Builder {
                 newest_ms,
             };
             drop(raw);
-            match decode_block(&key, &block, &compressed)? == all.entries {
-                true => Ok((block, compressed)),
-                false => Err(damaged(&key, "it changed during compression, and was not uploaded")),
+            if decode_block(&key, &block, &compressed)? == all.entries {
+                Ok((block, compressed))
+            } else {
+                Err(damaged(&key, "it changed during compression, and was not uploaded"))
             }
         })
         .await?;
@@ -257,8 +267,10 @@ impl Archive {
     /// Reads one of an object's blocks from the store.
     #[boxed]
     pub async fn block(&self, header: &Header, at: usize) -> Result<Vec<LogEntry>> {
-        let (key, block) = (header.fields.key.clone(), header.fields.blocks[at]);
-        let (range, known) = (header.range(at), header.start.len() as u64);
+        let key = header.fields.key.clone();
+        let block = header.fields.blocks[at];
+        let range = header.range(at);
+        let known = header.start.len() as u64;
         let mut bytes =
             header.start.slice(range.start.min(known) as usize..range.end.min(known) as usize);
         if !bytes.is_empty() && known < range.end {

@@ -1,7 +1,9 @@
-//! Restore points, and what the metadata remembers of them in order to notice another cluster under the same prefix.
+//! Restore points, and what the metadata remembers of them in order to notice another cluster under
+//! the same prefix.
 //!
-//! A point is stored as `"TSAP" | format u8 | length u32 | CRC-32C u32 | RestorePoint, compressed with zstd`. Its name is
-//! the time for which the cluster had run, and a nonce. Invariant: the metadata has a name before the store has it.
+//! A point is stored as `"TSAP" | format u8 | length u32 | CRC-32C u32 | RestorePoint, compressed
+//! with zstd`. Its name is the time for which the cluster had run, and a nonce. Invariant: the
+//! metadata has a name before the store has it.
 
 use std::time::Duration;
 
@@ -112,7 +114,8 @@ impl Archive {
         blocking(move || decode(&key, &bytes)).await
     }
 
-    /// The newest point under a prefix that is not damaged. It fails if all are, and is `None` if there is none.
+    /// The newest point under a prefix that is not damaged. It fails if all are, and is `None` if
+    /// there is none.
     #[boxed]
     pub async fn newest_intact_point(&self, prefix: &str) -> Result<Option<RestorePoint>> {
         let mut found = Ok(None);
@@ -125,7 +128,8 @@ impl Archive {
         found
     }
 
-    /// Fails if the location has changed, and the new one lacks the cluster's marker or its newest point.
+    /// Fails if the location has changed, and the new one lacks the cluster's marker or its newest
+    /// point.
     #[boxed]
     pub async fn check_location(&self, state: &State) -> Result<()> {
         let prefix = state.prefix.as_ref().or(state.former.as_ref());
@@ -133,9 +137,10 @@ impl Archive {
             return Ok(());
         };
         self.find_marker(prefix).await?;
-        match self.points(prefix).await?.pop().unwrap_or_default() >= state.newest {
-            true => Ok(()),
-            false => Err(Error::Missing(key(prefix, &state.newest))),
+        if self.points(prefix).await?.pop().unwrap_or_default() >= state.newest {
+            Ok(())
+        } else {
+            Err(Error::Missing(key(prefix, &state.newest)))
         }
     }
 
@@ -158,12 +163,14 @@ impl Archive {
         }
     }
 
-    /// Takes `former` over for the cluster of `prefix`, unless another one has. Returns the prefix of its owner.
+    /// Takes `former` over for the cluster of `prefix`, unless another one has. Returns the prefix
+    /// of its owner.
     pub(crate) async fn adopt(&self, former: &str, prefix: &str) -> Result<Option<String>> {
         if let Some(owner) = self.adopter(former).await? {
             return Ok(Some(owner));
         }
-        let (key, name) = (format!("{former}/adopted"), bytes::Bytes::from(prefix.to_owned()));
+        let key = format!("{former}/adopted");
+        let name = bytes::Bytes::from(prefix.to_owned());
         match self.create(&key, name.clone()).await {
             // The operator has deleted the directory of a discarded cluster.
             Err(Error::Missing(_)) => {

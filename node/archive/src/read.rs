@@ -1,6 +1,7 @@
 //! Finds and reads the archived entries of a shard, by bisecting the headers of its objects.
 //!
-//! Invariant: an object that is missing or damaged fails the reads of its own entries, and no others.
+//! Invariant: an object that is missing or damaged fails the reads of its own entries, and no
+//! others.
 
 mod ahead;
 #[cfg(test)]
@@ -87,7 +88,8 @@ pub(crate) struct Lost {
 }
 
 impl Archive {
-    /// The missing or damaged object that a reader has met within the last hour, unless that read has succeeded since.
+    /// The missing or damaged object that a reader has met within the last hour, unless that read
+    /// has succeeded since.
     pub fn lost(&self) -> Option<(GroupId, Error)> {
         self.0
             .lost
@@ -115,7 +117,8 @@ impl Objects<'_> {
         Objects { is_patient: true, ..self }
     }
 
-    /// The first entries at or after `from`, up to about `bytes_max`. There are none if no archived record follows.
+    /// The first entries at or after `from`, up to about `bytes_max`. There are none if no archived
+    /// record follows.
     #[boxed]
     pub async fn read(&self, from: u64, bytes_max: usize) -> Result<Vec<LogEntry>> {
         let read = self.entries(from, bytes_max).await;
@@ -133,7 +136,8 @@ impl Objects<'_> {
         read
     }
 
-    /// The entry at which readers can continue after the object of `lost`. `None` if that is not known.
+    /// The entry at which readers can continue after the object of `lost`. `None` if that is not
+    /// known.
     #[boxed]
     pub async fn next_after(&self, lost: &Error) -> Option<u64> {
         let (Error::Missing(lost) | Error::Damaged(lost, _)) = lost else { return None };
@@ -142,7 +146,8 @@ impl Objects<'_> {
         let mut spans = self.shard.spans.iter();
         let span =
             spans.find(|it| (it.first..it.next).contains(&number) && key(it, number) == *lost)?;
-        let (last, end) = (number + UNREADABLE_MAX, span.end.min(self.shard.local_from));
+        let last = number + UNREADABLE_MAX;
+        let end = span.end.min(self.shard.local_from);
         for next in number + 1..span.next {
             match self.header(key(span, next), Head::Nothing).await {
                 Err(Error::Missing(_) | Error::Damaged(..)) if next < last => {}
@@ -152,7 +157,8 @@ impl Objects<'_> {
         Some(end)
     }
 
-    /// Asks the store, and not the cache, for the objects of these entries. It asks for the first even if the range is empty.
+    /// Asks the store, and not the cache, for the objects of these entries. It asks for the first
+    /// even if the range is empty.
     #[boxed]
     pub async fn check(&self, entries: Range<u64>) -> Result<()> {
         for span in self.shard.spans.iter().filter(|span| entries.start < span.end) {
@@ -173,7 +179,8 @@ impl Objects<'_> {
     async fn entries(&self, from: u64, bytes_max: usize) -> Result<Vec<LogEntry>> {
         for span in self.shard.spans.iter().filter(|span| from < span.end) {
             let Some(place) = self.locate(span, Target::Index(from)).await? else { continue };
-            let (block, mut bytes) = (self.block(span, &place).await?, 0);
+            let block = self.block(span, &place).await?;
+            let mut bytes = 0;
             let fits = |entry: &&LogEntry| {
                 let has_room = bytes < bytes_max.max(1);
                 bytes += entry.payload.len();
@@ -188,15 +195,18 @@ impl Objects<'_> {
         Ok(Vec::new())
     }
 
-    /// The first entry that arrived at or after a time, in the spans that reach beyond the entry `kept_from`.
+    /// The first entry that arrived at or after a time, in the spans that reach beyond the entry
+    /// `kept_from`.
     #[boxed]
     pub async fn find(&self, time_ms: u64, kept_from: u64) -> Result<Option<u64>> {
         // Newest first, so that a lost span does not hide later ones.
-        let (target, mut first) = (Target::TimeMs(time_ms), None);
+        let target = Target::TimeMs(time_ms);
+        let mut first = None;
         let spans = self.shard.spans.iter().rev();
         for span in spans.filter(|span| kept_from < span.end && span.first < span.next) {
             let Some(place) = self.locate(span, target).await? else { break };
-            let (block, header) = (self.block(span, &place).await?, place.1);
+            let block = self.block(span, &place).await?;
+            let header = place.1;
             let found = block.iter().find(|entry| entry.stamp_ms >= time_ms).map(index);
             first = found.filter(|found| *found < span.end).or(first);
             if target.is_from(&header) || header.fields.bytes_before > 0 {
@@ -216,9 +226,10 @@ impl Objects<'_> {
         let expired = shard.spans.partition_point(|span| span.end <= kept_from);
         shard.spans.drain(..expired.min(shard.spans.len().saturating_sub(1)));
         if let Some(span) = shard.spans.first_mut() {
-            let kept = match kept_from < span.end {
-                true => self.locate(span, Target::Index(kept_from)).await?,
-                false => None,
+            let kept = if kept_from < span.end {
+                self.locate(span, Target::Index(kept_from)).await?
+            } else {
+                None
             };
             let kept = kept.map(|(number, header, _)| (number, header.fields.bytes_before));
             (span.first, span.expired_bytes) = kept.unwrap_or((span.next, span.bytes));
@@ -229,8 +240,11 @@ impl Objects<'_> {
     /// The first block of a span that `target` does not follow.
     async fn locate(&self, span: &ArchivedSpan, target: Target) -> Result<Option<Place>> {
         let key = |number| object::key(&span.prefix, self.group, number);
-        let (mut low, mut high, mut found) = (span.first, span.next, Ok(None));
-        // A reader usually continues in or after a block that it has used, which saves the bisection.
+        let mut low = span.first;
+        let mut high = span.next;
+        let mut found = Ok(None);
+        // A reader usually continues in or after a block that it has used, which saves the
+        // bisection.
         let near = match target {
             Target::Index(index) => self.archive.0.cache.around(self.group, index),
             Target::TimeMs(_) => [None, None],
@@ -241,7 +255,8 @@ impl Objects<'_> {
         let guesses = Vec::from_iter(near().map(|it| it.0).chain(ended.map(|it| it.0 + 1)));
         'search: while low < high {
             let guess = guesses.iter().copied().find(|it| (low..high).contains(it));
-            let (middle, mut unreadable) = (guess.unwrap_or_else(|| roundest(low, high)), None);
+            let middle = guess.unwrap_or_else(|| roundest(low, high));
+            let mut unreadable = None;
             for number in middle..high.min(middle + UNREADABLE_MAX) {
                 let known = near().find(|it| it.0 == number).map(|it| it.1.clone());
                 let header = match known {
@@ -268,7 +283,8 @@ impl Objects<'_> {
                 found = Ok(Some((number, header, at)));
                 break;
             }
-            (high, found) = (middle, unreadable.map_or(found, Err));
+            high = middle;
+            found = unreadable.map_or(found, Err);
         }
         found
     }
@@ -283,7 +299,8 @@ impl Objects<'_> {
     }
 
     async fn block(&self, span: &ArchivedSpan, place: &Place) -> Result<Arc<Vec<LogEntry>>> {
-        let (cache, key) = (&self.archive.0.cache, &place.1.fields.key);
+        let cache = &self.archive.0.cache;
+        let key = &place.1.fields.key;
         let fetch = match self.wait {
             Wait::No => {
                 cache.block(self.group, place, Need::UntilPassed).ok_or_else(|| late(key))?
@@ -319,8 +336,8 @@ fn late(key: &str) -> Error {
     Error::Unavailable(format!("{key} has not arrived yet; try again"))
 }
 
-/// The number in `low..high` with the most trailing zeros. Unlike the middle, it rarely changes when objects are added or
-/// expire, so its header stays in the cache.
+/// The number in `low..high` with the most trailing zeros. Unlike the middle, it rarely changes
+/// when objects are added or expire, so its header stays in the cache.
 fn roundest(low: u64, high: u64) -> u64 {
     let bits = (low ^ (high - 1)).checked_ilog2().unwrap_or(0);
     (high - 1) >> bits << bits

@@ -46,8 +46,8 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// The store at `location`, which is `BUCKET` or `BUCKET/PREFIX`. Without an `endpoint` it is in AWS. It does not
-    /// connect yet.
+    /// The store at `location`, which is `BUCKET` or `BUCKET/PREFIX`. Without an `endpoint` it is
+    /// in AWS. It does not connect yet.
     pub fn new(
         location: &str,
         endpoint: Option<&str>,
@@ -112,8 +112,8 @@ impl Store for S3 {
     }
 
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let (path, options) =
-            (self.path(key)?, GetOptions { range: range.map(Into::into), ..Default::default() });
+        let path = self.path(key)?;
+        let options = GetOptions { range: range.map(Into::into), ..Default::default() };
         let read = async { self.store.get_opts(&path, options).await?.bytes().await };
         read.await.map_err(|error| match Failure::from(error) {
             Failure { kind: Kind::Missing, .. } => Error::Missing(key.to_owned()),

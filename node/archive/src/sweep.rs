@@ -1,8 +1,8 @@
 //! Deletes old restore points, and then the objects that no remaining point needs.
 //!
-//! Invariants: it deletes only under the cluster's own and adopted prefixes, and only keys of the forms that it writes. A
-//! prefix that a recovery has left may hold records that the cluster has lost, so it stays whole until the operator releases
-//! it.
+//! Invariants: it deletes only under the cluster's own and adopted prefixes, and only keys of the
+//! forms that it writes. A prefix that a recovery has left may hold records that the cluster has
+//! lost, so it stays whole until the operator releases it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +19,8 @@ use crate::{Archive, Error, Result};
 
 const DELETES_AT_ONCE: usize = 16;
 
-/// For each prefix and group, the number below which earlier sweeps have deleted. It only saves listings.
+/// For each prefix and group, the number below which earlier sweeps have deleted. It only saves
+/// listings.
 pub type Swept = BTreeMap<(String, u64), u64>;
 
 /// The number of the first object of a group under a prefix that `point` or a later one may need.
@@ -48,8 +49,9 @@ fn cluster_of(prefix: &str) -> &str {
 }
 
 impl Archive {
-    /// The adopted prefixes under which nothing may be deleted, oldest first. The last one was left by a recovery, and
-    /// lacks the object `released`. Its points may need the objects of all earlier ones.
+    /// The adopted prefixes under which nothing may be deleted, oldest first. The last one was left
+    /// by a recovery, and lacks the object `released`. Its points may need the objects of all
+    /// earlier ones.
     #[doc(hidden)]
     #[boxed]
     pub async fn unreleased(&self, state: &State) -> Result<Vec<String>> {
@@ -73,7 +75,8 @@ impl Archive {
         };
         let Ok(names) = self.own_points(prefix, state).await? else { return Ok(()) };
         let newest = self.point(prefix, &state.newest).await?;
-        let (mut owned, mut refusal) = (Vec::new(), Ok(()));
+        let mut owned = Vec::new();
+        let mut refusal = Ok(());
         for former in state.adopted.iter().rev() {
             let owner = self.adopt(former, prefix).await?.unwrap_or_default();
             if owner != prefix && !owned.contains(&&owner) {
@@ -86,7 +89,8 @@ impl Archive {
         }
         let unreleased = self.unreleased(state).await?;
         owned.retain(|former| !unreleased.contains(former));
-        // The point at which the history begins stays, so one within the history is complete however late it arrives.
+        // The point at which the history begins stays, so one within the history is complete
+        // however late it arrives.
         let limit = now.checked_sub(self.settings().history.as_millis() as u64);
         let before = &names[..names.partition_point(|name| running_ms(name) <= limit)];
         let Some((oldest, old)) = before.split_last() else { return refusal };
@@ -102,7 +106,8 @@ impl Archive {
                 let needed = |point| needed_from(point, within, within == prefix, group);
                 let first = needed(&oldest).min(needed(&newest));
                 let place = (within.to_owned(), group);
-                // A span under another cluster's prefix never grows, so the objects after it were not restored.
+                // A span under another cluster's prefix never grows, so the objects after it were
+                // not restored.
                 if cluster_of(within) != cluster_of(prefix)
                     && !swept.contains_key(&place)
                     && let Some(next) = listed_until(&oldest, within, group)

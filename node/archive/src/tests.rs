@@ -69,7 +69,8 @@ fn block_on(test: impl Future<Output = ()>) {
 }
 
 fn entry(index: u64, bytes: usize) -> LogEntry {
-    let (id, payload) = (Some(LogId { term: 1, node: 1, index }), vec![index as u8; bytes].into());
+    let id = Some(LogId { term: 1, node: 1, index });
+    let payload = vec![index as u8; bytes].into();
     LogEntry { id, payload, stamp_ms: index / 4, ..Default::default() }
 }
 
@@ -93,12 +94,14 @@ async fn upload(archive: &Archive, entries: &[LogEntry], per_object: usize) -> A
 
 /// With a flipped bit, and cut short.
 fn damaged(bytes: &[u8], at: Index) -> [Vec<u8>; 2] {
-    let (bit, mut flipped) = (at.index(bytes.len() * 8), bytes.to_vec());
+    let bit = at.index(bytes.len() * 8);
+    let mut flipped = bytes.to_vec();
     flipped[bit / 8] ^= 1 << (bit % 8);
     [flipped, bytes[..bit / 8].to_vec()]
 }
 
-/// A point of a cluster that has had ten groups. Only `GROUP` is left, and needs its objects from `first` on.
+/// A point of a cluster that has had ten groups. Only `GROUP` is left, and needs its objects from
+/// `first` on.
 fn point(prefix: &str, first: u64) -> RestorePoint {
     let spans = vec![ArchivedSpan {
         prefix: prefix.to_owned(),
@@ -135,11 +138,13 @@ proptest! {
     #[test]
     fn objects_and_points_are_read_as_written_or_refused(entries in entries(), first: u64, at: Index) {
         block_on(async {
-            let ((archive, _), key) = (archive(), "p/7/0/0");
+            let (archive, _) = archive();
+            let key = "p/7/0/0";
             upload(&archive, &entries, 8).await;
             let bytes = archive.read(key, None).await.unwrap();
             assert_eq!(object::decode(key, &bytes).unwrap(), entries[..entries.len().min(8)]);
-            assert!(object::decode("p/7/0/1", &bytes).is_err() && points::decode(key, &bytes).is_err());
+            assert!(object::decode("p/7/0/1", &bytes).is_err());
+            assert!(points::decode(key, &bytes).is_err());
             assert!(damaged(&bytes, at).iter().all(|bytes| object::decode(key, bytes).is_err()));
 
             archive.write_point("p", "n", point("p", first)).await.unwrap();
@@ -183,16 +188,18 @@ proptest! {
     fn a_lost_object_fails_the_reads_of_its_own_records_by_name(entries in entries(), lost: Index, is_empty: bool) {
         block_on(async {
             let (archive, store) = archive();
-            let (shard, lost) = (upload(&archive, &entries, 2).await, lost.index(entries.len()) / 2);
+            let shard = upload(&archive, &entries, 2).await;
+            let lost = lost.index(entries.len()) / 2;
             let key = object::key("p", GROUP, lost as u64);
             store.objects.lock().remove(&key);
             store.objects.lock().extend(is_empty.then(|| (key.clone(), Bytes::new())));
             for (at, entry) in entries.iter().enumerate() {
                 let read = archive.objects(GROUP, &shard, Wait::Yes).read(object::index(entry), 1).await;
-                match at / 2 == lost {
-                    true => assert!(read.unwrap_err().to_string().contains(&key)),
-                    false => assert_eq!(&read.unwrap()[0], entry),
-                }
+                if at / 2 == lost {
+assert!(read.unwrap_err().to_string().contains(&key))
+} else {
+assert_eq!(&read.unwrap()[0], entry)
+}
             }
         });
     }
@@ -219,7 +226,8 @@ async fn the_cache_and_its_fetches_stay_within_their_budgets() {
         archive.objects(GROUP, &shard, Wait::Yes).read(from, 1).await.unwrap();
     }
     *store.read_time.lock() = Duration::from_secs(3600);
-    let (before, objects) = (store.reads.load(Relaxed), archive.objects(GROUP, &shard, Wait::Yes));
+    let before = store.reads.load(Relaxed);
+    let objects = archive.objects(GROUP, &shard, Wait::Yes);
     let cached = join_all((0..30).map(|from| objects.read(from, 1))).await;
     let cached = Vec::from_iter(cached.iter().flatten().map(|it| object::index(&it[0])));
     assert_eq!((cached, store.reads.load(Relaxed) - before), ((20..30).collect(), 2));
@@ -242,7 +250,8 @@ async fn a_wrong_store_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sweep_deletes_only_what_no_point_of_the_history_needs() {
-    let ((archive, _), mut state) = (archive(), state("p"));
+    let (archive, _) = archive();
+    let mut state = state("p");
     let keys = [
         "p/3/0/0",
         "p/7/0/4095",
@@ -269,7 +278,8 @@ async fn a_sweep_deletes_only_what_no_point_of_the_history_needs() {
 async fn a_sweep_keeps_what_its_own_cluster_has_uploaded_since_the_last_point() {
     let recovered = State { prefix: Some("p-00000001".to_owned()), ..state("p").succeeded(true) };
     for mut state in [state("p"), recovered] {
-        let ((archive, _), keys) = (archive(), ["p/7/0/0", "p/7/0/2", "p/released"]);
+        let (archive, _) = archive();
+        let keys = ["p/7/0/0", "p/7/0/2", "p/released"];
         for _ in 0..2 {
             write(&archive, &mut state, 500, point("p", 1)).await;
         }
@@ -279,7 +289,8 @@ async fn a_sweep_keeps_what_its_own_cluster_has_uploaded_since_the_last_point() 
 
 #[tokio::test(start_paused = true)]
 async fn only_the_first_adopter_deletes_under_a_former_prefix() {
-    let ((archive, _), old) = (archive(), state("p"));
+    let (archive, _) = archive();
+    let old = state("p");
     // The points list only the last of these.
     let keys = ["p/7/0/0", "p/11/0/0", "p/7/0/2", "p/7/0/1"];
     for (prefix, adopts, deleted) in [("drill", false, 0), ("heir", true, 3), ("rival", true, 0)] {
@@ -295,12 +306,16 @@ async fn only_the_first_adopter_deletes_under_a_former_prefix() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
 
-    /// Each step is a recovery or a restore with `--adopt`, after which the operator may release the earlier prefix.
+    /// Each step is a recovery or a restore with `--adopt`, after which the operator may release
+    /// the earlier prefix.
     #[test]
     fn what_precedes_a_recovery_stays_until_it_is_released(steps in proptest::collection::vec(any::<(bool, bool)>(), 1..5)) {
         block_on(async {
-            let ((archive, store), mut state) = (archive(), state("cluster-0"));
-            let (mut cluster, mut kept, mut prefixes) = (0, 0, Vec::new());
+            let (archive, store) = archive();
+            let mut state = state("cluster-0");
+            let mut cluster = 0;
+            let mut kept = 0;
+            let mut prefixes = Vec::new();
             for (step, (is_recovery, is_released)) in (1..).zip(steps) {
                 let former = state.prefix.clone().unwrap();
                 write(&archive, &mut state, 0, point(&former, 0)).await;

@@ -21,7 +21,8 @@ async fn serve(stream: TcpStream) -> std::io::Result<()> {
         let Some(key) = head.split(' ').nth(1).and_then(|it| it.rsplit('/').next()) else { break };
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |it| it.parse().unwrap())];
-        let (pause, piece_bytes) = (STALL * 2 / PIECES as u32, body.len().div_ceil(PIECES).max(1));
+        let pause = STALL * 2 / PIECES as u32;
+        let piece_bytes = body.len().div_ceil(PIECES).max(1);
         for piece in body.chunks_mut(piece_bytes) {
             stream.read_exact(piece).await?;
             sleep(pause).await;
@@ -46,7 +47,8 @@ async fn serve(stream: TcpStream) -> std::io::Result<()> {
 }
 
 async fn bucket(deadline: Duration) -> (Archive, JoinSet<()>) {
-    let (listener, mut server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), JoinSet::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut server = JoinSet::new();
     let url = format!("http://{}", listener.local_addr().unwrap());
     server.spawn(async move {
         let mut connections = JoinSet::new();
@@ -137,7 +139,8 @@ impl Link {
 #[async_trait::async_trait]
 impl Store for Link {
     async fn create(&self, key: &str, body: Bytes) -> Result<bool> {
-        let (user, mut left) = (self.users.clone(), body.len());
+        let user = self.users.clone();
+        let mut left = body.len();
         while left > 0 {
             sleep(Duration::from_secs(1)).await;
             let users = Arc::strong_count(&user) - 1;
@@ -166,7 +169,8 @@ impl Store for Link {
 #[tokio::test(start_paused = true)]
 async fn fewer_uploads_run_after_a_timeout_and_all_again_on_a_fast_link() {
     for (shards, bytes) in (4..=16).flat_map(|it| [(it, 70_000), (it, 170_000), (it, 500_000)]) {
-        let ((archive, link), body) = (Link::archive(), Bytes::from(vec![0; bytes]));
+        let (archive, link) = Link::archive();
+        let body = Bytes::from(vec![0; bytes]);
         let shard = || async {
             for _ in 0..10 {
                 while archive.create("key", body.clone()).await.is_err() {

@@ -1,9 +1,9 @@
 //! The CBOR encoding of inputs and outputs (RFC 8949).
 //!
-//! Blobs are byte strings, and times are numbers under tag 1. Reading is lenient: strings, lists and maps may be of
-//! indefinite length, numbers of any width, and a time may lack its tag. Invariant: a body becomes at most `values_max`
-//! values, nested no deeper than `DEPTH_MAX`, so memory and stack stay in proportion to the body. Must not know what
-//! members mean.
+//! Blobs are byte strings, and times are numbers under tag 1. Reading is lenient: strings, lists
+//! and maps may be of indefinite length, numbers of any width, and a time may lack its tag.
+//! Invariant: a body becomes at most `values_max` values, nested no deeper than `DEPTH_MAX`, so
+//! memory and stack stay in proportion to the body. Must not know what members mean.
 
 use std::convert::Infallible;
 
@@ -245,7 +245,8 @@ mod tests {
         ] {
             assert!(decode(bad).is_none(), "{bad:x?}");
         }
-        assert!(decode(b"\xa0").is_some() && decode(b"\xbf\xff").is_some());
+        assert!(decode(b"\xa0").is_some());
+        assert!(decode(b"\xbf\xff").is_some());
     }
 
     #[test]
@@ -271,7 +272,8 @@ mod tests {
 
     #[test]
     fn rpc_v2_has_times_in_seconds_and_floats_of_any_width() {
-        // {"a": [_ 1, -2, 1.5, 1.5_f16], "b": 1(1700000000), "c": {_ "d": null, "e": (_ "x", "y")}, "f": NaN}
+        // {"a": [_ 1, -2, 1.5, 1.5_f16], "b": 1(1700000000), "c": {_ "d": null, "e": (_ "x", "y")},
+        // "f": NaN}
         let body = b"\xa4\x61a\x9f\x01\x21\xfb\x3f\xf8\0\0\0\0\0\0\xf9\x3e\0\xff\x61b\xc1\x1a\x65\x53\xf1\0\
                      \x61c\xbf\x61d\xf6\x61e\x7f\x61x\x61y\xff\xff\x61f\xf9\x7e\0";
         let read = Protocol::RpcV2Cbor.decode(body, VALUES_MAX).unwrap();

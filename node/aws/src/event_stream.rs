@@ -1,9 +1,11 @@
-//! The messages of `application/vnd.amazon.eventstream`, in which a response consists of events with JSON payloads.
+//! The messages of `application/vnd.amazon.eventstream`, in which a response consists of events
+//! with JSON payloads.
 //!
 //! Must not know what an event means.
 //!
-//! A message, all numbers big-endian: its length (4 bytes), that of its headers (4), CRC32 of these 8 bytes (4), headers,
-//! payload, CRC32 of all before (4). A header: length of its name (1), name, type 7 (1), length of its text (2), text.
+//! A message, all numbers big-endian: its length (4 bytes), that of its headers (4), CRC32 of these
+//! 8 bytes (4), headers, payload, CRC32 of all before (4). A header: length of its name (1), name,
+//! type 7 (1), length of its text (2), text.
 
 use bytes::{BufMut, Bytes};
 
@@ -93,7 +95,8 @@ mod tests {
     /// The parts of a message, read by the rules at the head of this file.
     fn read(message: &[u8]) -> (Vec<(String, String)>, Vec<u8>) {
         let number = |at: usize| u32::from_be_bytes(message[at..at + 4].try_into().unwrap());
-        let (length, headers) = (number(0) as usize, number(4) as usize);
+        let length = number(0) as usize;
+        let headers = number(4) as usize;
         assert_eq!((length, number(8)), (message.len(), crc32fast::hash(&message[..8])));
         assert_eq!(number(length - 4), crc32fast::hash(&message[..length - 4]));
         let (mut rest, payload) = message[12..length - 4].split_at(headers);

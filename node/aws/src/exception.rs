@@ -1,14 +1,14 @@
 //! An error as a client receives it, and the errors that all services have in common.
 //!
-//! SDKs retry a request after a 500, a 503 and the throttling exceptions, and after nothing else. Must not know how a
-//! protocol writes an error.
+//! SDKs retry a request after a 500, a 503 and the throttling exceptions, and after nothing else.
+//! Must not know how a protocol writes an error.
 
 use http::StatusCode;
 
 use crate::Members;
 
-/// The longest text of a request that an error repeats, in bytes. AWS repeats everything; the longest that a known test
-/// suite compares has 33 kB.
+/// The longest text of a request that an error repeats, in bytes. AWS repeats everything; the
+/// longest that a known test suite compares has 33 kB.
 const ECHO_BYTES_MAX: usize = 64 << 10;
 
 /// As much of a request's text as an error may repeat.

@@ -102,7 +102,8 @@ impl Write for Writer {
     fn blob(&mut self, bytes: &[u8]) {
         let out = &mut self.0;
         out.push(b'"');
-        let (from, length) = (out.len(), bytes.len().div_ceil(3) * 4);
+        let from = out.len();
+        let length = bytes.len().div_ceil(3) * 4;
         out.resize(from + length, 0);
         // `length` is exact, so this cannot fail.
         let _ = BASE64.encode_slice(bytes, &mut out[from..]);

@@ -1,7 +1,8 @@
-//! The wire protocols of AWS services, as a server speaks them. This crate knows no service and does no I/O.
+//! The wire protocols of AWS services, as a server speaks them. This crate knows no service and
+//! does no I/O.
 //!
-//! A service describes itself with a [`Model`]. Its operations take and return [`Members`] or fail with an
-//! [`Exception`], and are the same in every [`Protocol`].
+//! A service describes itself with a [`Model`]. Its operations take and return [`Members`] or fail
+//! with an [`Exception`], and are the same in every [`Protocol`].
 //!
 //! ```text
 //!  request   what the head of a request says: target, content type, credential, compression

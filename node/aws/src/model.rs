@@ -78,7 +78,8 @@ impl Model {
         self.protocols.iter().copied().find(|protocol| protocol.content_type() == content_type)
     }
 
-    /// The response of an operation that succeeded. `output` is `None` if the operation has no output shape.
+    /// The response of an operation that succeeded. `output` is `None` if the operation has no
+    /// output shape.
     pub fn success(
         &self,
         protocol: Protocol,

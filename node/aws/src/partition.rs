@@ -1,9 +1,10 @@
 //! The AWS partition of a region: the second field of an ARN.
 //!
-//! The rules are those of botocore's `partitions.json`, including its fallback to `aws`. Must not know the rest of an
-//! ARN.
+//! The rules are those of botocore's `partitions.json`, including its fallback to `aws`. Must not
+//! know the rest of an ARN.
 
-/// The partitions other than `aws`, by the prefix of their regions. A region is `PREFIX-WORD-NUMBER`.
+/// The partitions other than `aws`, by the prefix of their regions. A region is
+/// `PREFIX-WORD-NUMBER`.
 const PARTITIONS: [(&str, &str); 7] = [
     ("cn", "aws-cn"),
     ("eusc-de", "aws-eusc"),
@@ -17,7 +18,8 @@ const PARTITIONS: [(&str, &str); 7] = [
 /// The partition that has this region.
 pub fn of(region: &str) -> &'static str {
     let mut parts = region.rsplitn(3, '-');
-    let (number, word) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let number = parts.next().unwrap_or_default();
+    let word = parts.next().unwrap_or_default();
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
     let prefix = parts.next().filter(|_| is_number && !word.is_empty());
     // Each partition also has a pseudo-region, such as `aws-cn-global`.

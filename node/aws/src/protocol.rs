@@ -1,4 +1,5 @@
-//! The protocols in which AWS clients call: their content types, and how each reads an input and writes an output.
+//! The protocols in which AWS clients call: their content types, and how each reads an input and
+//! writes an output.
 //!
 //! Must not know what an operation means.
 
@@ -65,7 +66,8 @@ impl Protocol {
         }
     }
 
-    /// Writes a structure. In the Query protocol, the result is a sequence of XML elements without a root.
+    /// Writes a structure. In the Query protocol, the result is a sequence of XML elements without
+    /// a root.
     pub fn encode(self, members: &Members) -> Vec<u8> {
         let cbor = |unit| written(cbor::Writer::new(unit), members).into_bytes();
         match self {

@@ -1,6 +1,7 @@
 //! The requests of the Query protocol: a form whose names are paths, such as `Items.member.1.Name`.
 //!
-//! A form has no types, so its values are `Value::Untyped`. Invariant: the tree is no deeper than `DEPTH_MAX`.
+//! A form has no types, so its values are `Value::Untyped`. Invariant: the tree is no deeper than
+//! `DEPTH_MAX`.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,8 @@ use crate::{Exception, Members, Value, echo};
 
 /// The most fields of a form.
 const FIELDS_MAX: usize = 100_000;
-/// The most names in a path. A deeper field is ignored, like any other that an operation does not know.
+/// The most names in a path. A deeper field is ignored, like any other that an operation does not
+/// know.
 const DEPTH_MAX: usize = 8;
 
 /// The first field of this name, unless it is empty. The rest of the form need not be valid.
@@ -40,7 +42,8 @@ pub(crate) fn decode(form: &[u8], values_max: usize) -> Result<Members, Exceptio
     members(&fields, 0)
 }
 
-/// The structure that sorted fields form. Their paths agree in the first `depth` names, and are longer than that.
+/// The structure that sorted fields form. Their paths agree in the first `depth` names, and are
+/// longer than that.
 fn members(fields: &[Field<'_>], depth: usize) -> Result<Members, Exception> {
     let mut members = Members::new();
     for member in fields.chunk_by(|a, b| a.path[depth] == b.path[depth]) {
@@ -107,7 +110,8 @@ mod tests {
         assert_eq!(read(&format!("{}=1", "a.".repeat(100_000))).as_deref(), Ok("{}"));
         let many: String = (0..=FIELDS_MAX).map(|number| format!("{number}a&")).collect();
         assert_eq!(read(&many), Err("RequestEntityTooLarge"));
-        assert!(decode(b"a&b", 2).is_ok() && decode(b"a&b&c", 2).is_err());
+        assert!(decode(b"a&b", 2).is_ok());
+        assert!(decode(b"a&b&c", 2).is_err());
     }
 
     proptest! {

@@ -1,8 +1,8 @@
-//! What the head of a request says, in any protocol: the operation, the content type, who signed it, and which call it
-//! is an attempt of. Also decompresses the body.
+//! What the head of a request says, in any protocol: the operation, the content type, who signed
+//! it, and which call it is an attempt of. Also decompresses the body.
 //!
-//! Invariant: [`Credential`] is lenient and verifies nothing. [`crate::signature`] accepts a request only if both find
-//! the same access key, region and service in it.
+//! Invariant: [`Credential`] is lenient and verifies nothing. [`crate::signature`] accepts a
+//! request only if both find the same access key, region and service in it.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -23,7 +23,8 @@ pub fn target(headers: &HeaderMap) -> Option<(&str, &str)> {
     (!prefix.is_empty() && !operation.is_empty()).then_some((prefix, operation))
 }
 
-/// The service's prefix and the operation in a path of RPC v2: `/service/PREFIX/operation/OPERATION`.
+/// The service's prefix and the operation in a path of RPC v2:
+/// `/service/PREFIX/operation/OPERATION`.
 pub fn rpc_target(path: &str) -> Option<(&str, &str)> {
     let (prefix, rest) = path.strip_prefix("/service/")?.split_once('/')?;
     Some((prefix, rest.strip_prefix("operation/").unwrap_or(rest)))
@@ -35,8 +36,8 @@ pub fn content_type(headers: &HeaderMap) -> &str {
     value.split(';').next().unwrap_or("").trim()
 }
 
-/// The ID that an SDK sends with every attempt of one call (measured with boto3, JavaScript 3 and Rust). The SDKs for PHP
-/// and Android use the second header.
+/// The ID that an SDK sends with every attempt of one call (measured with boto3, JavaScript 3 and
+/// Rust). The SDKs for PHP and Android use the second header.
 pub fn invocation_id(headers: &HeaderMap) -> Option<&str> {
     text(headers, "amz-sdk-invocation-id").or_else(|| text(headers, "aws-sdk-invocation-id"))
 }
@@ -87,14 +88,15 @@ impl<'a> Credential<'a> {
     }
 }
 
-/// Splits `AWS4-HMAC-SHA256 Credential=..., SignedHeaders=..., Signature=...` into the algorithm and the parameters.
+/// Splits `AWS4-HMAC-SHA256 Credential=..., SignedHeaders=...,
+/// Signature=...` into the algorithm and the parameters.
 pub(crate) fn authorization(text: &str) -> (&str, impl Iterator<Item = &str>) {
     let (algorithm, parameters) = text.trim().split_once(' ').unwrap_or((text, ""));
     (algorithm, parameters.split(',').map(str::trim_start))
 }
 
-/// The body without its `Content-Encoding`, if it then has at most `bytes_max` bytes. SDKs compress large requests to
-/// some services.
+/// The body without its `Content-Encoding`, if it then has at most `bytes_max` bytes. SDKs compress
+/// large requests to some services.
 pub fn decompressed<'a>(
     headers: &HeaderMap,
     body: &'a [u8],
@@ -178,7 +180,8 @@ mod tests {
         fn any_access_key_is_short_and_has_no_slash(rest in "(%2F|[/%, =a]|ü{1,70}){0,8}") {
             let parts = parts("/", "authorization", &format!("AWS4-HMAC-SHA256 Credential={rest}"));
             if let Some(Credential { access_key: key, .. }) = Credential::of(&parts) {
-                prop_assert!((1..=ACCESS_KEY_BYTES_MAX).contains(&key.len()) && !key.contains('/'));
+                prop_assert!((1..=ACCESS_KEY_BYTES_MAX).contains(&key.len()));
+                prop_assert!(!key.contains('/'));
             }
         }
 

@@ -1,6 +1,7 @@
 //! The routes of REST services, in which the method and the path name the operation.
 //!
-//! The labels of the path and the parameters of the query become members of the input, beside those of the body.
+//! The labels of the path and the parameters of the query become members of the input, beside those
+//! of the body.
 
 use http::StatusCode;
 use http::request::Parts;
@@ -16,8 +17,8 @@ pub struct Route {
 }
 
 impl Route {
-    /// A route whose operation returns `status` if it succeeds. In `path`, a segment such as `{Name}` is a label: it
-    /// matches any segment that is not empty.
+    /// A route whose operation returns `status` if it succeeds. In `path`, a segment such as
+    /// `{Name}` is a label: it matches any segment that is not empty.
     pub const fn new(method: &'static str, path: &'static str, status: StatusCode) -> Route {
         Route { method, path, status }
     }
@@ -36,8 +37,8 @@ impl Route {
         parts.method == self.method && segments(self.path).all(fits) && sent.next().is_none()
     }
 
-    /// Adds the query's parameters and the path's labels to the input of a request that `matches`. Labels come last, so
-    /// that nothing else in the request can replace them.
+    /// Adds the query's parameters and the path's labels to the input of a request that `matches`.
+    /// Labels come last, so that nothing else in the request can replace them.
     pub fn bind(&self, parts: &Parts, input: &mut Members) {
         let query = parts.uri.query().unwrap_or_default();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -107,7 +108,8 @@ mod tests {
         #[test]
         fn any_label_comes_back(id in testing::text()) {
             let escaped: String = id.bytes().map(|byte| format!("%{byte:02X}")).collect();
-            let (parts, mut input) = (parts("PUT", &format!("/v1/things/{escaped}")), Members::new());
+            let parts = parts("PUT", &format!("/v1/things/{escaped}"));
+            let mut input = Members::new();
             prop_assert_eq!(ROUTE.matches(&parts), !id.is_empty());
             ROUTE.bind(&parts, &mut input);
             prop_assert_eq!(input.text("Id").unwrap().unwrap_or_default(), id);

@@ -1,4 +1,5 @@
-//! Sequence numbers in requests, in any layout of AWS's (docs/reference/kinesis-api.md, "Sequence numbers").
+//! Sequence numbers in requests, in any layout of AWS's (docs/reference/kinesis-api.md, "Sequence
+//! numbers").
 //!
 //! Owns the decoding of the older layouts too. No shard here has such numbers, but AWS
 //! distinguishes a number that is invalid from one that is of another stream. Must not know which

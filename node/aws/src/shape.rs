@@ -1,6 +1,7 @@
 //! Converts a nested input to JSON, and checks its constraints, as a table of its members directs.
 //!
-//! Invariant: the JSON has only declared members, each with its declared type. Must not know what members mean.
+//! Invariant: the JSON has only declared members, each with its declared type. Must not know what
+//! members mean.
 
 use serde_json::{Map, Value as Json};
 

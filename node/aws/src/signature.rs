@@ -1,7 +1,7 @@
 //! The verifier of AWS Signature Version 4, in the `Authorization` header or in a presigned query.
 //!
-//! A request is authentic only if [`Signature::of`], [`Signature::check`] and [`Signature::verify`] all succeed. Must not
-//! know who has a key, or read a clock.
+//! A request is authentic only if [`Signature::of`], [`Signature::check`] and [`Signature::verify`]
+//! all succeed. Must not know who has a key, or read a clock.
 
 mod errors;
 mod fields;
@@ -76,7 +76,8 @@ impl<'a> Signature<'a> {
         })?;
         let lifetime = fields.expires.as_deref().map_or(Ok(SKEW_MAX), lifetime)?;
         let signature = Signature { parts, fields, time, lifetime };
-        // The server routes a request by its `Credential`, which therefore must be the one that is verified.
+        // The server routes a request by its `Credential`, which therefore must be the one that is
+        // verified.
         let [access_key, _, region, service, _] = signature.credential();
         let verified = Credential { access_key, region: Some(region), service: Some(service) };
         if Credential::of(parts) != Some(verified) {
@@ -101,18 +102,21 @@ impl<'a> Signature<'a> {
         self.time
     }
 
-    /// Checks everything that needs no secret. `service` is the signing name of the service that is called.
+    /// Checks everything that needs no secret. `service` is the signing name of the service that is
+    /// called.
     ///
     /// # Errors
-    /// A required header is not signed, a signed one is absent, the signature is not valid now, or the scope is wrong.
+    /// A required header is not signed, a signed one is absent, the signature is not valid now, or
+    /// the scope is wrong.
     pub fn check(&self, service: &str, now: Timestamp) -> Result<(), Exception> {
         self.check_headers()?;
         self.check_time(now)?;
         self.check_scope(service)
     }
 
-    /// Compares the signature with the expected one in constant time. `payload` is the [`sigv4::payload_hash`] of the
-    /// body as it was received, or [`sigv4::NATIVE_PAYLOAD`]. It must never come from `X-Amz-Content-Sha256`.
+    /// Compares the signature with the expected one in constant time. `payload` is the
+    /// [`sigv4::payload_hash`] of the body as it was received, or [`sigv4::NATIVE_PAYLOAD`]. It
+    /// must never come from `X-Amz-Content-Sha256`.
     ///
     /// # Errors
     /// They differ.
@@ -134,9 +138,12 @@ impl<'a> Signature<'a> {
         let names = || self.fields.signed_headers.split(';');
         let is_host = |name: &str| matches!(name, "host" | ":authority");
         let is_signed = |header: &str| names().any(|name| name.eq_ignore_ascii_case(header));
-        let is_sent = |name: &str| match is_host(name) {
-            true => sigv4::host(self.parts).is_some(),
-            false => self.parts.headers.contains_key(name),
+        let is_sent = |name: &str| {
+            if is_host(name) {
+                sigv4::host(self.parts).is_some()
+            } else {
+                self.parts.headers.contains_key(name)
+            }
         };
         if !names().any(is_host) {
             return Err(errors::unsigned("'Host' or ':authority'"));
@@ -159,7 +166,8 @@ impl<'a> Signature<'a> {
     }
 
     fn check_time(&self, now: Timestamp) -> Result<(), Exception> {
-        let (earliest, latest) = (now.before(self.lifetime), now.after(SKEW_MAX));
+        let earliest = now.before(self.lifetime);
+        let latest = now.after(SKEW_MAX);
         let (problem, limit, sign, span) = if self.time.seconds() < earliest.seconds() {
             (["expired", "now earlier"], earliest, '-', self.lifetime)
         } else if self.time > latest {

@@ -1,7 +1,7 @@
 //! The constraints of a service model, and AWS's messages for violations.
 //!
-//! An operation collects all violations of a request before it looks anything up, and the error lists the first ten, in
-//! the order of the checks. Must not know what members mean.
+//! An operation collects all violations of a request before it looks anything up, and the error
+//! lists the first ten, in the order of the checks. Must not know what members mean.
 
 use std::fmt::Display;
 use std::sync::OnceLock;
@@ -40,8 +40,9 @@ impl From<ValidationError> for Exception {
 
 /// A regular expression of a service model, which is compiled at its first use.
 ///
-/// As in AWS's Java, it must match the whole text, `\d` and `\s` are ASCII, and `.` matches neither `\n` nor `\r`. It is
-/// matched byte by byte, so limit the length of a text with [`Text`] and not with a counted `.`.
+/// As in AWS's Java, it must match the whole text, `\d` and `\s` are ASCII, and `.` matches neither
+/// `\n` nor `\r`. It is matched byte by byte, so limit the length of a text with [`Text`] and not
+/// with a counted `.`.
 pub struct Pattern {
     text: &'static str,
     compiled: OnceLock<Regex>,
@@ -188,7 +189,8 @@ impl Checks {
         self.finish_conditionally()?.map_or(Ok(()), Err)
     }
 
-    /// The same, but returns the error if all violations are conditional, so that the caller can decide.
+    /// The same, but returns the error if all violations are conditional, so that the caller can
+    /// decide.
     pub fn finish_conditionally(self) -> Result<Option<ValidationError>, ValidationError> {
         let count = self.texts.len();
         if count == 0 {

@@ -1,7 +1,8 @@
 //! The input and output of an operation as a tree of values, whatever the encoding.
 //!
-//! Owns the conversion of members to the types that an operation asks for, with AWS's error messages. Invariant: an
-//! absent member and a null one are the same. Must not know how an encoding reads or writes the tree.
+//! Owns the conversion of members to the types that an operation asks for, with AWS's error
+//! messages. Invariant: an absent member and a null one are the same. Must not know how an encoding
+//! reads or writes the tree.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -251,7 +252,8 @@ impl Value {
         }
     }
 
-    /// A floating-point number. Text is parsed in every encoding, because that is how JSON carries `NaN` and `Infinity`.
+    /// A floating-point number. Text is parsed in every encoding, because that is how JSON carries
+    /// `NaN` and `Infinity`.
     pub fn into_float(self) -> Result<Option<f64>, ConversionError> {
         match self {
             Value::Null => Ok(None),
@@ -487,8 +489,10 @@ mod tests {
         assert_eq!(field("AAEC").blob("x").unwrap().unwrap()[..], [0, 1, 2]);
         assert_eq!(field("1970-01-01T00:00:01.5Z").time("x").unwrap(), Some(Timestamp(1_500)));
         assert!(field("").list("x").unwrap().unwrap().is_empty());
-        assert!(field("a").integer("x").is_err() && field("a").float("x").is_err());
-        assert!(field("a").time("x").is_err() && field("a").list("x").is_err());
+        assert!(field("a").integer("x").is_err());
+        assert!(field("a").float("x").is_err());
+        assert!(field("a").time("x").is_err());
+        assert!(field("a").list("x").is_err());
     }
 
     #[test]

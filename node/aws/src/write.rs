@@ -1,7 +1,7 @@
 //! One walk over a tree of values, for every encoding.
 //!
-//! A large output need not be built as a tree: an [`Output`] writes itself. It is compiled once for each encoding, so it
-//! costs one dynamic call, however many values it has.
+//! A large output need not be built as a tree: an [`Output`] writes itself. It is compiled once for
+//! each encoding, so it costs one dynamic call, however many values it has.
 
 use std::any::Any;
 use std::fmt::Debug;

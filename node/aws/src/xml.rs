@@ -1,7 +1,8 @@
 //! The XML responses of the Query protocol.
 //!
-//! A member is an element with its name, and the items of a list are elements called `member`. Invariant: the result is
-//! well-formed whatever the texts contain. Names are those of a service model, and are not escaped.
+//! A member is an element with its name, and the items of a list are elements called `member`.
+//! Invariant: the result is well-formed whatever the texts contain. Names are those of a service
+//! model, and are not escaped.
 
 use std::fmt::Write as _;
 
@@ -168,7 +169,8 @@ mod tests {
 
         #[test]
         fn any_text_is_escaped(start in "[<>&;a\r\n\u{b}\u{ffff}]{0,6}", end in testing::text()) {
-            let (text, mut out) = (start + &end, Writer::default());
+            let text = start + &end;
+            let mut out = Writer::default();
             out.text(&text);
             let escaped = out.into_string();
             prop_assert!(!escaped.contains(['<', '>', '\r']));

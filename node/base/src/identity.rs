@@ -20,7 +20,8 @@ use crate::members::Successor;
 
 /// Format of a founder's data directory as a whole.
 const FORMAT: u32 = 1;
-/// Format of a directory that has joined or was restored. Releases up to 0.4.0 would take it for a founder's.
+/// Format of a directory that has joined or was restored. Releases up to 0.4.0 would take it for a
+/// founder's.
 pub const FORMAT_JOINED: u32 = 2;
 /// The name of the file.
 pub const FILE: &str = "identity.toml";
@@ -46,11 +47,12 @@ pub struct Identity {
     /// node.
     #[serde(default)]
     pub log_created: bool,
-    /// Whether a peer has shown that the directory lacks durable writes. It never runs under its id again.
+    /// Whether a peer has shown that the directory lacks durable writes. It never runs under its id
+    /// again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stale: bool,
-    /// In a directory that `tristream restore` wrote: the first of the three consecutive node ids that its logs name.
-    /// This directory founds the cluster, whichever zone it is in.
+    /// In a directory that `tristream restore` wrote: the first of the three consecutive node ids
+    /// that its logs name. This directory founds the cluster, whichever zone it is in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_ids_from: Option<NodeId>,
     /// Set once the folder belongs to a cluster.
@@ -83,7 +85,8 @@ impl Identity {
 pub struct Founding {
     /// Name of the cluster: a UUID.
     pub cluster: String,
-    /// Whether it began with the logs of a restored directory. Then no node writes a first entry of its own.
+    /// Whether it began with the logs of a restored directory. Then no node writes a first entry of
+    /// its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restored: bool,
     /// Its first nodes.
@@ -203,8 +206,8 @@ impl Folder {
     /// Where the data of `identity` is set aside.
     ///
     /// # Errors
-    /// The data of an earlier identity is still there. A forgotten `--rejoin` would otherwise replace the node, and add
-    /// a copy of its data, at every start.
+    /// The data of an earlier identity is still there. A forgotten `--rejoin` would otherwise
+    /// replace the node, and add a copy of its data, at every start.
     #[boxed]
     pub async fn aside(&self, identity: &Identity) -> anyhow::Result<PathBuf> {
         let aside = self.dir.join(SET_ASIDE);
@@ -223,8 +226,8 @@ impl Folder {
         Ok(aside)
     }
 
-    /// Moves the node's data into a subdirectory, which is a data directory itself. It may be repeated after a crash.
-    /// The caller saves a new identity afterwards.
+    /// Moves the node's data into a subdirectory, which is a data directory itself. It may be
+    /// repeated after a crash. The caller saves a new identity afterwards.
     #[boxed]
     pub async fn set_aside(&self, identity: &Identity) -> anyhow::Result<PathBuf> {
         let aside = self.aside(identity).await?;
@@ -232,7 +235,8 @@ impl Folder {
         self.save(&Identity { is_stale: true, ..identity.clone() }).await?;
         self.disk.create_dir_all(&aside.join("log")).with_context(failed)?;
         self.save_in(&aside, identity).await?;
-        let (from, to) = (self.dir.join("log"), aside.join("log"));
+        let from = self.dir.join("log");
+        let to = aside.join("log");
         self.move_files(&from, &to, |_| true).await.with_context(failed)?;
         let is_data = |name: &str| ["ages", crate::witness::FILE, REFUSED_FILE].contains(&name);
         self.move_files(&self.dir, &aside, is_data).await.with_context(failed)?;
@@ -359,7 +363,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("LOCK")).unwrap();
         let error = format!("{:#}", open(dir.path(), "az-a").await.err().unwrap());
-        assert!(error.contains("cannot be locked") && error.contains("Is a directory"), "{error}");
+        assert!(error.contains("cannot be locked"), "{error}");
+        assert!(error.contains("Is a directory"), "{error}");
         assert!(!error.contains("another process"), "{error}");
     }
 }

@@ -1,6 +1,7 @@
 //! A key management service that speaks the protocol of AWS KMS, and why a data key can be missing.
 //!
-//! Invariant: a call ends within seconds, and no error contains a key. Must not know what the keys encrypt.
+//! Invariant: a call ends within seconds, and no error contains a key. Must not know what the keys
+//! encrypt.
 
 mod http;
 
@@ -59,7 +60,8 @@ pub fn parse_endpoint(url: &str) -> Result<(::http::uri::Authority, bool), &'sta
     parse().ok_or("expected http://HOST[:PORT] or https://HOST[:PORT]")
 }
 
-/// The client for `endpoint`, with the credentials in the process's environment. It does not connect yet.
+/// The client for `endpoint`, with the credentials in the process's environment. It does not
+/// connect yet.
 pub fn client(endpoint: &str, region: &str, world: &World) -> anyhow::Result<Arc<dyn Kms>> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     Ok(Arc::new(http::Client::new(endpoint, region, world.clone(), variable)?))

@@ -1,7 +1,8 @@
 //! What every part of a node builds on: I/O, identity and budgets.
 //!
-//! The disk, the network, the clock and randomness are traits in a [`world::World`], which the simulation replaces. A change
-//! here rebuilds the whole node, so this crate holds only what several others need. Must not know the log or Raft.
+//! The disk, the network, the clock and randomness are traits in a [`world::World`], which the
+//! simulation replaces. A change here rebuilds the whole node, so this crate holds only what
+//! several others need. Must not know the log or Raft.
 
 // First, so that its macro is known everywhere.
 #[macro_use]

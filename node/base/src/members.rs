@@ -1,8 +1,9 @@
 //! The members of the cluster: the id, name, AZ and addresses of every node.
 //!
-//! Invariants: a node id stands for one data directory and is never used again; every node learns the same successors
-//! in the same order, because they are committed in the metadata log. Only the nodes that a recovery gave up may know
-//! others, and no survivor learns from them. Must not know which nodes are alive.
+//! Invariants: a node id stands for one data directory and is never used again; every node learns
+//! the same successors in the same order, because they are committed in the metadata log. Only the
+//! nodes that a recovery gave up may know others, and no survivor learns from them. Must not know
+//! which nodes are alive.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -83,7 +84,8 @@ impl From<wire::NamedAddress> for Address {
 impl From<&Successor> for wire::Successor {
     fn from(successor: &Successor) -> Self {
         let Successor { node, az, nonce, replaces, address } = successor.clone();
-        let (replaces, address) = (replaces.unwrap_or_default().0, address.map(Into::into));
+        let replaces = replaces.unwrap_or_default().0;
+        let address = address.map(Into::into);
         wire::Successor { node: node.0, az, nonce, replaces, address }
     }
 }
@@ -109,7 +111,8 @@ pub fn check_name(name: &str) -> Result<(), String> {
     ))
 }
 
-/// `node` and the nodes that took its place one after the other. `successors` are in the order of their admission.
+/// `node` and the nodes that took its place one after the other. `successors` are in the order of
+/// their admission.
 pub fn succession<'a>(
     successors: impl IntoIterator<Item = &'a Successor>,
     node: NodeId,
@@ -140,8 +143,8 @@ pub struct Members {
     pub cluster: String,
     /// This node.
     pub me: NodeId,
-    /// The current nodes: the founders in the order of their zones, then the additional ones in the order of their
-    /// admission. A successor has the place of the node that it replaced.
+    /// The current nodes: the founders in the order of their zones, then the additional ones in the
+    /// order of their admission. A successor has the place of the node that it replaced.
     pub members: Vec<Member>,
     /// The nodes that were replaced or removed.
     pub former: Vec<Member>,
@@ -229,7 +232,8 @@ impl Members {
         Member { node: successor.node, name, az: successor.az.clone(), peer, kinesis }
     }
 
-    /// Takes over the admissions and removals that are new. Both lists begin with the cluster's first one.
+    /// Takes over the admissions and removals that are new. Both lists begin with the cluster's
+    /// first one.
     pub fn learn(&mut self, successors: &[Successor], removed: &[NodeId]) {
         for successor in successors.iter().skip(self.successors.len()) {
             let new = self.member_for(successor);
@@ -245,8 +249,8 @@ impl Members {
         }
     }
 
-    /// Takes over the `unknown` admissions of a recovery that has ended this node's history. The node is gone afterward,
-    /// even if the survivors have never heard of it.
+    /// Takes over the `unknown` admissions of a recovery that has ended this node's history. The
+    /// node is gone afterward, even if the survivors have never heard of it.
     fn give_up(&mut self, unknown: &[Successor]) {
         self.learn(&[&self.successors, unknown].concat(), &[]);
         if !self.is_gone(self.me) {
@@ -301,12 +305,14 @@ impl Roster {
         });
     }
 
-    /// The same, from the response of a node of this cluster. The nodes that a recovery gave up may have admitted and
-    /// removed others without the survivors' knowledge. Where the lists differ, those of the recovered cluster hold.
+    /// The same, from the response of a node of this cluster. The nodes that a recovery gave up may
+    /// have admitted and removed others without the survivors' knowledge. Where the lists differ,
+    /// those of the recovered cluster hold.
     pub fn learn_from(&self, response: &wire::ProbeResponse) {
         let successors: Vec<Successor> = response.successors.iter().map(Into::into).collect();
         let members = self.now();
-        let (own, theirs) = (admissions(&members.successors), admissions(&successors));
+        let own = admissions(&members.successors);
+        let theirs = admissions(&successors);
         if has_further_recovery(&own, &theirs) {
             return;
         }
@@ -321,8 +327,8 @@ impl Roster {
 
 type Make<T> = Box<dyn Fn(&Member) -> Option<T> + Send + Sync>;
 
-/// One value for each peer, made when it is first needed. A replaced peer keeps its value, because groups go on
-/// addressing it until its replica has moved.
+/// One value for each peer, made when it is first needed. A replaced peer keeps its value, because
+/// groups go on addressing it until its replica has moved.
 pub struct PerPeer<T> {
     roster: Roster,
     by_id: Box<[OnceLock<Box<T>>]>,
@@ -368,8 +374,10 @@ mod tests {
     use super::*;
 
     fn successor(node: u64, replaces: u64) -> Successor {
-        let (node, replaces) = (NodeId(node), Some(NodeId(replaces)));
-        let (az, nonce) = (String::new(), node.to_string());
+        let node = NodeId(node);
+        let replaces = Some(NodeId(replaces));
+        let az = String::new();
+        let nonce = node.to_string();
         Successor { node, az, nonce, replaces, address: None }
     }
 
@@ -388,10 +396,12 @@ mod tests {
         assert_eq!([1, 2, 3, 4].map(|id| members.in_place_of(NodeId(id)).0), [1, 6, 5, 6]);
         let current: Vec<_> = addresses.iter().map(|(node, at)| (node.0, at.as_str())).collect();
         assert_eq!(current, [(6, "az-2:1"), (5, "az-3:1")]);
-        assert!(addresses.get(NodeId(4)).is_some() && addresses.get(NodeId(1)).is_none());
+        assert!(addresses.get(NodeId(4)).is_some());
+        assert!(addresses.get(NodeId(1)).is_none());
     }
 
-    /// The roster of `me` after the nodes at these places were replaced. The first id is `step` above the newest.
+    /// The roster of `me` after the nodes at these places were replaced. The first id is `step`
+    /// above the newest.
     fn replaced(members: &Members, me: NodeId, places: &[usize], step: u64) -> Roster {
         let mut members = Members { me, ..members.clone() };
         let first = members.ids()[2].0 + step;

@@ -1,7 +1,8 @@
 //! The memory budgets of a node, which follow from one limit.
 //!
-//! Invariant: together they are at most 9/16 of the limit, which leaves the rest to the log, the shards, the archive and the
-//! allocator (docs/reference/limits.md, "Memory"). Must not know who uses a budget.
+//! Invariant: together they are at most 9/16 of the limit, which leaves the rest to the log, the
+//! shards, the archive and the allocator (docs/reference/limits.md, "Memory"). Must not know who
+//! uses a budget.
 
 mod backlog_turns;
 pub mod cgroup;

@@ -1,7 +1,8 @@
 //! Hides the fields of a large struct from the compiler's proofs of `Send` and `Sync`.
 //!
-//! The compiler repeats these proofs, through every nested type, for each method of a gRPC service that holds the struct.
-//! Behind a trait object they take one step. An access costs one indirect call.
+//! The compiler repeats these proofs, through every nested type, for each method of a gRPC service
+//! that holds the struct. Behind a trait object they take one step. An access costs one indirect
+//! call.
 
 use std::borrow::Borrow;
 use std::ops::Deref;

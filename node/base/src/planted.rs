@@ -1,5 +1,5 @@
-//! The planted bugs of the node. They are defined in `proto/src/planted.rs`, because the client has some too.
-//! The builds that contain them also panic at a violated `invariant!`.
+//! The planted bugs of the node. They are defined in `proto/src/planted.rs`, because the client has
+//! some too. The builds that contain them also panic at a violated `invariant!`.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -12,7 +12,8 @@ pub use tristream_proto::planted as defined;
 #[cfg(feature = "planted")]
 pub use tristream_proto::planted::{Plant, is_on, reached, switch_on};
 
-/// Whether this build contains the bugs. With `--workspace`, Cargo enables them for `tristream` too.
+/// Whether this build contains the bugs. With `--workspace`, Cargo enables them for `tristream`
+/// too.
 pub const COMPILED: bool = cfg!(feature = "planted");
 
 /// Whether this bug is switched on here. Without the feature `planted`: `false`.
@@ -46,9 +47,10 @@ pub fn violated(is_logged: &AtomicBool, message: fmt::Arguments<'_>) {
     }
 }
 
-/// Like `assert!` in the simulation and in tests, so that a seed fails at the cause. It lets a planted bug pass, because
-/// the checkers must find that. In production a violation is only logged and counted, so that a user's replicas do not
-/// all stop at the same entry, and a condition that is marked `costly:` is not evaluated.
+/// Like `assert!` in the simulation and in tests, so that a seed fails at the cause. It lets a
+/// planted bug pass, because the checkers must find that. In production a violation is only logged
+/// and counted, so that a user's replicas do not all stop at the same entry, and a condition that
+/// is marked `costly:` is not evaluated.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! invariant {
@@ -76,10 +78,12 @@ mod tests {
     #[test]
     fn a_broken_invariant_panics_unless_a_bug_is_planted() {
         let passes = |holds: bool| std::panic::catch_unwind(|| invariant!(holds, "broken")).is_ok();
-        assert!(passes(true) && !passes(false));
+        assert!(passes(true));
+        assert!(!passes(false));
         assert_eq!(VIOLATIONS.get(), 1);
         switch_on(Some(Plant::NoDedupe));
-        assert!(passes(true) && reached() == 0);
+        assert!(passes(true));
+        assert_eq!(reached(), 0);
         assert!(passes(false));
     }
 }

@@ -80,8 +80,8 @@ impl Kind {
     }
 }
 
-/// The pause of a task between two passes over all groups: `least`, and 10 ms for each group up to 15 s, so that more groups
-/// cost no more at rest. Beyond 10,000 groups it grows again.
+/// The pause of a task between two passes over all groups: `least`, and 10 ms for each group up to
+/// 15 s, so that more groups cost no more at rest. Beyond 10,000 groups it grows again.
 pub fn pause_between_passes(least: Duration, groups: usize) -> Duration {
     let pause = (Duration::from_millis(10) * groups as u32).min(Duration::from_secs(15));
     pause.max(least).max(Duration::from_micros(1_500) * groups as u32)
@@ -116,8 +116,9 @@ impl Tasks {
         }
     }
 
-    /// The next multiple of `period` since the node began: after now, and at most `period` away. Periodic tasks that
-    /// wait for it wake together. Waking a thread is most of what a node at rest costs.
+    /// The next multiple of `period` since the node began: after now, and at most `period` away.
+    /// Periodic tasks that wait for it wake together. Waking a thread is most of what a node at
+    /// rest costs.
     pub fn next_tick(&self, period: Duration) -> Instant {
         let now = Instant::now();
         let past = (now - self.began).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
@@ -140,12 +141,14 @@ impl Tasks {
         self.run(kind, None, Box::pin(work));
     }
 
-    /// The work is boxed, so that tokio's code for tasks is compiled once and not for each kind of work.
+    /// The work is boxed, so that tokio's code for tasks is compiled once and not for each kind of
+    /// work.
     #[allow(clippy::disallowed_methods)]
     fn run(&self, kind: Kind, stop: Option<CancellationToken>, work: BoxFuture<'static, ()>) {
         let tasks = self.clone();
         self.tracker.spawn(async move {
-            // A task keeps its waker, so one poll registers it. Each further one would take the token's lock.
+            // A task keeps its waker, so one poll registers it. Each further one would take the
+            // token's lock.
             let mut cancelled = pin!(stop.map(CancellationToken::cancelled_owned));
             let mut is_registered = false;
             let stopped = poll_fn(|cx| {
@@ -218,7 +221,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn periodic_tasks_wake_together_whenever_they_began() {
-        let (tasks, began, ms) = (Tasks::new(), Instant::now(), Duration::from_millis);
+        let tasks = Tasks::new();
+        let began = Instant::now();
+        let ms = Duration::from_millis;
         tokio::time::sleep(ms(130)).await;
         let next = [100, 200, 500].map(|period| tasks.next_tick(ms(period)) - began);
         assert_eq!(next, [200, 200, 500].map(ms));

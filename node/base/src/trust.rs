@@ -1,6 +1,8 @@
-//! Whom this node trusts at the moment: its cluster secrets, and how far the cluster has been secured.
+//! Whom this node trusts at the moment: its cluster secrets, and how far the cluster has been
+//! secured.
 //!
-//! Invariant: a stage above `Open` always comes with secrets. Must not know where either comes from (`securing`).
+//! Invariant: a stage above `Open` always comes with secrets. Must not know where either comes from
+//! (`securing`).
 
 use std::sync::Arc;
 
@@ -17,7 +19,8 @@ pub enum Stage {
     /// Any credentials are accepted.
     #[default]
     Open,
-    /// All nodes have the secret, and connect over TLS. What would be refused is audited, and served.
+    /// All nodes have the secret, and connect over TLS. What would be refused is audited, and
+    /// served.
     Trial,
     /// Nobody gets in without a key.
     Enforced,

@@ -1,7 +1,8 @@
-//! What a node tells its operator beside the log: sentences that `tristream status` shows until they are over.
+//! What a node tells its operator beside the log: sentences that `tristream status` shows until
+//! they are over.
 //!
-//! Invariant: one sentence for each subject, so their number is bounded by what can go wrong. Must not know who
-//! shows them.
+//! Invariant: one sentence for each subject, so their number is bounded by what can go wrong. Must
+//! not know who shows them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,8 +23,8 @@ pub struct Warnings {
 }
 
 impl Warnings {
-    /// Warns of `subject`, in the place of its earlier warning. `text` is a sentence without a full stop that names
-    /// what is wrong, and what to do.
+    /// Warns of `subject`, in the place of its earlier warning. `text` is a sentence without a full
+    /// stop that names what is wrong, and what to do.
     pub fn set(&self, subject: &str, text: String) {
         self.set_as(subject, WarningKind::Other, text);
     }
@@ -34,7 +35,8 @@ impl Warnings {
         self.by_subject.lock().insert(subject.to_owned(), (kind, text));
     }
 
-    /// Warns of an event for ten minutes. Returns false if the warning is shown already, or too many others are.
+    /// Warns of an event for ten minutes. Returns false if the warning is shown already, or too
+    /// many others are.
     pub fn note(&self, text: &str) -> bool {
         let mut events = self.events.lock();
         events.retain(|(time, _)| time.elapsed() < EVENT_LIFE);

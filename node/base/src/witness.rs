@@ -1,9 +1,11 @@
-//! Detects a data directory that has lost memory: a stale copy, or a second copy that runs beside the original.
+//! Detects a data directory that has lost memory: a stale copy, or a second copy that runs beside
+//! the original.
 //!
-//! Every response to a pulse carries a *mark*: the id of the responding process and the number of its newest durable
-//! log block. A node remembers the newest mark of each peer. When two nodes connect, each shows the other what it
-//! remembers, and each judges itself. Invariant: a node exchanges no Raft message with a peer that remembers more of it
-//! than its directory holds. Losing the file of marks causes no false alarm. Must not know Raft.
+//! Every response to a pulse carries a *mark*: the id of the responding process and the number of
+//! its newest durable log block. A node remembers the newest mark of each peer. When two nodes
+//! connect, each shows the other what it remembers, and each judges itself. Invariant: a node
+//! exchanges no Raft message with a peer that remembers more of it than its directory holds. Losing
+//! the file of marks causes no false alarm. Must not know Raft.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -60,8 +62,9 @@ impl Marks {
         serde_json::from_str(json).ok().filter(|_| is_intact)
     }
 
-    /// Whether this directory lacks a block that a peer was told of. The process that told it must have been followed
-    /// by one that found this block. An unknown process is compared with the running one.
+    /// Whether this directory lacks a block that a peer was told of. The process that told it must
+    /// have been followed by one that found this block. An unknown process is compared with the
+    /// running one.
     fn lack(&self, told: Mark) -> bool {
         let next = match self.starts.iter().position(|known| known.start == told.start) {
             Some(at) => self.starts.get(at + 1),
@@ -83,7 +86,8 @@ pub enum Verdict {
 #[derive(Default)]
 struct State {
     marks: Marks,
-    /// For each peer: when the newest finished pulse was sent, and whether the peer responded to it.
+    /// For each peer: when the newest finished pulse was sent, and whether the peer responded to
+    /// it.
     pulses: BTreeMap<NodeId, (Instant, bool)>,
     /// Whether the last of the starts is that of this process.
     has_log: bool,
@@ -121,12 +125,14 @@ impl Witness {
         self.state.borrow().marks.encode()
     }
 
-    /// The id of this process. 0 where tests make a node pass for an older release, which reports no marks.
+    /// The id of this process. 0 where tests make a node pass for an older release, which reports
+    /// no marks.
     pub fn start(&self) -> u64 {
         self.start
     }
 
-    /// Notes the newest block that this process found in the log, and judges the `responses` that peers gave before.
+    /// Notes the newest block that this process found in the log, and judges the `responses` that
+    /// peers gave before.
     pub fn open(&self, block: u64, responses: &[wire::ProbeResponse]) -> Result<(), Verdict> {
         self.state.send_modify(|State { marks, has_log, .. }| {
             *has_log = true;
@@ -213,15 +219,17 @@ impl Witness {
         mark.map(|Mark { start, block }| wire::Mark { start, block })
     }
 
-    /// Whether a process other than `start` runs as `peer`. Only a response to a pulse that is sent after this call
-    /// proves that, so no clock or delay can make a node that has restarted look like a copy.
+    /// Whether a process other than `start` runs as `peer`. Only a response to a pulse that is sent
+    /// after this call proves that, so no clock or delay can make a node that has restarted look
+    /// like a copy.
     #[boxed]
     pub async fn sees_another(&self, peer: NodeId, start: u64) -> bool {
         let is_another = |state: &State| {
             state.pulses.get(&peer).is_some_and(|(_, has_responded)| *has_responded)
                 && state.marks.peers.get(&peer).is_some_and(|mark| mark.start != start)
         };
-        let (now, mut states) = (Instant::now(), self.state.subscribe());
+        let now = Instant::now();
+        let mut states = self.state.subscribe();
         let is_new = |state: &State| state.pulses.get(&peer).is_some_and(|(sent, _)| *sent > now);
         let settled = states.wait_for(|state| !is_another(state) || is_new(state));
         matches!(timeout(PULSE_WAIT, settled).await, Ok(Ok(state)) if is_another(&state))
@@ -243,12 +251,14 @@ mod tests {
     fn a_directory_is_stale_if_the_start_after_a_mark_found_less() {
         let marks =
             Marks { starts: vec![mark(1, 0), mark(2, 50), mark(3, 90)], ..Marks::default() };
-        assert!(!marks.lack(mark(1, 50)) && !marks.lack(mark(2, 90)));
+        assert!(!marks.lack(mark(1, 50)));
+        assert!(!marks.lack(mark(2, 90)));
         assert!(marks.lack(mark(2, 91)));
         // Blocks that a stale directory wrote by itself do not make up for the lost ones.
         assert!(marks.lack(mark(1, 60)));
         assert!(!marks.lack(mark(3, 1_000)), "the running process");
-        assert!(marks.lack(mark(7, 91)) && !marks.lack(mark(7, 90)), "an unknown process");
+        assert!(marks.lack(mark(7, 91)), "an unknown process");
+        assert!(!marks.lack(mark(7, 90)), "an unknown process");
     }
 
     #[test]
@@ -263,7 +273,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_response_to_a_later_pulse_proves_a_duplicate() {
-        let (witness, peer) = (Witness::new(1), NodeId(2));
+        let witness = Witness::new(1);
+        let peer = NodeId(2);
         let original = Some(wire::Mark { start: 7, block: 3 });
         for (next, is_duplicate) in [(original, true), (None, false)] {
             witness.pulsed(peer, Instant::now(), original);

@@ -1,8 +1,8 @@
 //! The outside world of a node: disk, network, clock, randomness, failpoints.
 //!
 //! Production uses the operating system's, tests and simulation pass their own. Invariant: nothing
-//! above this crate touches a file, a socket, the wall clock or randomness in any other way. Must not
-//! know who uses it.
+//! above this crate touches a file, a socket, the wall clock or randomness in any other way. Must
+//! not know who uses it.
 
 use std::sync::Arc;
 

@@ -79,7 +79,8 @@ impl Disk for BenchDisk {
             self.filling.lock().insert(path.to_owned(), Arc::clone(&ahead));
         }
         let pending = Mutex::new(BTreeMap::new());
-        let (sync, counts) = (self.sync, Arc::clone(&self.counts));
+        let sync = self.sync;
+        let counts = Arc::clone(&self.counts);
         Ok(Arc::new(BenchFile { inner, raw, ahead, pending, sync, counts }))
     }
 
@@ -164,7 +165,8 @@ impl BenchFile {
                 if page != &ZEROS[..page.len()] {
                     self.raw.write_all_at(page, at)?;
                 }
-                (at, left) = (at + page.len() as u64, rest);
+                at = at + page.len() as u64;
+                left = rest;
             }
         }
         if self.raw.metadata()?.len() < at { self.raw.set_len(at) } else { Ok(()) }

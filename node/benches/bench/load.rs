@@ -85,7 +85,8 @@ impl Load {
         let began = Instant::now();
         let (acked, mut acks) = mpsc::channel(OUTSTANDING);
         let mut free = OUTSTANDING as u64;
-        let (mut sent, mut done) = (0, 0);
+        let mut sent = 0;
+        let mut done = 0;
         let mut came = Vec::with_capacity(OUTSTANDING);
         while done < entries {
             for _ in 0..free.min(entries - sent) {

@@ -53,7 +53,8 @@ pub(crate) struct Bench {
 impl Bench {
     /// Opens the log.
     pub(crate) async fn open(config: Config, disk: BenchDisk) -> Bench {
-        let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
+        let tasks = Tasks::new();
+        let metrics = Arc::new(Metrics::new());
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let log = Log::open(config, shared, Arc::new(OsEntropy), tasks.clone(), metrics).await;
         Bench { log: log.expect("the log opens"), disk, tasks }

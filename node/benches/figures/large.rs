@@ -65,7 +65,8 @@ async fn reopen(dir: &Path) -> Value {
 /// Payload bytes of a group's entries, read in pieces from the first on, until there were `upto`.
 async fn read_group(log: &Log, group: GroupId, bytes_max: usize, upto: u64) -> u64 {
     let group = log.group(group);
-    let (mut next, mut bytes) = (0, 0);
+    let mut next = 0;
+    let mut bytes = 0;
     while bytes < upto {
         let most = bytes_max.min(usize::try_from(upto - bytes).unwrap_or(usize::MAX));
         let entries = group.read(next..u64::MAX, most).await.expect("the log reads");
@@ -109,7 +110,8 @@ fn forget_cached(dir: &Path) {
 /// Resident memory with 50 GB of sealed segments, in the writer, and in a process that opens the
 /// log and reads a group.
 pub(crate) fn memory(size: Size) -> Vec<Figure> {
-    let (folder, bytes) = (folder(), 50_000_000_000 / size.part);
+    let folder = folder();
+    let bytes = 50_000_000_000 / size.part;
     let written = run_child("sparse", folder.path(), bytes);
     let opened = run_child("open", folder.path(), 0);
     let detail = format!(
@@ -131,7 +133,8 @@ pub(crate) fn memory(size: Size) -> Vec<Figure> {
 
 /// Time to open a log after a crash: 10 GiB sealed, the newest segment three quarters full.
 pub(crate) fn open(size: Size) -> Vec<Figure> {
-    let (folder, mut seconds) = (folder(), Vec::new());
+    let folder = folder();
+    let mut seconds = Vec::new();
     run_child("sparse", folder.path(), (10 << 30) / size.part);
     for _ in 0..size.runs {
         run_child("real", folder.path(), SEGMENT_BYTES / 4 * 3 / size.part);
@@ -168,7 +171,9 @@ pub(crate) fn scan(size: Size) -> Vec<Figure> {
         // Compaction has not rewritten the newest segments yet: there, each entry is a read of its
         // own.
         let together = rewritten.min(bytes) * 9 / 10 / GROUPS;
-        let (mut speeds, mut whole, scans) = (Vec::new(), Vec::new(), size.runs.max(5) as u64);
+        let mut speeds = Vec::new();
+        let mut whole = Vec::new();
+        let scans = size.runs.max(5) as u64;
         for group in 1..=scans {
             for (upto, speeds) in [(together, &mut speeds), (u64::MAX, &mut whole)] {
                 forget_cached(folder.path());
@@ -198,7 +203,8 @@ pub(crate) fn scan(size: Size) -> Vec<Figure> {
 /// Waits until the log has stopped writing, and returns how many bytes it wrote meanwhile.
 async fn until_quiet(disk: &BenchDisk) -> u64 {
     let written = || disk.counts().written.load(Ordering::Relaxed);
-    let (began, mut last) = (written(), written());
+    let began = written();
+    let mut last = written();
     let mut quiet = 0;
     for _ in 0..300 {
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -44,7 +44,8 @@ impl Figure {
             small if small < 10.0 => format!("{small:.3}"),
             large => format!("{large:.0}"),
         };
-        let (got, reach) = (number(self.got), self.reach.map(number).unwrap_or_default());
+        let got = number(self.got);
+        let reach = self.reach.map(number).unwrap_or_default();
         format!("{:<46} {got:>9} {reach:>9}  {}\n    {}", self.what, self.unit, self.detail)
     }
 

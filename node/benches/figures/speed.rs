@@ -81,8 +81,13 @@ fn against_bare(size: Size, groups: u64, kib: usize) -> [Figure; 2] {
         let mut log = Subject::new(Sync::Real, groups, kib << 10, size).await;
         let mut bare =
             Bare::new(log.folder.path(), SEGMENT_BYTES / size.part).expect("the disk works");
-        let (mut ratios, mut speeds, mut bares, mut batch) = (vec![], vec![], vec![], vec![]);
-        let (mut written, mut filled, mut user) = (0, 0, 0);
+        let mut ratios = vec![];
+        let mut speeds = vec![];
+        let mut bares = vec![];
+        let mut batch = vec![];
+        let mut written = 0;
+        let mut filled = 0;
+        let mut user = 0;
         for _ in 0..size.runs {
             let before = log.written();
             let done = log.run().await;
@@ -118,7 +123,8 @@ fn against_bare(size: Size, groups: u64, kib: usize) -> [Figure; 2] {
 }
 
 fn bytes_figure(what: &str, reach: f64, written: u64, filled: u64, user: u64) -> Figure {
-    let (written, filled) = (written as f64 / user as f64, filled as f64 / user as f64);
+    let written = written as f64 / user as f64;
+    let filled = filled as f64 / user as f64;
     let detail = format!("besides {filled:.3} of zeros, to make segments ready");
     Figure {
         what: what.to_owned(),
@@ -134,8 +140,11 @@ pub(crate) fn acks(size: Size) -> Vec<Figure> {
     on_worker(&runtime(), async move {
         let sync = Sync::Takes(Duration::from_micros(500));
         let mut log = Subject::new(sync, 256, 1 << 10, size).await;
-        let (mut speeds, mut batch) = (vec![], vec![]);
-        let (mut written, mut filled, mut user) = (0, 0, 0);
+        let mut speeds = vec![];
+        let mut batch = vec![];
+        let mut written = 0;
+        let mut filled = 0;
+        let mut user = 0;
         for _ in 0..size.runs {
             let before = log.written();
             let done = log.run().await;
@@ -164,9 +173,12 @@ pub(crate) fn groups(size: Size) -> Vec<Figure> {
     on_worker(&runtime(), async move {
         let mut many = Subject::new(Sync::Real, 2000, 25 << 10, size).await;
         let mut one = Subject::new(Sync::Real, 1, 25 << 10, size).await;
-        let (mut ratios, mut manys, mut ones) = (vec![], vec![], vec![]);
+        let mut ratios = vec![];
+        let mut manys = vec![];
+        let mut ones = vec![];
         for _ in 0..size.runs {
-            let (of_many, of_one) = (many.run().await, one.run().await);
+            let of_many = many.run().await;
+            let of_one = one.run().await;
             ratios.push(of_one.took.as_secs_f64() / of_many.took.as_secs_f64());
             manys.push(of_many.megabytes_per_second());
             ones.push(of_one.megabytes_per_second());

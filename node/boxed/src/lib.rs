@@ -1,15 +1,16 @@
 //! `#[boxed]` makes an `async fn` return a boxed future, so that it is compiled once.
 //!
-//! A plain `async fn` is compiled again in every crate that awaits it, together with everything that it awaits. Put the
-//! attribute on functions that other crates reach, unless every put calls them: it costs one allocation per call.
+//! A plain `async fn` is compiled again in every crate that awaits it, together with everything
+//! that it awaits. Put the attribute on functions that other crates reach, unless every put calls
+//! them: it costs one allocation per call.
 
 use proc_macro::TokenStream;
 use quote::quote;
 use syn::visit_mut::{self, VisitMut};
 use syn::{FnArg, ItemFn, Lifetime, Pat, ReturnType, parse_macro_input, parse_quote};
 
-/// Boxes the future of an `async fn` without generic parameters. The future must be `Send`. It still owns all arguments,
-/// and does nothing until it is polled.
+/// Boxes the future of an `async fn` without generic parameters. The future must be `Send`. It
+/// still owns all arguments, and does nothing until it is polled.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -45,7 +46,8 @@ pub fn boxed(_: TokenStream, item: TokenStream) -> TokenStream {
     };
     sig.output =
         parse_quote!(-> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + #lifetime>>);
-    // An `async move` block captures only what it uses, and the rest would be dropped before the first poll.
+    // An `async move` block captures only what it uses, and the rest would be dropped before the
+    // first poll.
     let mut names = Names(Vec::new());
     for input in &mut sig.inputs {
         match input {
@@ -53,7 +55,8 @@ pub fn boxed(_: TokenStream, item: TokenStream) -> TokenStream {
             FnArg::Typed(typed) => names.visit_pat_mut(&mut typed.pat),
         }
     }
-    let (names, body) = (names.0, block.stmts);
+    let names = names.0;
+    let body = block.stmts;
     quote!(#(#attrs)* #vis #sig { Box::pin(async move { #(let _ = &#names;)* #(#body)* }) }).into()
 }
 
@@ -77,7 +80,8 @@ struct Elided {
 impl VisitMut for Elided {
     fn visit_lifetime_mut(&mut self, lifetime: &mut Lifetime) {
         if lifetime.ident == "_" {
-            (*lifetime, self.is_found) = (parse_quote!('boxed), true);
+            *lifetime = parse_quote!('boxed);
+            self.is_found = true;
         }
     }
 

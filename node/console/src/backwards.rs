@@ -1,7 +1,7 @@
 //! Reads a replica from its newest record to its oldest, although a log reads only forwards.
 //!
-//! Invariant: every record comes once, and a step holds a megabyte or one entry at most. Must not know what is looked
-//! for.
+//! Invariant: every record comes once, and a step holds a megabyte or one entry at most. Must not
+//! know what is looked for.
 
 use tristream_proto::domain::{RecordPosition, StoredRecord};
 use tristream_router::router::{Error, Replica};

@@ -1,7 +1,7 @@
 //! What the console's buttons do to streams: create, put, split, merge, scale.
 //!
-//! Invariant: each does what the command beside the button does, under the same limits. Must not decide what may be
-//! changed: the metadata group does.
+//! Invariant: each does what the command beside the button does, under the same limits. Must not
+//! decide what may be changed: the metadata group does.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -55,7 +55,8 @@ impl Console {
     /// Makes a change, or begins it. A put gives the number of its record.
     #[boxed]
     pub async fn change(&self, change: Change) -> Result<Option<SequenceNumber>, Error> {
-        let (router, Change { stream: name, what }) = (&self.parts.router, change);
+        let router = &self.parts.router;
+        let Change { stream: name, what } = change;
         match what {
             What::Put { key, data } => return self.put(&name, &key, data).await,
             What::Create { shards } => {

@@ -1,7 +1,8 @@
-//! The cluster now, put together from the reports of the nodes: zones, streams, and who leads each group.
+//! The cluster now, put together from the reports of the nodes: zones, streams, and who leads each
+//! group.
 //!
-//! Invariant: it is the same from every node that gets all reports, also from one that is cut off. Where a report is
-//! missing, this node's own replicas stand in. Must not know the past.
+//! Invariant: it is the same from every node that gets all reports, also from one that is cut off.
+//! Where a report is missing, this node's own replicas stand in. Must not know the past.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -74,7 +75,9 @@ impl Console {
     pub async fn cluster(self: &Arc<Self>) -> impl Serialize + use<> {
         let (peers, own, halts, archive) =
             tokio::join!(self.reports_of_peers(), self.report(), self.halts(), self.archive());
-        let (members, me, view) = (self.members(), self.me(), self.parts.router.view());
+        let members = self.members();
+        let me = self.me();
+        let view = self.parts.router.view();
         let report =
             |at| if at == me { Some(&own) } else { peers.get(at).and_then(Option::as_deref) };
         let reports: Vec<Option<&Report>> = (0..members.len()).map(report).collect();
@@ -180,7 +183,8 @@ mod tests {
             health: Health { links: links.to_vec(), ..Health::default() },
             ..Report::default()
         };
-        let (heard, silent) = (Some(Link::RoundTripMs(1.0)), |ms| Some(Link::SilentMs(ms)));
+        let heard = Some(Link::RoundTripMs(1.0));
+        let silent = |ms| Some(Link::SilentMs(ms));
         let a = report([None, silent(9), heard]);
         let b = report([silent(9), None, silent(7)]);
         let c = report([heard, silent(7), None]);

@@ -1,7 +1,8 @@
 //! What the console's buttons do to zones: faults of messages and of processes, and their end.
 //!
-//! Invariant: another node gets the token that the person gave, never this node's own, and decides for itself. This
-//! node signs only for a person whose key has the permission. Must not know what a fault does.
+//! Invariant: another node gets the token that the person gave, never this node's own, and decides
+//! for itself. This node signs only for a person whose key has the permission. Must not know what a
+//! fault does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +99,8 @@ impl Console {
     /// What keeps each node from running, as far as this one can tell without waiting.
     pub(super) async fn halts(self: &Arc<Self>) -> Vec<Option<Halt>> {
         let halt = |zone: usize| async move {
-            let (console, member) = (self.clone(), self.member(zone));
+            let console = self.clone();
+            let member = self.member(zone);
             if let Some(processes) = self.parts.processes.get() {
                 return processes.halted(&member.name);
             }
@@ -119,7 +121,8 @@ impl Console {
                 self.halt(zone(&az)?, how, for_ms.map(Duration::from_millis)).await
             }
             FaultOrder::Wipe { az } => {
-                let (name, endpoint) = (self.member(zone(&az)?).name, self.member(self.me()).peer);
+                let name = self.member(zone(&az)?).name;
+                let endpoint = self.member(self.me()).peer;
                 self.processes()?.wipe(&name, &endpoint).await.map_err(failed)
             }
             FaultOrder::Heal { az: Some(az) } => self.heal(zone(&az)?, right).await,
@@ -171,8 +174,8 @@ impl Console {
         if let Some(processes) = self.parts.processes.get() {
             processes.heal(&self.member(zone).name).await.map_err(failed)?;
         } else if let Some(host) = self.host() {
-            let (peer, is_entitled) =
-                (self.member(zone).peer, !matches!(right, FaultRight::Token(None)));
+            let peer = self.member(zone).peer;
+            let is_entitled = !matches!(right, FaultRight::Token(None));
             // A node that restarts has no other faults.
             if let Some(how) = host.halted(&peer).await
                 && host.end_halt(&peer, is_entitled).await

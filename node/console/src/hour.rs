@@ -1,7 +1,7 @@
 //! The last hour: this node's samples, and those that the others gave it while somebody looked.
 //!
-//! Invariant: it holds an hour of each node at most, whatever the clocks do, and keeps the samples of a node that has
-//! died. Must not know how a sample is taken.
+//! Invariant: it holds an hour of each node at most, whatever the clocks do, and keeps the samples
+//! of a node that has died. Must not know how a sample is taken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +39,8 @@ impl Hour {
         Hour { nodes: Vec::new(), edition: now.0 }
     }
 
-    /// Gives the nodes the places that they have among `names`, and forgets those that were removed.
+    /// Gives the nodes the places that they have among `names`, and forgets those that were
+    /// removed.
     pub(super) fn arrange(&mut self, names: Vec<String>, now: Timestamp) {
         if self.nodes.iter().map(|node| &node.name).eq(&names) {
             return;
@@ -49,7 +50,8 @@ impl Hour {
         for sample in self.nodes.iter_mut().flat_map(|node| node.by_time.values_mut()) {
             sample.absent = sample.absent.iter().filter_map(|at| *places.get(*at)?).collect();
         }
-        let (mut known, joined) = (std::mem::take(&mut self.nodes), now.0);
+        let mut known = std::mem::take(&mut self.nodes);
+        let joined = now.0;
         let joined = if known.is_empty() { 0 } else { joined };
         let node = |name: String| match known.iter().position(|node| node.name == name) {
             Some(at) => known.swap_remove(at),
@@ -115,7 +117,8 @@ impl Console {
     /// What is new to a page that got `edition` at the time `seen`.
     pub async fn hour(self: &Arc<Self>, edition: u64, seen: u64) -> impl Serialize + use<> {
         self.reports_of_peers().await;
-        let (hour, now) = (self.samples(), self.parts.clock.now());
+        let hour = self.samples();
+        let now = self.parts.clock.now();
         let since = if edition == hour.edition { seen.min(now.0) } else { 0 };
         let since = since.saturating_sub(OPEN_MS).max(now.0.saturating_sub(HOUR_MS));
         let reshards = reshards(&self.parts.router.view(), since);
@@ -171,7 +174,8 @@ mod tests {
 
     #[test]
     fn samples_that_come_late_are_summed_and_make_a_new_edition() {
-        let (mut hour, now) = (two_nodes(), Timestamp(HOUR_MS));
+        let mut hour = two_nodes();
+        let now = Timestamp(HOUR_MS);
         hour.add(0, sample(STEP_MS), Timestamp(STEP_MS));
         hour.add(1, sample(STEP_MS), now);
         assert_eq!((hour.points(0, now)[0].records, hour.edition), (2.0, 1));

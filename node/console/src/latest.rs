@@ -1,7 +1,7 @@
 //! The newest answer to a question for another node, shared by all who look.
 //!
-//! Invariants: one question is under way at most, and none unless somebody asks; callers say how long they wait for
-//! it. Must not know the question.
+//! Invariants: one question is under way at most, and none unless somebody asks; callers say how
+//! long they wait for it. Must not know the question.
 
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ impl<T> Default for Latest<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> Latest<T> {
-    /// Runs `ask` if it is due, which must end by itself. Gives its answer if that comes within `patience` of the
-    /// question, or else the one before.
+    /// Runs `ask` if it is due, which must end by itself. Gives its answer if that comes within
+    /// `patience` of the question, or else the one before.
     pub(super) async fn get(
         &self,
         tasks: &Tasks,
@@ -41,7 +41,8 @@ impl<T: Clone + Send + Sync + 'static> Latest<T> {
         let is_due = self.0.send_if_modified(|state| {
             let is_due = !state.is_asking && state.asked.is_none_or(|at| now >= at + PAUSE);
             if is_due {
-                (state.asked, state.is_asking) = (Some(now), true);
+                state.asked = Some(now);
+                state.is_asking = true;
             }
             is_due
         });
@@ -50,7 +51,8 @@ impl<T: Clone + Send + Sync + 'static> Latest<T> {
             tasks.spawn(Kind::Helper, async move {
                 let answer = ask.await;
                 state.send_modify(|state| {
-                    (state.answer, state.is_asking) = (Some((Instant::now(), answer)), false);
+                    state.answer = Some((Instant::now(), answer));
+                    state.is_asking = false;
                 });
             });
         }
@@ -74,7 +76,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_hangs_is_asked_once_and_holds_nobody_up() {
-        let (latest, tasks, patience) = (Latest::default(), Tasks::new(), PAUSE / 5);
+        let latest = Latest::default();
+        let tasks = Tasks::new();
+        let patience = PAUSE / 5;
         assert_eq!(latest.get(&tasks, patience, async { 1 }).await, Some(1));
         assert_eq!(latest.get(&tasks, patience, async { 2 }).await, Some(1), "too soon");
         sleep(PAUSE).await;

@@ -1,8 +1,8 @@
 //! What the console shows of a cluster, and what its buttons do.
 //!
-//! Invariants: looking proposes nothing and asks for no read barrier, so idle groups stay idle (except to count queues); a picture of the cluster
-//! does not wait for a node that is away; while nobody looks, only the `recorder` runs. Must not know who may ask, or how
-//! things are drawn.
+//! Invariants: looking proposes nothing and asks for no read barrier, so idle groups stay idle
+//! (except to count queues); a picture of the cluster does not wait for a node that is away; while
+//! nobody looks, only the `recorder` runs. Must not know who may ask, or how things are drawn.
 //!
 //! ```text
 //!  recorder --a sample every 5 s--> hour <--their samples--.
@@ -12,7 +12,8 @@
 //!  log_tail <-- the log of one replica                       probe --> one replica, by its node's HTTP port
 //! ```
 //!
-//! Responses refer to a node by its place among the members. They call it a zone, as older releases do.
+//! Responses refer to a node by its place among the members. They call it a zone, as older releases
+//! do.
 
 mod backwards;
 mod changes;

@@ -1,7 +1,9 @@
-//! One replica's own account of its log: the terms of its entries, and how far it is on disk and committed.
+//! One replica's own account of its log: the terms of its entries, and how far it is on disk and
+//! committed.
 //!
-//! Invariants: it is read from memory when somebody asks, and has no key and no data of a record. Fields are only added,
-//! because nodes of other releases pass it on. Must not compare replicas: the page does.
+//! Invariants: it is read from memory when somebody asks, and has no key and no data of a record.
+//! Fields are only added, because nodes of other releases pass it on. Must not compare replicas:
+//! the page does.
 
 use std::time::Duration;
 
@@ -36,7 +38,8 @@ impl From<EntryId> for Entry {
 }
 
 impl Console {
-    /// The account of the replica on the named node, or on this one. It is `{"absent": REASON}` if there is none.
+    /// The account of the replica on the named node, or on this one. It is `{"absent": REASON}` if
+    /// there is none.
     #[doc(hidden)]
     #[boxed]
     pub async fn log_tail(&self, group: GroupId, node: Option<String>) -> Result<Value, Error> {
@@ -65,10 +68,13 @@ impl Console {
     }
 
     fn log_tail_here(&self, group: GroupId) -> Option<Value> {
-        let (groups, log) = (&self.parts.groups, self.parts.log.group(group));
-        let (status, members) = (groups.status(group)?, self.parts.router.members());
+        let groups = &self.parts.groups;
+        let log = self.parts.log.group(group);
+        let status = groups.status(group)?;
+        let members = self.parts.router.members();
         // The puts first, so that the log is at least as new as their outcomes.
-        let (puts, state) = (self.probes.lock().of(group), log.state());
+        let puts = self.probes.lock().of(group);
+        let state = log.state();
         // The first attempt fails if the log is truncated in between.
         let (first, ends) = term_ends(&log).or_else(|| term_ends(&log))?;
         let committed = state.committed.map(|id| id.index);

@@ -1,7 +1,8 @@
-//! Asks the other nodes at their HTTP ports. Faults spare those, so a zone that is cut off is still seen, and healed.
+//! Asks the other nodes at their HTTP ports. Faults spare those, so a zone that is cut off is still
+//! seen, and healed.
 //!
-//! Invariant: only the addresses of members are called, within a bound on time and size. Must not know what a
-//! report means.
+//! Invariant: only the addresses of members are called, within a bound on time and size. Must not
+//! know what a report means.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,8 @@ impl Console {
         Some(Arc::new(report))
     }
 
-    /// Whether the places in a report mean the same nodes as here. An older release has three and names none.
+    /// Whether the places in a report mean the same nodes as here. An older release has three and
+    /// names none.
     fn agrees_with(&self, report: &Report) -> bool {
         report.names.is_empty() || report.names == self.names()
     }

@@ -1,7 +1,8 @@
 //! Probes: puts of a sample record at one chosen replica, which may be cut off first.
 //!
-//! Invariants: a probe is one attempt and never moves to another leader, so it has at most one entry. It outlives its
-//! request, because a load balancer closes the connections of a node that is cut off. Must not know who may order it.
+//! Invariants: a probe is one attempt and never moves to another leader, so it has at most one
+//! entry. It outlives its request, because a load balancer closes the connections of a node that is
+//! cut off. Must not know who may order it.
 
 mod recent;
 
@@ -61,8 +62,8 @@ impl Probe {
 }
 
 impl Console {
-    /// Begins a probe, whose outcome appears in [`Console::log_tail`]. `page_token` is the header with which the page
-    /// has proved its origin.
+    /// Begins a probe, whose outcome appears in [`Console::log_tail`]. `page_token` is the header
+    /// with which the page has proved its origin.
     #[doc(hidden)]
     #[boxed]
     pub async fn probe(
@@ -84,7 +85,8 @@ impl Console {
             return Ok(());
         }
         if let Some(for_ms) = probe.cut_off_ms {
-            let (members, own) = (self.parts.router.members(), self.member(place).az);
+            let members = self.parts.router.members();
+            let own = self.member(place).az;
             let others: Vec<_> = members.zones().into_iter().filter(|az| *az != own).collect();
             let order = json!({ "fault": "partition", "az": others, "for_ms": for_ms });
             self.impose(place, &order, right).await?;
@@ -95,8 +97,9 @@ impl Console {
             let name = format!("{}/{number}", probe.id);
             let call = CallId::of_invocation("console", stream.incarnation, &name, &[]);
             self.probes.lock().add(shard.group, call, probe.id, number);
-            let (console, shard, (placed, next)) =
-                (self.clone(), shard.clone(), oneshot::channel());
+            let console = self.clone();
+            let shard = shard.clone();
+            let (placed, next) = oneshot::channel();
             let previous = previous.replace(next);
             self.parts.tasks.spawn(Kind::Helper, async move {
                 if let Some(previous) = previous {
@@ -108,7 +111,8 @@ impl Console {
         Ok(())
     }
 
-    /// Puts, and notes the entry and the outcome as each becomes known. Drops `placed` at the first of them.
+    /// Puts, and notes the entry and the outcome as each becomes known. Drops `placed` at the first
+    /// of them.
     async fn follow_put(
         &self,
         shard: &Shard,
@@ -119,7 +123,8 @@ impl Console {
         let log = self.parts.log.group(shard.group);
         let mut unsearched = log.state().committed.map_or(0, |id| id.index + 1);
         let mut put = pin!(self.put_sample(shard, call, number));
-        let (mut result, mut entry) = (None, None);
+        let mut result = None;
+        let mut entry = None;
         while result.is_none() && entry.is_none() {
             result = timeout(SEARCH_INTERVAL, &mut put).await.ok();
             entry = find(&log, &mut unsearched, call).await;

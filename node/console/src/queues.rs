@@ -1,6 +1,7 @@
 //! The queues of all accounts with their counts, for the console and for `tristream queue`.
 //!
-//! Invariant: the queues are listed even if they cannot be counted. Must not show records, policies or secrets.
+//! Invariant: the queues are listed even if they cannot be counted. Must not show records, policies
+//! or secrets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

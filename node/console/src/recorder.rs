@@ -1,7 +1,7 @@
 //! Takes this node's samples: all that the console does while nobody looks.
 //!
-//! Invariant: it sends nothing, and visits the shards only after a put or an election. Must not know the other nodes'
-//! samples.
+//! Invariant: it sends nothing, and visits the shards only after a put or an election. Must not
+//! know the other nodes' samples.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,7 +30,8 @@ struct Recorder {
 }
 
 pub(super) async fn run(console: Arc<Console>) {
-    let (clock, totals) = (&console.parts.clock, console.parts.metrics.totals());
+    let clock = &console.parts.clock;
+    let totals = console.parts.metrics.totals();
     let mut recorder =
         Recorder { at: Instant::now(), totals, told: BTreeMap::new(), terms: BTreeMap::new() };
     let nearest = |time: u64| (time + STEP_MS / 2) / STEP_MS * STEP_MS;
@@ -53,7 +54,8 @@ impl Recorder {
             if now.elections == before.elections { (0, 0) } else { self.elections(console) };
         let acks = now.acks.iter().zip(&before.acks).map(|(now, before)| (now - before) as u32);
         let faults = parts.faults.iter().flat_map(|faults| faults.list_all());
-        let (name, absent) = (console.member(console.me()).name, parts.router.absent());
+        let name = console.member(console.me()).name;
+        let absent = parts.router.absent();
         let busy = busiest(&loads);
         *console.loads.lock() = loads;
         Sample {
@@ -86,9 +88,11 @@ impl Recorder {
         loads.collect()
     }
 
-    /// How many groups this node has taken over, and got back. The first leader of a group is neither.
+    /// How many groups this node has taken over, and got back. The first leader of a group is
+    /// neither.
     fn elections(&mut self, console: &Console) -> (u32, u32) {
-        let (view, me) = (console.parts.router.view(), console.parts.router.members().me);
+        let view = console.parts.router.view();
+        let me = console.parts.router.members().me;
         let shards = view.streams.values().flat_map(|stream| stream.all_shards());
         let shards = shards.filter(|shard| shard.is_open());
         // The first election of a new group may take several terms.
@@ -96,7 +100,9 @@ impl Recorder {
             console.parts.clock.now().before(Duration::from_millis(2 * STEP_MS)).seconds();
         let is_new = |shard: &Shard| !(1..new_from).contains(&shard.creation_second);
         let groups = shards.map(|it| (it.group, it.replicas.first() == Some(&me), is_new(it)));
-        let (before, mut elected, mut returned) = (std::mem::take(&mut self.terms), 0, 0);
+        let before = std::mem::take(&mut self.terms);
+        let mut elected = 0;
+        let mut returned = 0;
         for (group, is_preferred, is_new) in
             groups.chain([(GroupId::META, false, view.streams.is_empty())])
         {

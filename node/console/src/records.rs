@@ -1,7 +1,8 @@
-//! Finds records in a replica of each shard: the newest, those of a key, of a time, or of a sequence number.
+//! Finds records in a replica of each shard: the newest, those of a key, of a time, or of a
+//! sequence number.
 //!
-//! Invariant: an answer is bounded in rows, bytes and work; where there is more, it says how to go on. Must not know
-//! whether other replicas have newer records.
+//! Invariant: an answer is bounded in rows, bytes and work; where there is more, it says how to go
+//! on. Must not know whether other replicas have newer records.
 
 mod row;
 
@@ -21,7 +22,8 @@ use row::Row;
 
 const ROWS_MAX: usize = 24;
 const SHARDS_MAX: usize = 12;
-/// User records that are shown of an aggregated record: in a list of records, and when it is looked up by its number.
+/// User records that are shown of an aggregated record: in a list of records, and when it is looked
+/// up by its number.
 const LISTED_USER_RECORDS_MAX: usize = 3;
 const USER_RECORDS_MAX: usize = 500;
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +44,8 @@ pub enum Search {
         /// Shards to leave out at the beginning.
         skip: usize,
     },
-    /// The records of a partition key, newest first, through splits and merges, also within aggregated records.
+    /// The records of a partition key, newest first, through splits and merges, also within
+    /// aggregated records.
     Key {
         /// The key.
         key: String,
@@ -144,7 +147,8 @@ impl Console {
         key: &str,
         before: Option<SequenceNumber>,
     ) -> Result<Found, Error> {
-        let (hash, until) = (HashKey::of(key), Instant::now() + SEARCH_TIME);
+        let hash = HashKey::of(key);
+        let until = Instant::now() + SEARCH_TIME;
         let mut found = Found::default();
         // Children have higher ids than their parents.
         for shard in stream.map.shards().iter().rev() {
@@ -178,7 +182,8 @@ impl Console {
         if stream.map.get(number.shard).is_none() {
             return Ok(Found::default());
         }
-        let (replica, at) = (self.replica(stream, number.shard).await?, number.position());
+        let replica = self.replica(stream, number.shard).await?;
+        let at = number.position();
         replica.wait_applied(at.index, COMMIT_TIME).await;
         let page = replica.peek(at, at.index, 1, READ_BYTES_MAX).await?;
         let records = page.records.iter().filter(|record| record.sequence_number == number);

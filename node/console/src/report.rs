@@ -1,7 +1,8 @@
-//! What only a node itself knows: the groups that it leads, whom it hears, its faults and its samples.
+//! What only a node itself knows: the groups that it leads, whom it hears, its faults and its
+//! samples.
 //!
-//! Invariant: silence is judged by a question to the node, never by a group, which may be idle. Fields are only added:
-//! nodes of other programs read them. Must not know the reports of others.
+//! Invariant: silence is judged by a question to the node, never by a group, which may be idle.
+//! Fields are only added: nodes of other programs read them. Must not know the reports of others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +46,8 @@ pub(super) struct Health {
     pub(super) links: Vec<Option<Link>>,
     /// `None` unless it allows faults.
     pub(super) faults: Option<Vec<faults::Status>>,
-    /// The faults of its process, disk and calls, which an older release could not read among `faults`.
+    /// The faults of its process, disk and calls, which an older release could not read among
+    /// `faults`.
     pub(super) local_faults: Vec<Value>,
     pub(super) warnings: Vec<String>,
     /// Its recent changes of health, newest first, each with its age in milliseconds.
@@ -78,7 +80,8 @@ pub(super) type Ping = Result<Duration, Instant>;
 /// Group, term, records per second, percent of load. Without names, because there are thousands.
 pub(super) type Led = (GroupId, u64, f32, u16);
 
-/// A group, the zone of a replica, the committed entries that it lacks, and whether it needs a copy of a checkpoint.
+/// A group, the zone of a replica, the committed entries that it lacks, and whether it needs a copy
+/// of a checkpoint.
 pub(super) type Lag = (GroupId, usize, u64, bool);
 
 /// A group, and a zone whose new node has yet to receive it.
@@ -131,9 +134,13 @@ impl Console {
     }
 
     fn led_here(&self) -> (Vec<Led>, Vec<Lag>, Vec<Missing>) {
-        let (groups, members) = (&self.parts.groups, self.parts.router.members());
-        let (me, loads) = (members.me, self.loads.lock());
-        let (mut led, mut lags, mut missing) = (vec![], vec![], vec![]);
+        let groups = &self.parts.groups;
+        let members = self.parts.router.members();
+        let me = members.me;
+        let loads = self.loads.lock();
+        let mut led = vec![];
+        let mut lags = vec![];
+        let mut missing = vec![];
         let destinations: BTreeMap<_, _> =
             self.parts.router.view().moves().map(|it| (it.group, it.to)).collect();
         for group in groups.ids().into_iter().filter(|group| groups.led_by(*group) == Some(me)) {
@@ -161,7 +168,8 @@ impl Console {
         if zone == self.me() {
             return None;
         }
-        let (router, member) = (self.parts.router.clone(), self.member(zone));
+        let router = self.parts.router.clone();
+        let member = self.member(zone);
         // The router has noticed it also if nobody was looking.
         let absent = router.absent().into_iter().find(|absent| absent.name == member.name);
         let since = self.pings[zone].known().and_then(Result::err).or(absent.map(|it| it.since));

@@ -1,7 +1,7 @@
 //! Five seconds of one node, and the sum of such samples over the nodes.
 //!
-//! Pure. Invariant: percentiles come from the acks of all nodes together, never from their percentiles. Fields of a
-//! sample are only added: nodes of other programs read it.
+//! Pure. Invariant: percentiles come from the acks of all nodes together, never from their
+//! percentiles. Fields of a sample are only added: nodes of other programs read it.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,8 @@ pub(super) struct Point {
 
 impl Point {
     pub(super) fn of(time: u64, samples: &[Option<&Sample>]) -> Point {
-        let (mut point, mut acks) = (Point { time, ..Point::default() }, BTreeMap::new());
+        let mut point = Point { time, ..Point::default() };
+        let mut acks = BTreeMap::new();
         for sample in samples.iter().flatten() {
             point.records += sample.records;
             point.bytes += sample.bytes;
@@ -105,7 +106,8 @@ impl Point {
 }
 
 fn percentile(acks: &BTreeMap<u8, u64>, percent: u64) -> Option<f32> {
-    let (rank, mut seen) = ((acks.values().sum::<u64>() * percent).div_ceil(100), 0);
+    let rank = (acks.values().sum::<u64>() * percent).div_ceil(100);
+    let mut seen = 0;
     let (step, _) = acks.iter().find(|(_, count)| {
         seen += **count;
         seen >= rank
@@ -130,7 +132,8 @@ mod tests {
     #[test]
     fn the_zone_that_is_cut_off_is_the_silent_one() {
         let misses = |absent: &[usize]| Sample { absent: absent.to_vec(), ..Sample::default() };
-        let (inside, outside) = (misses(&[1]), misses(&[0, 2]));
+        let inside = misses(&[1]);
+        let outside = misses(&[0, 2]);
         assert_eq!(Point::of(0, &[Some(&inside), Some(&outside), Some(&inside)]).silent, [1]);
         assert_eq!(Point::of(0, &[None, Some(&outside), None]).silent, [0, 2]);
     }

@@ -1,7 +1,7 @@
 //! A stream's map: which shard had which hash keys when, and which keys bring a shard most.
 //!
-//! Invariant: a child is born at the moment at which its parents close, so the map has no gaps. Must not know loads or
-//! leaders, which change more often than the map.
+//! Invariant: a child is born at the moment at which its parents close, so the map has no gaps.
+//! Must not know loads or leaders, which change more often than the map.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

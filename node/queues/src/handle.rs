@@ -1,7 +1,7 @@
 //! Receipt handles and record IDs.
 //!
-//! Invariant: a handle opens only with the key of the cluster and queue that issued it. Its text is the Base64 of a format
-//! byte, the [`Handle`] as protobuf, and the HMAC-SHA256 of both.
+//! Invariant: a handle opens only with the key of the cluster and queue that issued it. Its text is
+//! the Base64 of a format byte, the [`Handle`] as protobuf, and the HMAC-SHA256 of both.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,6 +1,8 @@
-//! The leader's working copy of the state, which decides deliveries, acknowledgments and dead letters.
+//! The leader's working copy of the state, which decides deliveries, acknowledgments and dead
+//! letters.
 //!
-//! Invariant: the batches that it gives, applied in order, lead to the same rows. If one fails, the ledger is discarded.
+//! Invariant: the batches that it gives, applied in order, lead to the same rows. If one fails, the
+//! ledger is discarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -28,7 +30,8 @@ pub enum Action {
 /// All queues.
 pub struct Ledger {
     version: u64,
-    /// The state's time when this leader began. The time between two leaders does not count, so no deadline passes early.
+    /// The state's time when this leader began. The time between two leaders does not count, so no
+    /// deadline passes early.
     begun_ms: u64,
     now_ms: u64,
     pub(crate) queues: BTreeMap<u64, Queue>,
@@ -81,7 +84,8 @@ impl Ledger {
         self.now_ms = self.now_ms.max(self.begun_ms + elapsed_ms);
     }
 
-    /// Adds a queue that begins at these places, unless it exists. It reads other shards from their beginning.
+    /// Adds a queue that begins at these places, unless it exists. It reads other shards from their
+    /// beginning.
     pub fn start(&mut self, id: u64, starts: &[(Place, Extent)]) {
         self.queues.entry(id).or_insert_with(|| {
             let mut queue = Queue { changes: Some(Changes::default()), ..Queue::default() };
@@ -100,8 +104,8 @@ impl Ledger {
     /// A started queue as of now. Its records become dead letters after `receives_max` receives.
     pub fn queue(&mut self, id: u64, receives_max: Option<u32>) -> Option<&mut Queue> {
         let queue = self.queues.get_mut(&id)?;
-        (queue.now_ms, queue.is_cluster_full) =
-            (self.now_ms, self.deliveries >= CLUSTER_DELIVERIES_MAX);
+        queue.now_ms = self.now_ms;
+        queue.is_cluster_full = self.deliveries >= CLUSTER_DELIVERIES_MAX;
         if queue.receives_max != receives_max {
             queue.receives_max = receives_max;
             queue.hidden[0].append(&mut queue.visible[0]);
@@ -121,7 +125,8 @@ impl Ledger {
     pub fn take_batch(&mut self) -> Batch {
         self.deliveries = self.queues.values().map(|it| it.rows.deliveries.len()).sum();
         let changed = self.queues.iter_mut().filter_map(|(id, it)| Some((*id, it.changes.take()?)));
-        let (version, changed) = (self.version, changed.collect());
+        let version = self.version;
+        let changed = changed.collect();
         self.version += 1;
         Batch { version, time_ms: self.now_ms, changed, deleted: take(&mut self.deleted) }
     }
@@ -149,8 +154,8 @@ impl Queue {
         self.visible[usize::from(is_dead)].iter().map(|(_, place)| *place)
     }
 
-    /// Delivers a record for the first time, unless the cursor has passed it. The caller offers the records of each shard in
-    /// order and without a gap, and only while the queue is not full.
+    /// Delivers a record for the first time, unless the cursor has passed it. The caller offers the
+    /// records of each shard in order and without a gap, and only while the queue is not full.
     pub fn deliver_first(&mut self, place: Place, seconds: u32, wall_ms: u64) -> Option<Delivery> {
         let cursor = Some(self.cursor(place.shard)).filter(|it| it.next <= place.counter)?;
         self.set_cursor(place.shard, Cursor { next: place.counter + 1, passed: cursor.passed + 1 });
@@ -202,7 +207,8 @@ impl Queue {
     }
 
     fn deliver(&mut self, place: Place, before: Delivery, seconds: u32) -> Delivery {
-        let (count, token) = (before.count.saturating_add(1), before.token.wrapping_add(1));
+        let count = before.count.saturating_add(1);
+        let token = before.token.wrapping_add(1);
         let after = Delivery { count, token, deadline_ms: self.deadline(seconds), ..before };
         self.set(place, Some(after));
         after

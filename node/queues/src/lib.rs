@@ -1,7 +1,9 @@
-//! The delivery state of queues. Pure: it has no clock, and knows neither Raft nor the content of records.
+//! The delivery state of queues. Pure: it has no clock, and knows neither Raft nor the content of
+//! records.
 //!
-//! Every replica has a [`State`]. The leader works on a [`Ledger`], and commits its changes as a [`Batch`].
-//! Invariant: a record before its shard's cursor that has no [`Delivery`] is acknowledged or expired.
+//! Every replica has a [`State`]. The leader works on a [`Ledger`], and commits its changes as a
+//! [`Batch`]. Invariant: a record before its shard's cursor that has no [`Delivery`] is
+//! acknowledged or expired.
 
 mod handle;
 mod ledger;

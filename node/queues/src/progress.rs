@@ -1,6 +1,7 @@
 //! Compares a queue with its shards: forgets the records that are gone, and counts the others.
 //!
-//! Invariant: a delivery is dropped only for a reason that a lagging replica cannot get wrong: a trim or a seal.
+//! Invariant: a delivery is dropped only for a reason that a lagging replica cannot get wrong: a
+//! trim or a seal.
 
 use std::ops::Range;
 
@@ -30,7 +31,8 @@ pub struct Extent {
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Ready to be received. After the queue has skipped records, this is an estimate until it has caught up.
+    /// Ready to be received. After the queue has skipped records, this is an estimate until it has
+    /// caught up.
     #[prost(uint64, tag = "1")]
     pub waiting: u64,
     /// Received, and within their visibility timeout.
@@ -48,7 +50,8 @@ pub struct Counts {
 }
 
 impl Extent {
-    /// Moves a cursor forward. The skipped records are estimated as if all entries held the same number.
+    /// Moves a cursor forward. The skipped records are estimated as if all entries held the same
+    /// number.
     pub(crate) fn skip(&self, from: Cursor, to: u64) -> Cursor {
         let next = to.max(from.next);
         if next >= self.end {
@@ -58,7 +61,8 @@ impl Extent {
             return Cursor { next, passed };
         }
         let index = |counter| u128::from(RecordPosition::from_counter(counter).index);
-        let (skipped, all) = (index(next) - index(from.next), index(self.end) - index(from.next));
+        let skipped = index(next) - index(from.next);
+        let all = index(self.end) - index(from.next);
         let share = u128::from(self.records.saturating_sub(from.passed)) * skipped / all.max(1);
         Cursor { next, passed: from.passed + share as u64 }
     }

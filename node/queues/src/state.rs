@@ -116,7 +116,8 @@ pub struct State {
 }
 
 impl State {
-    /// Returns whether the batch took effect, which it does only on the state for which it was made.
+    /// Returns whether the batch took effect, which it does only on the state for which it was
+    /// made.
     pub fn apply(&mut self, batch: &Batch) -> bool {
         let is_current = batch.version == self.version;
         if is_current {

@@ -50,14 +50,17 @@ fn a_record_returns_after_its_deadline_then_dies_and_can_be_restored() {
 
 #[test]
 fn a_new_leader_continues_the_clock_and_voids_the_batches_of_the_old_one() {
-    let (mut old, mut state) = (started(), State::default());
+    let mut old = started();
+    let mut state = State::default();
     after(&mut old, 5000).deliver_first(at(1), 3, 0);
     old.set_elapsed(6000);
-    assert!(state.apply(&old.take_batch()) && old.needs_commit());
+    assert!(state.apply(&old.take_batch()));
+    assert!(old.needs_commit());
     let mut new = Ledger::new(state.clone());
     assert_eq!(after(&mut new, 2000).due(false).count(), 0);
     assert_eq!(after(&mut new, 2001).due(false).count(), 1);
-    assert!(state.apply(&new.take_batch()) && !new.needs_commit());
+    assert!(state.apply(&new.take_batch()));
+    assert!(!new.needs_commit());
     assert!(!state.apply(&old.take_batch()));
     assert_eq!(new.queue(1, Some(1)).unwrap().counts().dead, 1, "a lower limit applies at once");
 }
@@ -106,11 +109,13 @@ fn limits_stop_first_deliveries_and_leave_each_queue_a_reserve() {
 fn batches_and_checkpoints_give_every_replica_the_rows_of_the_leader() {
     let stored = |batch: Batch| Batch::decode(&batch.encode_to_vec()[..]).unwrap();
     for seed in 0..50 {
-        let (mut rng, mut ledger, mut state) =
-            (SmallRng::seed_from_u64(seed), started(), State::default());
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut ledger = started();
+        let mut state = State::default();
         for step in 0..400 {
             let queue = after(&mut ledger, step * 100);
-            let (shard, seconds) = (rng.random_range(0..3), rng.random_range(0..3));
+            let shard = rng.random_range(0..3);
+            let seconds = rng.random_range(0..3);
             let next = queue.next(shard);
             let place = Place { shard, counter: rng.random_range(0..=next) };
             let action =
@@ -159,8 +164,8 @@ fn a_handle_opens_only_unchanged_and_with_its_own_key() {
     for _ in 0..200 {
         let place =
             Place { shard: rng.random(), counter: rng.random::<u64>() >> rng.random_range(0..64) };
-        let (handle, secret) =
-            (Handle { place, token: rng.random(), is_dead: rng.random() }, rng.random());
+        let handle = Handle { place, token: rng.random(), is_dead: rng.random() };
+        let secret = rng.random();
         let key = HandleKey::new("cluster", secret);
         let text = key.seal(handle);
         assert_eq!(key.open(&text), Some(handle));

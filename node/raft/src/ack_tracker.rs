@@ -1,5 +1,6 @@
-//! `Copies`: which nodes have the newest entries that this node created as a shard's leader, and since when. Receipts
-//! are read from it, and puts wait on it at reduced durability (docs/guides/durability.md).
+//! `Copies`: which nodes have the newest entries that this node created as a shard's leader, and
+//! since when. Receipts are read from it, and puts wait on it at reduced durability
+//! (docs/guides/durability.md).
 //!
 //! ```text
 //!  LogStore::append -------> appended --.                     .--> early: a put is acknowledged before its commit
@@ -7,8 +8,8 @@
 //!  a follower's report ----> held ------'                     '--> ack: the receipt
 //! ```
 //!
-//! Invariants: it only observes, so at every durability level Raft commits only what two disks have; a group without
-//! recent entries has no state here. Must not know what a command means.
+//! Invariants: it only observes, so at every durability level Raft commits only what two disks
+//! have; a group without recent entries has no state here. Must not know what a command means.
 
 mod recent_entries;
 
@@ -107,15 +108,17 @@ impl Copies {
         *self.levels.write() = levels;
     }
 
-    /// Yields the id of the entry of `command` once it has the copies that the level in force requires. The entry may
-    /// never be committed. `None` at full durability. The caller must then propose this same buffer, not a copy of it.
+    /// Yields the id of the entry of `command` once it has the copies that the level in force
+    /// requires. The entry may never be committed. `None` at full durability. The caller must then
+    /// propose this same buffer, not a copy of it.
     pub fn early(&self, group: GroupId, command: &Bytes) -> Option<oneshot::Receiver<EntryId>> {
         let level = self.levels().in_force;
         (!level.is_full())
             .then(|| self.recent.lock().entry(group).or_default().wait_for(command.clone(), level))
     }
 
-    /// Records that the puts of an entry are acknowledged at its commit, unless they were acknowledged earlier.
+    /// Records that the puts of an entry are acknowledged at its commit, unless they were
+    /// acknowledged earlier.
     pub fn committed(&self, group: GroupId, id: EntryId) {
         self.with_recent(group, id, |recent| recent.committed(id, Instant::now()));
     }
@@ -126,8 +129,8 @@ impl Copies {
         self.with_recent(group, id, |recent| recent.ack(id, zones))?
     }
 
-    /// Records that Raft has accepted `entries` on this node. Returns the last one if this node created it, in which
-    /// case the caller must report its sync.
+    /// Records that Raft has accepted `entries` on this node. Returns the last one if this node
+    /// created it, in which case the caller must report its sync.
     pub(super) fn appended(&self, group: GroupId, entries: &[Entry]) -> Option<EntryId> {
         let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Command);
         let last = commands.clone().next_back().filter(|_| group.is_shard())?.id;
@@ -139,7 +142,8 @@ impl Copies {
             }
             return None;
         }
-        let (now, mut recent) = (Instant::now(), self.recent.lock());
+        let now = Instant::now();
+        let mut recent = self.recent.lock();
         let recent_entries = recent.entry(group).or_default();
         for entry in commands.filter(|entry| self.is_own(entry.id)) {
             recent_entries.appended(entry.id, &entry.payload, now);
@@ -168,7 +172,8 @@ impl Copies {
         self.quorum_peers.write().insert(group, quorum_peers);
     }
 
-    /// Whether any peer for which `counts` is true forms a quorum of the group together with this node.
+    /// Whether any peer for which `counts` is true forms a quorum of the group together with this
+    /// node.
     pub(super) fn has_quorum_peer(&self, group: GroupId, counts: impl Fn(NodeId) -> bool) -> bool {
         self.quorum_peers.read().get(&group).is_some_and(|peers| peers.iter().copied().any(counts))
     }
@@ -200,7 +205,8 @@ impl Copies {
         id.node == self.me
     }
 
-    /// Two nodes may lead in terms of the same number, so `act` runs only for entries that this node created.
+    /// Two nodes may lead in terms of the same number, so `act` runs only for entries that this
+    /// node created.
     fn with_recent<T>(
         &self,
         group: GroupId,

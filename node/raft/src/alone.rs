@@ -26,8 +26,10 @@ pub struct Alone {
 impl Alone {
     /// Elections take four to six times `heartbeat_ms`.
     pub async fn start(disk: SimulatedDisk, config: log::Config, heartbeat_ms: u64) -> Alone {
-        let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
-        let (disk, entropy) = (Arc::new(disk), Arc::new(OsEntropy));
+        let tasks = Tasks::new();
+        let metrics = Arc::new(Metrics::new());
+        let disk = Arc::new(disk);
+        let entropy = Arc::new(OsEntropy);
         let log = Log::open(config, disk, entropy, tasks.clone(), metrics.clone());
         let log = log.await.expect("the log opens");
         let me = Member {

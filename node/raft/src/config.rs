@@ -1,6 +1,7 @@
 //! The timeouts of consensus, and the settings of openraft that follow from them.
 //!
-//! Invariant: every setting that would break a promise is off, and says why. Must not know any open group.
+//! Invariant: every setting that would break a promise is off, and says why. Must not know any open
+//! group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use openraft::SnapshotPolicy;
 use tristream_base::planted;
 use tristream_proto::domain::GroupId;
 
-/// openraft's lease in a group without heartbeats. A leader accepts no proposals after its lease, so this one must
-/// never expire. `leader_status` tracks the effective lease.
+/// openraft's lease in a group without heartbeats. A leader accepts no proposals after its lease,
+/// so this one must never expire. `leader_status` tracks the effective lease.
 const ENDLESS_MS: u64 = 20 * 365 * 24 * 3_600_000;
 
 /// How long a replica may take to receive and install a checkpoint.
@@ -20,7 +21,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeouts of every group.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The interval between the heartbeats of a leader that sends any. Pulses are sent twice as often.
+    /// The interval between the heartbeats of a leader that sends any. Pulses are sent twice as
+    /// often.
     pub heartbeat: Duration,
     /// A follower considers its leader lost after hearing nothing from it for this long.
     pub election_timeout_min: Duration,
@@ -61,8 +63,8 @@ impl Config {
             heartbeat_interval: self.heartbeat.as_millis() as u64,
             election_timeout_min: self.election_timeout_min.as_millis() as u64,
             election_timeout_max: self.election_timeout_max.as_millis() as u64,
-            // The log holds the shard's records, so no snapshot may replace it. `Group::purge_trimmed` purges
-            // what retention has trimmed.
+            // The log holds the shard's records, so no snapshot may replace it.
+            // `Group::purge_trimmed` purges what retention has trimmed.
             snapshot_policy: SnapshotPolicy::Never,
             install_snapshot_timeout: SNAPSHOT_TIMEOUT.as_millis() as u64,
             max_in_snapshot_log_to_keep: u64::MAX >> 1,
@@ -71,14 +73,16 @@ impl Config {
             // The appenders keep these queues short.
             api_channel_size: Some(1024),
             state_machine_channel_size: Some(256),
-            // A restarted leader would start an election without a pre-vote, and could depose its successor.
+            // A restarted leader would start an election without a pre-vote, and could depose its
+            // successor.
             enable_leader_restore: Some(planted!(ResumedLeadership)),
             enable_pre_vote: Some(true),
             ..Default::default()
         };
-        let config = match self.ticks(id) {
-            true => config,
-            false => openraft::Config {
+        let config = if self.ticks(id) {
+            config
+        } else {
+            openraft::Config {
                 enable_tick: false,
                 // `takeover` starts the elections of these groups.
                 enable_elect: false,
@@ -87,7 +91,7 @@ impl Config {
                 election_timeout_min: ENDLESS_MS,
                 election_timeout_max: ENDLESS_MS + 1,
                 ..config
-            },
+            }
         };
         Ok(Arc::new(config.validate().context("settings of Raft")?))
     }

@@ -1,7 +1,7 @@
 //! Converts openraft's values to those of the log and of the wire, and back.
 //!
-//! Invariant: bytes from the wire or the disk are checked here; invalid ones are errors, never panics. Must not
-//! know what a command means.
+//! Invariant: bytes from the wire or the disk are checked here; invalid ones are errors, never
+//! panics. Must not know what a command means.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -134,9 +134,10 @@ pub(super) fn to_wire_vote(vote: &RaftVote) -> wire::RaftVote {
 }
 
 pub(super) fn from_wire_vote(vote: &wire::RaftVote) -> RaftVote {
-    match vote.committed {
-        true => RaftVote::new_committed(vote.term, vote.node),
-        false => RaftVote::new(vote.term, vote.node),
+    if vote.committed {
+        RaftVote::new_committed(vote.term, vote.node)
+    } else {
+        RaftVote::new(vote.term, vote.node)
     }
 }
 
@@ -191,9 +192,9 @@ pub(super) fn to_wire_log_entry(entry: Entry) -> wire::LogEntry {
 
 /// Omits a commit id that is from a later leader than the request's vote.
 ///
-/// A node of release 0.8.0 or older that is elected again may still send requests of its earlier term, with its current
-/// commit index. A follower would consider its own entries up to that index committed, although other leaders may have
-/// replaced them.
+/// A node of release 0.8.0 or older that is elected again may still send requests of its earlier
+/// term, with its current commit index. A follower would consider its own entries up to that index
+/// committed, although other leaders may have replaced them.
 pub(super) fn from_wire_append(
     request: wire::AppendRequest,
 ) -> io::Result<AppendEntriesRequest<Types>> {
@@ -299,46 +300,47 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #[test]
-        fn votes_round_trip(term: u64, node: u64, committed: bool) {
-            let vote = match committed {
-                true => RaftVote::new_committed(term, node),
-                false => RaftVote::new(term, node),
-            };
-            prop_assert_eq!(decode_vote(&encode_vote(&vote)).ok(), Some(vote));
-            let floor = Some(EntryId { term: 7, node: NodeId(2), index: 9 });
-            let above = encode_vote_above(&vote, floor);
-            prop_assert_eq!(decode_vote(&above).ok(), Some(vote));
-            prop_assert_eq!(decode_floor(&above).ok(), Some(floor));
-            prop_assert_eq!(decode_floor(&encode_vote(&vote)).ok(), Some(None));
-        }
+            #[test]
+            fn votes_round_trip(term: u64, node: u64, committed: bool) {
+                let vote = if committed {
+    RaftVote::new_committed(term, node)
+    } else {
+    RaftVote::new(term, node)
+    };
+                prop_assert_eq!(decode_vote(&encode_vote(&vote)).ok(), Some(vote));
+                let floor = Some(EntryId { term: 7, node: NodeId(2), index: 9 });
+                let above = encode_vote_above(&vote, floor);
+                prop_assert_eq!(decode_vote(&above).ok(), Some(vote));
+                prop_assert_eq!(decode_floor(&above).ok(), Some(floor));
+                prop_assert_eq!(decode_floor(&encode_vote(&vote)).ok(), Some(None));
+            }
 
-        #[test]
-        fn entries_round_trip(term: u64, node: u64, index: u64, kind in 0..3, bytes: Vec<u8>) {
-            let kind =
-                [EntryKind::Blank, EntryKind::Command, EntryKind::Membership][kind as usize];
-            let payload = match kind {
-                EntryKind::Blank => Bytes::new(),
-                EntryKind::Command => bytes.into(),
-                EntryKind::Membership => {
-                    Bytes::from_static(br#"{"configs":[[1,2,3]],"nodes":[1,2,3]}"#)
-                }
-            };
-            let id = EntryId { term, node: NodeId(node), index };
-            let entry = Entry { id, kind, stamp_ms: 0, payload };
-            let there = from_log(entry.clone()).expect("a valid entry");
-            let over_the_wire = from_wire_entry(to_wire_entry(there)).expect("a valid entry");
-            prop_assert_eq!(to_log(over_the_wire), entry.clone());
-            let fetched = Entry { stamp_ms: index, ..entry };
-            let over_the_wire = from_wire_log_entry(to_wire_log_entry(fetched.clone()));
-            prop_assert_eq!(over_the_wire.ok(), Some(fetched));
-        }
+            #[test]
+            fn entries_round_trip(term: u64, node: u64, index: u64, kind in 0..3, bytes: Vec<u8>) {
+                let kind =
+                    [EntryKind::Blank, EntryKind::Command, EntryKind::Membership][kind as usize];
+                let payload = match kind {
+                    EntryKind::Blank => Bytes::new(),
+                    EntryKind::Command => bytes.into(),
+                    EntryKind::Membership => {
+                        Bytes::from_static(br#"{"configs":[[1,2,3]],"nodes":[1,2,3]}"#)
+                    }
+                };
+                let id = EntryId { term, node: NodeId(node), index };
+                let entry = Entry { id, kind, stamp_ms: 0, payload };
+                let there = from_log(entry.clone()).expect("a valid entry");
+                let over_the_wire = from_wire_entry(to_wire_entry(there)).expect("a valid entry");
+                prop_assert_eq!(to_log(over_the_wire), entry.clone());
+                let fetched = Entry { stamp_ms: index, ..entry };
+                let over_the_wire = from_wire_log_entry(to_wire_log_entry(fetched.clone()));
+                prop_assert_eq!(over_the_wire.ok(), Some(fetched));
+            }
 
-        #[test]
-        fn garbage_checkpoints_are_refused(bytes: Vec<u8>) {
-            prop_assert!(decode_checkpoint(bytes.into()).is_err());
+            #[test]
+            fn garbage_checkpoints_are_refused(bytes: Vec<u8>) {
+                prop_assert!(decode_checkpoint(bytes.into()).is_err());
+            }
         }
-    }
 
     #[test]
     fn checkpoints_round_trip() {

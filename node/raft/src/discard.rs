@@ -1,9 +1,10 @@
-//! Discards a replica that has moved to another node, so that it can return later under the same node id.
+//! Discards a replica that has moved to another node, so that it can return later under the same
+//! node id.
 //!
-//! A voter that has forgotten entries could elect a peer that lacks them. The replica therefore keeps its vote, and
-//! with it the *floor*: the id of the last entry that it had. Invariant: a replica grants no vote to a candidate whose
-//! log ends before its floor, and starts no election while its own log does. Must not know whether the group's
-//! membership still names this node.
+//! A voter that has forgotten entries could elect a peer that lacks them. The replica therefore
+//! keeps its vote, and with it the *floor*: the id of the last entry that it had. Invariant: a
+//! replica grants no vote to a candidate whose log ends before its floor, and starts no election
+//! while its own log does. Must not know whether the group's membership still names this node.
 
 use std::io;
 
@@ -24,8 +25,8 @@ pub(super) fn is_below(log: &GroupLog, floor: Option<EntryId>) -> bool {
 }
 
 impl Groups {
-    /// Drops the entries of a group that is closed here. The caller has learned, after the group was closed, that its
-    /// membership does not name this node.
+    /// Drops the entries of a group that is closed here. The caller has learned, after the group
+    /// was closed, that its membership does not name this node.
     ///
     /// # Errors
     /// Those of the log. Trying again is safe.

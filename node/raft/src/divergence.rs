@@ -1,8 +1,8 @@
 //! Detects a leader whose log contradicts entries that this replica knows to be committed.
 //!
-//! Raft rules that out, unless a node has voted after losing data. This replica may then hold the only copy of
-//! acknowledged records. Invariant: from then on it accepts no entries or snapshots, and is not discarded. Must not
-//! know what the entries hold.
+//! Raft rules that out, unless a node has voted after losing data. This replica may then hold the
+//! only copy of acknowledged records. Invariant: from then on it accepts no entries or snapshots,
+//! and is not discarded. Must not know what the entries hold.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,14 +48,16 @@ impl Diverged {
         self.admits_ids(log, &request.vote, ids)
     }
 
-    /// Like `admits`, for any message in which the leader with `vote` shows that it has the entries `ids`.
+    /// Like `admits`, for any message in which the leader with `vote` shows that it has the entries
+    /// `ids`.
     pub(super) fn admits_ids<'a>(
         &self,
         log: &GroupLog,
         vote: &RaftVote,
         ids: impl Iterator<Item = &'a RaftLogId>,
     ) -> bool {
-        let (group, state) = (log.group(), log.state());
+        let group = log.group();
+        let state = log.state();
         // A deposed leader may legitimately have other entries, and openraft rejects its requests.
         let is_current = |own: &[u8]| {
             convert::decode_vote(own).is_ok_and(|own| own.leader_id() <= vote.leader_id())
@@ -86,7 +88,8 @@ impl Groups {
     /// What an operator must know if the history of any group here differs from its leader's.
     pub fn divergence(&self) -> Option<String> {
         let groups = self.transport().diverged.groups.lock();
-        let (first, count) = (groups.first()?, groups.len());
+        let first = groups.first()?;
+        let count = groups.len();
         Some(format!("{REFUSAL} in {count} of this node's groups, such as group {first}: {ADVICE}"))
     }
 }

@@ -1,10 +1,11 @@
-//! Dormancy: a replica of a closed shard stops its Raft instance, and keeps only its state and a readable range of the
-//! log. A replica that is allowed to do so is *retired*. It wakes when this node or a peer needs consensus, as for a
-//! trim.
+//! Dormancy: a replica of a closed shard stops its Raft instance, and keeps only its state and a
+//! readable range of the log. A replica that is allowed to do so is *retired*. It wakes when this
+//! node or a peer needs consensus, as for a trim.
 //!
-//! Invariant: to Raft, becoming dormant is a crash and waking is a restart, so a mistake here costs time but never a
-//! record. Each replica decides alone (docs/internals/decisions/008-closed-shards-fall-dormant.md). Must not know why a
-//! group is retired, nor who reopens it.
+//! Invariant: to Raft, becoming dormant is a crash and waking is a restart, so a mistake here costs
+//! time but never a record. Each replica decides alone
+//! (docs/internals/decisions/008-closed-shards-fall-dormant.md). Must not know why a group is
+//! retired, nor who reopens it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,8 +30,8 @@ const TICK: Duration = Duration::from_millis(500);
 const TICK_PER_GROUP: Duration = Duration::from_micros(1_500);
 /// How many replicas are examined at a time.
 const AT_ONCE: usize = 32;
-/// For how many leases a replica stays awake after it was needed. It starts elections only during the first one, so no
-/// follower replaces a leader that becomes dormant.
+/// For how many leases a replica stays awake after it was needed. It starts elections only during
+/// the first one, so no follower replaces a leader that becomes dormant.
 const AWAKE_LEASES: u32 = 2;
 
 /// What the retired replicas of a node share.
@@ -80,8 +81,8 @@ pub(super) enum WakeReason {
 }
 
 impl<M: Machine> Group<M> {
-    /// Allows this replica to become dormant. Its state must be final as far as readers are concerned, because it then
-    /// starts an election only on demand.
+    /// Allows this replica to become dormant. Its state must be final as far as readers are
+    /// concerned, because it then starts an election only on demand.
     pub fn retire(&self) {
         let inner = &self.inner;
         let mut dormancy = inner.dormancy.lock();
@@ -105,7 +106,8 @@ impl<M: Machine> Group<M> {
         matches!(self.inner.dormancy.lock().stage, Stage::Woken(_))
     }
 
-    /// Passes the reason for which `former` was woken on to this replica, which was opened to replace it.
+    /// Passes the reason for which `former` was woken on to this replica, which was opened to
+    /// replace it.
     pub fn succeed(&self, former: &Group<M>) {
         let stage = former.inner.dormancy.lock().stage;
         if let Stage::Woken(reason) = stage {
@@ -128,8 +130,8 @@ impl Inner {
         matches!(self.dormancy.lock().stage, Stage::Dormant | Stage::Woken(_))
     }
 
-    /// Records that consensus is needed, and wakes a dormant replica. Returns whether Raft is running; if not, it soon
-    /// will be.
+    /// Records that consensus is needed, and wakes a dormant replica. Returns whether Raft is
+    /// running; if not, it soon will be.
     pub(super) fn wake(&self, reason: WakeReason) -> bool {
         let mut dormancy = self.dormancy.lock();
         match dormancy.stage {
@@ -156,9 +158,10 @@ impl Inner {
 
     /// For work on the log: if the replica is dormant, wakes it and fails.
     pub(super) fn check_awake(&self) -> io::Result<()> {
-        match self.is_dormant() && !self.wake(WakeReason::Group) {
-            true => Err(io::Error::other("the group is dormant and is waking up: try again")),
-            false => Ok(()),
+        if self.is_dormant() && !self.wake(WakeReason::Group) {
+            Err(io::Error::other("the group is dormant and is waking up: try again"))
+        } else {
+            Ok(())
         }
     }
 
@@ -174,7 +177,8 @@ impl Inner {
 
     /// Takes the next step towards dormancy, if one is due.
     pub(super) async fn advance_dormancy(&self) {
-        let (replica_state, status) = (self.replica_state(), self.status());
+        let replica_state = self.replica_state();
+        let status = self.status();
         let lags = status.matched.iter().any(|(_, matched)| *matched < status.last_index);
         match replica_state {
             ReplicaState::Stopped | ReplicaState::Follower { .. } => return,
@@ -190,8 +194,8 @@ impl Inner {
         if !self.needs_no_leader() {
             return;
         }
-        // A checkpoint lets the replica wake without reading entries. The caller of `retire` eventually purges up to
-        // it.
+        // A checkpoint lets the replica wake without reading entries. The caller of `retire`
+        // eventually purges up to it.
         let state = self.log.state();
         if state.checkpoint.map(|id| id.index) < status.applied {
             return drop(timeout(self.config.lease(), self.checkpoint()).await);
@@ -225,7 +229,8 @@ impl Dormancy {
     }
 }
 
-/// Lets retired replicas become dormant, until `groups` returns `None`: the node has closed its groups.
+/// Lets retired replicas become dormant, until `groups` returns `None`: the node has closed its
+/// groups.
 pub(super) async fn run(retired: Arc<Retired>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
     loop {
         let count = retired.awake.lock().len();

@@ -1,7 +1,7 @@
 //! Gives a backup the checkpoint and the committed entries of a group, in their wire form.
 //!
-//! Invariant: the checkpoint is the one that a lagging replica would get, so no retained entry precedes it. Neither
-//! call wakes a dormant group. Must not know what a command means.
+//! Invariant: the checkpoint is the one that a lagging replica would get, so no retained entry
+//! precedes it. Neither call wakes a dormant group. Must not know what a command means.
 
 use std::io;
 
@@ -31,7 +31,8 @@ impl<M: Machine> Group<M> {
         self.inner.log.bytes_from(index)
     }
 
-    /// Applied entries from `from` on: one if `is_single`, or else about as many as fit a replication message.
+    /// Applied entries from `from` on: one if `is_single`, or else about as many as fit a
+    /// replication message.
     pub async fn export_entries(
         &self,
         from: u64,

@@ -1,10 +1,11 @@
 //! The first entry of a new group's log, which names the members, in term 0 at index 0.
 //!
-//! Invariant: every replica writes the same entry, with the first founder as its leader id, before Raft starts on its
-//! log. A replica therefore knows the members before a candidate can request its vote, and any majority can elect a
-//! leader, whichever replica fails first. (openraft adds members only to a replica that has neither entries nor a vote.
-//! If only one replica wrote the entry and then failed, those that had voted for it would have no members until it
-//! returned.) The entry counts as committed only when a leader of a later term has replicated an entry of its own to a
+//! Invariant: every replica writes the same entry, with the first founder as its leader id, before
+//! Raft starts on its log. A replica therefore knows the members before a candidate can request its
+//! vote, and any majority can elect a leader, whichever replica fails first. (openraft adds members
+//! only to a replica that has neither entries nor a vote. If only one replica wrote the entry and
+//! then failed, those that had voted for it would have no members until it returned.) The entry
+//! counts as committed only when a leader of a later term has replicated an entry of its own to a
 //! majority. Must not know which groups are new.
 
 use std::collections::{BTreeMap, BTreeSet};

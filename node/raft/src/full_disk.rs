@@ -1,12 +1,12 @@
 //! What a shard does while the disks of some of its voters are nearly full.
 //!
-//! Such a voter is *exempt* from storing records while the other voters that respond and have free space form a quorum.
-//! It then declines entries with records and gives up its leadership, and puts continue without it. Without that quorum
-//! the leader refuses puts, and the voter stores the remaining records in its reserve, because the trims that free its
-//! space follow them in the log.
+//! Such a voter is *exempt* from storing records while the other voters that respond and have free
+//! space form a quorum. It then declines entries with records and gives up its leadership, and puts
+//! continue without it. Without that quorum the leader refuses puts, and the voter stores the
+//! remaining records in its reserve, because the trims that free its space follow them in the log.
 //!
-//! Invariant: to Raft, a declined entry is a lost message, so a mistake here costs time, never a record. Must not know
-//! what a record is.
+//! Invariant: to Raft, a declined entry is a lost message, so a mistake here costs time, never a
+//! record. Must not know what a record is.
 
 use std::sync::atomic::Ordering;
 
@@ -24,16 +24,18 @@ use super::quorum::Voters;
 use super::types::{RaftEntry, Types};
 use super::{Groups, Machine, convert};
 
-/// Records must leave the reserve divided by this number free, for the copies that compaction makes.
+/// Records must leave the reserve divided by this number free, for the copies that compaction
+/// makes.
 const RESERVE_DIVISOR: u64 = 2;
-/// The divisor for records that are not committed yet. They are few, and the whole group waits for them.
+/// The divisor for records that are not committed yet. They are few, and the whole group waits for
+/// them.
 const RESERVE_DIVISOR_UNCOMMITTED: u64 = 16;
 
 type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
 impl Groups {
-    /// Sets whether every node can decline records. Until then one nearly full voter stops a shard's puts, because an
-    /// older release would store them until its disk is full.
+    /// Sets whether every node can decline records. Until then one nearly full voter stops a
+    /// shard's puts, because an older release would store them until its disk is full.
     pub fn allow_declining(&self, may: bool) {
         self.transport().may_decline.store(may, Ordering::Relaxed);
     }
@@ -43,7 +45,8 @@ impl Groups {
         self.transport().may_decline()
     }
 
-    /// Whether this node is exempt from storing a group's records, so that it should not lead the group.
+    /// Whether this node is exempt from storing a group's records, so that it should not lead the
+    /// group.
     pub(super) fn is_exempt(&self, id: GroupId) -> bool {
         let open = self.peer(id).filter(|group| id.is_shard() && !group.is_retired());
         open.is_some_and(|group| self.transport().is_exempt(&group.voters()))
@@ -56,9 +59,10 @@ impl Transport {
     }
 
     fn has_room(&self, node: NodeId) -> bool {
-        match node == self.me {
-            true => !self.room.is_low(),
-            false => self.liveness.responds(node) && !self.room.is_low_at(node),
+        if node == self.me {
+            !self.room.is_low()
+        } else {
+            self.liveness.responds(node) && !self.room.is_low_at(node)
         }
     }
 
@@ -90,25 +94,29 @@ impl<M: Machine> Group<M> {
                 "{why}, and a second replica is nearly full or does not respond; free disk space and retry"
             ));
         }
-        // A nearly full leader keeps accepting records during the short time that its leadership transfer takes.
+        // A nearly full leader keeps accepting records during the short time that its leadership
+        // transfer takes.
         (!transport.has_free_reserve(RESERVE_DIVISOR))
             .then(|| format!("{why}; retry when another node leads"))
     }
 
-    /// Whether this replica's disk is nearly full, while the others can store the records and will take over.
+    /// Whether this replica's disk is nearly full, while the others can store the records and will
+    /// take over.
     #[doc(hidden)]
     pub fn is_exempt(&self) -> bool {
         self.inner.transport.is_exempt(&self.inner.voters())
     }
 
-    /// Whether readers should ask another replica, because this one declines records or has not caught up since.
+    /// Whether readers should ask another replica, because this one declines records or has not
+    /// caught up since.
     pub fn is_left_behind(&self) -> bool {
         let Inner { room, transport, shared, me, .. } = &*self.inner;
         let has_declined = shared.has_declined.load(Ordering::Relaxed);
         if !has_declined && !room.is_low() || self.inner.is_retired() {
             return false;
         }
-        let (voters, leader) = (self.inner.voters(), self.inner.leadership.borrow().leader);
+        let voters = self.inner.voters();
+        let leader = self.inner.leadership.borrow().leader;
         let has_source = || voters.ids().into_iter().any(|it| transport.liveness.responds(it));
         leader != Some(*me) && (transport.is_exempt(&voters) || has_declined && has_source())
     }
@@ -129,8 +137,10 @@ impl<M: Machine> Group<M> {
 impl Inner {
     /// Ends `requests` before the first one whose records this replica declines.
     pub(super) fn until_declined(&self, requests: Requests) -> Requests {
-        let (transport, shared) = (self.transport.clone(), self.shared.clone());
-        let (server, is_for_readers) = (self.raft.server_metrics(), self.is_for_readers);
+        let transport = self.transport.clone();
+        let shared = self.shared.clone();
+        let server = self.raft.server_metrics();
+        let is_for_readers = self.is_for_readers;
         let log = self.log.clone();
         // A new leader finds the end of this log by sending entries that it may have already.
         let has_new_records = move |entry: &RaftEntry| {

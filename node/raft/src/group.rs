@@ -1,8 +1,8 @@
-//! `Group`: a handle on one open Raft group, with its proposals, reads, read barrier (ReadIndex), checkpoints
-//! and purges.
+//! `Group`: a handle on one open Raft group, with its proposals, reads, read barrier (ReadIndex),
+//! checkpoints and purges.
 //!
-//! Invariant: a read shows only applied entries, and a quorum confirms every read barrier. Must not know other
-//! groups, or what a command means.
+//! Invariant: a read shows only applied entries, and a quorum confirms every read barrier. Must not
+//! know other groups, or what a command means.
 
 use std::io;
 use std::sync::Arc;
@@ -73,16 +73,16 @@ pub(super) struct Inner {
     pub(super) moving: tokio::sync::Mutex<()>,
     /// The term in which the group was opened here.
     pub(super) opened_in: u64,
-    /// The last term in which this replica began a leadership transfer. openraft accepts no more proposals in that
-    /// term.
+    /// The last term in which this replica began a leadership transfer. openraft accepts no more
+    /// proposals in that term.
     pub(super) transfer_started_in: AtomicU64,
     pub(super) leader_contact: LeaderContact,
     /// The highest commit index that a leader's heartbeat has carried.
     pub(super) leader_committed: AtomicU64,
     pub(super) pre_vote_lock: Mutex<PreVoteLock>,
     pub(super) room: FreeSpace,
-    /// This replica must not stay leader. It sends no heartbeats and drops its leadership claim, so that the others
-    /// elect a new leader.
+    /// This replica must not stay leader. It sends no heartbeats and drops its leadership claim, so
+    /// that the others elect a new leader.
     pub(super) is_resigning: AtomicBool,
     /// Canceled when the group closes; ends all waits for repairs.
     pub(super) closing: CancellationToken,
@@ -111,10 +111,10 @@ impl<M: Machine> Group<M> {
 
     /// Proposes `command`, if this node leads in `term` (`None`: in any term).
     ///
-    /// Returns as soon as the command has its place in the order, so commands of successive calls stay in
-    /// order. The returned future resolves when the command is committed and applied, or when this node
-    /// can no longer do so. It has no deadline: the caller sets one. Dropping the future does not withdraw
-    /// the command.
+    /// Returns as soon as the command has its place in the order, so commands of successive calls
+    /// stay in order. The returned future resolves when the command is committed and applied, or
+    /// when this node can no longer do so. It has no deadline: the caller sets one. Dropping the
+    /// future does not withdraw the command.
     pub async fn propose(
         &self,
         command: Bytes,
@@ -148,8 +148,9 @@ impl<M: Machine> Group<M> {
         Ok(Box::pin(outcome))
     }
 
-    /// The read barrier: the index that a replica must have applied to show everything that was acknowledged
-    /// before this call. The leader confirms with a quorum that it still leads. Leader only.
+    /// The read barrier: the index that a replica must have applied to show everything that was
+    /// acknowledged before this call. The leader confirms with a quorum that it still leads. Leader
+    /// only.
     pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ProposeError> {
         if planted!(StaleLeaderRead) && self.status().leader == Some(self.inner.me) {
             return Ok(self.status().applied.unwrap_or_default());
@@ -176,15 +177,17 @@ impl<M: Machine> Group<M> {
         }
     }
 
-    /// Returns a committed index that is at least the commit index at the time of the call. A quorum confirms that this
-    /// node was still the leader after the call began.
+    /// Returns a committed index that is at least the commit index at the time of the call. A
+    /// quorum confirms that this node was still the leader after the call began.
     ///
-    /// A new leader gets the index of its own first entry, and waits until an entry at that index is committed (Ongaro,
-    /// Consensus: Bridging Theory and Practice, 2014, section 6.4). Without the wait, the next leader's log could end
-    /// before that index, and a reader that started after it would miss the entries that the next leader puts there.
+    /// A new leader gets the index of its own first entry, and waits until an entry at that index
+    /// is committed (Ongaro, Consensus: Bridging Theory and Practice, 2014, section 6.4). Without
+    /// the wait, the next leader's log could end before that index, and a reader that started after
+    /// it would miss the entries that the next leader puts there.
     async fn confirmed_index(&self) -> Result<u64, String> {
         let read = self.inner.confirm_leadership().await?;
-        let (index, leader) = (read.index(), *read.committed_leader_id());
+        let index = read.index();
+        let leader = *read.committed_leader_id();
         let is_committed = |now: &RaftDataMetrics<Types>| {
             now.local_committed.as_ref().is_some_and(|id| id.index() >= index)
         };
@@ -197,8 +200,8 @@ impl<M: Machine> Group<M> {
         Ok(index)
     }
 
-    /// The applied entries from `from` on, up to about `bytes_max` bytes, but at least one if there is any. Repairs
-    /// damaged entries first.
+    /// The applied entries from `from` on, up to about `bytes_max` bytes, but at least one if there
+    /// is any. Repairs damaged entries first.
     pub async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let applied = *self.inner.shared.applied.borrow();
         let end = applied.map_or(0, |applied| applied + 1);
@@ -208,8 +211,8 @@ impl<M: Machine> Group<M> {
         self.inner.repairing_log.read(from..end, bytes_max, READER_TIMEOUT).await
     }
 
-    /// Index of the first entry whose timestamp is at least `stamp_ms`, or of an entry without a timestamp directly
-    /// before it; `None` when there is none. The entry may not be applied yet.
+    /// Index of the first entry whose timestamp is at least `stamp_ms`, or of an entry without a
+    /// timestamp directly before it; `None` when there is none. The entry may not be applied yet.
     ///
     /// # Errors
     /// Those of the disk. Trying again is safe.
@@ -222,12 +225,14 @@ impl<M: Machine> Group<M> {
         self.inner.shared.applied.subscribe()
     }
 
-    /// Registers a reader, so that this replica learns of commits at once while the result lives and for a while after.
+    /// Registers a reader, so that this replica learns of commits at once while the result lives
+    /// and for a while after.
     pub fn reader(&self) -> Reader {
         self.inner.readers.join()
     }
 
-    /// The highest commit index that a leader's heartbeat has carried. This replica may lack that entry.
+    /// The highest commit index that a leader's heartbeat has carried. This replica may lack that
+    /// entry.
     pub fn leader_committed(&self) -> u64 {
         self.inner.leader_committed.load(Ordering::Relaxed)
     }
@@ -257,8 +262,8 @@ impl<M: Machine> Group<M> {
         self.inner.in_touch()
     }
 
-    /// Reports that a request has found no leader here. If the group has none, its election takes priority over those
-    /// that no request is waiting for. Wakes a dormant replica.
+    /// Reports that a request has found no leader here. If the group has none, its election takes
+    /// priority over those that no request is waiting for. Wakes a dormant replica.
     pub fn want_leader(&self) {
         self.inner.wake(WakeReason::Request);
         self.inner.events.want(self.inner.id);
@@ -269,8 +274,8 @@ impl<M: Machine> Group<M> {
         read(&self.shared.machine.lock())
     }
 
-    /// Changes the machine on this node only. The change must not influence how the machine applies later
-    /// entries, or the replicas would diverge. `change` must be quick: it blocks the group.
+    /// Changes the machine on this node only. The change must not influence how the machine applies
+    /// later entries, or the replicas would diverge. `change` must be quick: it blocks the group.
     pub fn amend<T>(&self, change: impl FnOnce(&mut M) -> T) -> T {
         change(&mut self.shared.machine.lock())
     }
@@ -302,8 +307,8 @@ impl<M: Machine> Group<M> {
         self.inner.log.state().checkpoint.map(|id| id.index)
     }
 
-    /// Checkpoints the state as of the newest applied entry into the local log, on this node only. Does
-    /// nothing when the newest checkpoint is as new.
+    /// Checkpoints the state as of the newest applied entry into the local log, on this node only.
+    /// Does nothing when the newest checkpoint is as new.
     ///
     /// # Errors
     /// The group has stopped, or the log has. Trying again is safe.
@@ -311,9 +316,9 @@ impl<M: Machine> Group<M> {
         self.inner.checkpoint().await
     }
 
-    /// Purges the local log up to the newest checkpoint at or below `Machine::purgeable`. Returns the index
-    /// up to which it will be purged; `None` when there is nothing to purge. A leader that is sending some
-    /// of these entries to a replica purges them later.
+    /// Purges the local log up to the newest checkpoint at or below `Machine::purgeable`. Returns
+    /// the index up to which it will be purged; `None` when there is nothing to purge. A leader
+    /// that is sending some of these entries to a replica purges them later.
     ///
     /// # Errors
     /// The group has stopped, or did not respond within `deadline`. Trying again is safe.
@@ -327,8 +332,8 @@ impl<M: Machine> Group<M> {
             return Ok(None);
         }
         self.inner.check_awake()?;
-        // openraft purges only what a snapshot covers. The snapshot is this checkpoint, and not a newer one,
-        // so that a replica that installs it still gets all retained entries.
+        // openraft purges only what a snapshot covers. The snapshot is this checkpoint, and not a
+        // newer one, so that a replica that installs it still gets all retained entries.
         let is_built =
             |now: &RaftDataMetrics<Types>| now.snapshot.as_ref().map(|id| id.index()) >= Some(upto);
         if !is_built(&raft.data_metrics().borrow_watched()) {
@@ -336,7 +341,8 @@ impl<M: Machine> Group<M> {
         }
         tokio::time::timeout(deadline, self.inner.wait_until(is_built)).await??;
         raft.trigger().purge_log(upto).await.map_err(io::Error::other)?;
-        // openraft purges nothing that it is sending, so a slow learner would fill this disk with expired records.
+        // openraft purges nothing that it is sending, so a slow learner would fill this disk with
+        // expired records.
         let Status { members, matched, .. } = self.status();
         let is_behind_purge =
             |(node, at): &(NodeId, _)| !members.contains(node) && *at < Some(upto);
@@ -364,8 +370,8 @@ fn forward_error(forward: &ForwardToLeader<Types>) -> ProposeError {
 }
 
 impl Inner {
-    /// Confirms by a round of heartbeats that this node still leads after the call (ReadIndex). Returns the entry that a
-    /// read must wait for.
+    /// Confirms by a round of heartbeats that this node still leads after the call (ReadIndex).
+    /// Returns the entry that a read must wait for.
     pub(super) async fn confirm_leadership(&self) -> Result<ReadLogId<Types>, String> {
         let option = LinearizerOption::from(ReadPolicy::ReadIndex);
         let confirmed =
@@ -399,7 +405,8 @@ impl Inner {
         let purgeable = || self.shared.purgeable();
         let found = checkpoint_recovery::serve(&self.log, purgeable(), index).await?;
         let applied = *self.shared.applied.borrow();
-        // An idle group, and the metadata group, may take no checkpoint of their own for a long time.
+        // An idle group, and the metadata group, may take no checkpoint of their own for a long
+        // time.
         if found.last.is_none() && purgeable() >= applied && applied >= Some(index) {
             self.checkpoint().await?;
             return checkpoint_recovery::serve(&self.log, purgeable(), index).await;
@@ -431,7 +438,9 @@ impl Inner {
     }
 
     pub(super) fn status(&self) -> Status {
-        let (stopped, is_retired, runs) = (self.stopped(), self.is_retired(), !self.is_dormant());
+        let stopped = self.stopped();
+        let is_retired = self.is_retired();
+        let runs = !self.is_dormant();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let mut members: Vec<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
@@ -459,7 +468,8 @@ impl Inner {
         }
     }
 
-    /// Publishes the current leader, according to openraft and to the entries that are applied here.
+    /// Publishes the current leader, according to openraft and to the entries that are applied
+    /// here.
     pub(super) fn refresh_leadership(&self) -> Leadership {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
@@ -473,8 +483,8 @@ impl Inner {
             term: vote.term,
             ready_here: here && vote.node_id == self.me.0 && own_entry_applied,
         };
-        // A follower learns of a new leader only through a message from it. That counts as contact, although the
-        // response may still be waiting for the disk.
+        // A follower learns of a new leader only through a message from it. That counts as contact,
+        // although the response may still be waiting for the disk.
         let before = *self.leadership.borrow();
         if leader.is_some()
             && now.term != self.opened_in
@@ -489,14 +499,12 @@ impl Inner {
     /// Whether this replica may start an election.
     ///
     /// # Errors
-    /// Its log has damaged entries, which it could not send to the others, or lacks entries that it once had.
+    /// Its log has damaged entries, which it could not send to the others, or lacks entries that it
+    /// once had.
     pub(super) fn check_candidacy(&self) -> Result<(), String> {
         if discard::is_below(&self.log, self.floor) {
             return Err("it has yet to receive the entries that it had before".to_owned());
         }
-        match self.log.is_damaged() {
-            true => Err("its log is being repaired".to_owned()),
-            false => Ok(()),
-        }
+        if self.log.is_damaged() { Err("its log is being repaired".to_owned()) } else { Ok(()) }
     }
 }

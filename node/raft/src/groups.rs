@@ -1,7 +1,7 @@
 //! `Groups`: all Raft groups that are open on this node.
 //!
-//! Owns opening and closing groups, and the tasks that serve all of them. Invariants:
-//! consensus starts only once every entry that may be uncommitted can be read; a group that was destroyed is
+//! Owns opening and closing groups, and the tasks that serve all of them. Invariants: consensus
+//! starts only once every entry that may be uncommitted can be read; a group that was destroyed is
 //! never opened again. Must not know which group is for what.
 
 mod drain;
@@ -65,8 +65,9 @@ const READER_LEASES: u32 = 10;
 /// How a group starts if its log is empty on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seed<'a> {
-    /// It is founded with these voters, in the same order on every replica. They are empty for a group that is not new
-    /// or may have been deleted: it then has no members until a leader sends it entries.
+    /// It is founded with these voters, in the same order on every replica. They are empty for a
+    /// group that is not new or may have been deleted: it then has no members until a leader sends
+    /// it entries.
     Founders(&'a [NodeId]),
     /// Its replica is being moved here. This node is a learner until its log names it as a voter.
     Incoming,
@@ -95,7 +96,8 @@ struct Registry {
     ends: watch::Sender<u64>,
     retired: Arc<Retired>,
     drained_until: watch::Sender<Option<Instant>>,
-    /// Whether a group's voters may differ from the current nodes, because it awaits a move or the cluster has grown.
+    /// Whether a group's voters may differ from the current nodes, because it awaits a move or the
+    /// cluster has grown.
     voters_differ: AtomicBool,
 }
 
@@ -193,8 +195,8 @@ impl Groups {
         self.open_from(id, machine, Seed::Founders(founders)).await
     }
 
-    /// Opens a group on this node: restores `machine` from its newest checkpoint, and applies the entries after
-    /// it that are known to be committed.
+    /// Opens a group on this node: restores `machine` from its newest checkpoint, and applies the
+    /// entries after it that are known to be committed.
     pub async fn open_from<M: Machine>(
         &self,
         id: GroupId,
@@ -206,7 +208,8 @@ impl Groups {
         Ok(Group { inner, shared })
     }
 
-    /// Boxed and not generic, so that openraft is compiled here and not in each crate that opens a group.
+    /// Boxed and not generic, so that openraft is compiled here and not in each crate that opens a
+    /// group.
     #[boxed]
     async fn start(
         &self,
@@ -228,8 +231,8 @@ impl Groups {
         let opening = Opening { registry, id };
         let repairing_log = RepairingLog::new(id, registry.repair.clone(), closing.clone());
         let log = repairing_log.log().clone();
-        // openraft assumes that everything it reads from the log is durable. If the group was open before, the log may
-        // still be writing the entries of that instance.
+        // openraft assumes that everything it reads from the log is durable. If the group was open
+        // before, the log may still be writing the entries of that instance.
         log.settle().await.with_context(|| format!("the log of group {id}"))?;
         founding::found(&log, &founders).await.with_context(|| format!("founding group {id}"))?;
         repairing_log
@@ -256,7 +259,8 @@ impl Groups {
         let config = registry.config.openraft(id)?;
         let raft = openraft::Raft::new(registry.me.0, config, factory, store, driver).await;
         let raft = raft.with_context(|| format!("starting group {id}"))?;
-        // `give_up_opening` no longer finds the group; from here on, the token means that the group closes.
+        // `give_up_opening` no longer finds the group; from here on, the token means that the group
+        // closes.
         drop(opening);
         if closing.is_cancelled() {
             // No peer can have reached the group yet.
@@ -300,7 +304,8 @@ impl Groups {
         Ok(inner)
     }
 
-    /// Starts an election without waiting for this replica's turn, if the group has no leader. For new groups.
+    /// Starts an election without waiting for this replica's turn, if the group has no leader. For
+    /// new groups.
     pub fn campaign(&self, id: GroupId) {
         self.inner.events.expedite(id);
     }
@@ -325,8 +330,8 @@ impl Groups {
         self.peer(id).map(|group| group.status())
     }
 
-    /// A group's leader, if its lease is valid: see [`Status::led_by`]. Without a voting replica here, this is the peer
-    /// that claims to lead the group.
+    /// A group's leader, if its lease is valid: see [`Status::led_by`]. Without a voting replica
+    /// here, this is the peer that claims to lead the group.
     pub fn led_by(&self, id: GroupId) -> Option<NodeId> {
         match self.peer(id) {
             Some(group) if id.is_meta() || !group.is_learner() => group.led_by(),
@@ -378,7 +383,8 @@ impl Groups {
         }
     }
 
-    /// Closes a group that has stopped. When this returns, nothing of it runs any more, so that it can be opened again.
+    /// Closes a group that has stopped. When this returns, nothing of it runs any more, so that it
+    /// can be opened again.
     #[boxed]
     pub async fn close_stopped(&self, id: GroupId) {
         let group = self.inner.open.write().remove(&id);
@@ -389,19 +395,21 @@ impl Groups {
         }
     }
 
-    /// Wakes when the consensus of any group has ended, by an error or because the group was closed.
+    /// Wakes when the consensus of any group has ended, by an error or because the group was
+    /// closed.
     pub fn watch_ends(&self) -> watch::Receiver<u64> {
         self.inner.ends.subscribe()
     }
 
-    /// Waits for dormant groups that are to be opened again. For one caller; dropping the future loses none.
+    /// Waits for dormant groups that are to be opened again. For one caller; dropping the future
+    /// loses none.
     #[boxed]
     pub async fn woken(&self) -> BTreeSet<GroupId> {
         self.inner.retired.woken().await
     }
 
-    /// Closes all groups. First transfers the leaderships of this node to the peers with the longest logs, so that the
-    /// cluster need not wait for election timeouts.
+    /// Closes all groups. First transfers the leaderships of this node to the peers with the
+    /// longest logs, so that the cluster need not wait for election timeouts.
     #[boxed]
     pub async fn close_all(&self) {
         let ids = self.ids();
@@ -409,7 +417,8 @@ impl Groups {
         let transfers = futures::stream::iter(&ids);
         let transfers = transfers
             .for_each_concurrent(TRANSFERS_AT_ONCE, |&id| self.transfer_to_best_peer(id, None));
-        // Groups whose leadership is not transferred in time are taken over like those of a node that died.
+        // Groups whose leadership is not transferred in time are taken over like those of a node
+        // that died.
         let _ = tokio::time::timeout(TRANSFER_ALL_TIMEOUT, transfers).await;
         let leads_here = |id: &GroupId| self.status(*id).is_some_and(|s| s.leader == Some(me));
         tracing::debug!("asked the peers to take over");
@@ -428,8 +437,8 @@ impl Groups {
         futures::stream::iter(ids).for_each_concurrent(16, |id| self.close(id)).await;
     }
 
-    /// Makes `open` fail soon if it is waiting for the repair of the group's log: the group was deleted. Does nothing
-    /// to a group that is open.
+    /// Makes `open` fail soon if it is waiting for the repair of the group's log: the group was
+    /// deleted. Does nothing to a group that is open.
     pub fn give_up_opening(&self, id: GroupId) {
         if let Some(closing) = self.inner.opening.lock().get(&id) {
             closing.cancel();
@@ -465,12 +474,14 @@ impl Groups {
         self.log(id).bytes_from(0)
     }
 
-    /// About how many bytes of entries this node has in all groups, including those that are not open.
+    /// About how many bytes of entries this node has in all groups, including those that are not
+    /// open.
     pub fn stored_bytes(&self) -> u64 {
         self.inner.log.groups().into_iter().map(|id| self.log_bytes(id)).sum()
     }
 
-    /// Records whether the groups differ in their voters, and limits the rate at which this node receives moved replicas.
+    /// Records whether the groups differ in their voters, and limits the rate at which this node
+    /// receives moved replicas.
     pub fn set_moves(&self, voters_differ: bool, bytes_per_second: Option<u64>) {
         self.inner.voters_differ.store(voters_differ, Ordering::Relaxed);
         self.inner.transport.intake.set_rate(bytes_per_second);
@@ -481,7 +492,8 @@ impl Groups {
         self.inner.config.lease()
     }
 
-    /// How much this process has written. Peers remember it, so that a stale data directory can be detected.
+    /// How much this process has written. Peers remember it, so that a stale data directory can be
+    /// detected.
     pub(super) fn mark(&self) -> Option<wire::Mark> {
         let start = Some(self.inner.transport.witness.start()).filter(|start| *start != 0)?;
         Some(wire::Mark { start, block: self.inner.log.durable_block() })
@@ -523,13 +535,15 @@ impl Groups {
     /// The running groups that have no leader with a valid lease, as far as this node knows.
     pub fn unled(&self) -> Vec<GroupId> {
         let mut to_check = self.inner.events.unclaimed();
-        let has_quorums = match self.inner.voters_differ.load(Ordering::Relaxed) {
-            true => self.neighbours().iter().all(|(_, peer)| peer.health().responds),
-            false => self.neighbours().are_majority(|peer| peer.health().responds),
+        let has_quorums = if self.inner.voters_differ.load(Ordering::Relaxed) {
+            self.neighbours().iter().all(|(_, peer)| peer.health().responds)
+        } else {
+            self.neighbours().are_majority(|peer| peer.health().responds)
         };
-        match has_quorums {
-            true => to_check.extend(self.inner.transport.failing()),
-            false => to_check.extend(self.ids()),
+        if has_quorums {
+            to_check.extend(self.inner.transport.failing())
+        } else {
+            to_check.extend(self.ids())
         }
         let is_leaderless = |group: &Arc<dyn Peer>| {
             // The other nodes serve a group that has stopped here, and `replicas` opens it again.

@@ -5,9 +5,9 @@
 //!                                              ^ read by elections, health checks, placement, moves and status
 //! ```
 //!
-//! This file has the machine's inputs, outputs and thresholds, and docs/internals/failover.md explains its rules. Only
-//! `driver` has I/O or a clock. Invariant: no acknowledgment and no read depends on health, so a mistake here costs time
-//! but never a record. Must not know any group.
+//! This file has the machine's inputs, outputs and thresholds, and docs/internals/failover.md
+//! explains its rules. Only `driver` has I/O or a clock. Invariant: no acknowledgment and no read
+//! depends on health, so a mistake here costs time but never a record. Must not know any group.
 
 mod contact;
 mod driver;
@@ -28,17 +28,21 @@ pub(crate) use contact::Contact;
 pub(crate) use driver::{Driver, Monitor, time_for_peer};
 pub(crate) use machine::Machine;
 
-/// A peer that has been silent for this many leases is lost: it gets no new replicas, and may be replaced.
+/// A peer that has been silent for this many leases is lost: it gets no new replicas, and may be
+/// replaced.
 pub const LOST_LEASES: u32 = 10;
 
-/// Every threshold of health. Times follow the timeouts of Raft, and the comments give their defaults.
+/// Every threshold of health. Times follow the timeouts of Raft, and the comments give their
+/// defaults.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Thresholds {
     /// 100 ms: the interval of pulses and of ticks.
     pub(crate) pulse: Duration,
-    /// 300 ms: a peer or its data is late, so its link is measured. After a pause, this node listens for as long.
+    /// 300 ms: a peer or its data is late, so its link is measured. After a pause, this node
+    /// listens for as long.
     pub(crate) late: Duration,
-    /// 600 ms: a silent peer is down. A link is good if it delivers [`Thresholds::PROBE_BYTES`] in this time.
+    /// 600 ms: a silent peer is down. A link is good if it delivers [`Thresholds::PROBE_BYTES`] in
+    /// this time.
     pub(crate) down: Duration,
     /// 1 s, the lease of a leader: a peer that has not called for longer cannot reach this node.
     lease: Duration,
@@ -46,7 +50,8 @@ pub(crate) struct Thresholds {
     pub(crate) stalled: Duration,
     /// 3 s: slowness, starvation and a lag of the metadata count once they have lasted this long.
     lasting: Duration,
-    /// 10 s: see [`LOST_LEASES`]. While most zones are starved of CPU time, only this much silence counts.
+    /// 10 s: see [`LOST_LEASES`]. While most zones are starved of CPU time, only this much silence
+    /// counts.
     lost: Duration,
     /// 360 ms: a link with longer round trips is slow.
     round_trip_max: Duration,
@@ -59,16 +64,20 @@ pub(crate) struct Thresholds {
 impl Thresholds {
     /// Paths are compared by the time in which they deliver this many bytes in each direction.
     const PROBE_BYTES: u64 = 256 << 10;
-    /// A link is left for a path that is this many times as fast. It is good again at half of this ratio.
+    /// A link is left for a path that is this many times as fast. It is good again at half of this
+    /// ratio.
     const RATIO: u32 = 4;
-    /// The round trips in which a new connection reaches its full rate: the handshakes, and TCP's slow start.
+    /// The round trips in which a new connection reaches its full rate: the handshakes, and TCP's
+    /// slow start.
     const WARM_UP_TRIPS: u32 = 8;
     /// How many relays take part in a measurement.
     const RELAYS_MAX: usize = 3;
-    /// The pause between two measurements of a link. It doubles while no path is better, because probes load the links.
+    /// The pause between two measurements of a link. It doubles while no path is better, because
+    /// probes load the links.
     const PAUSE_MIN: Duration = Duration::from_millis(500);
     const PAUSE_MAX: Duration = Duration::from_secs(8);
-    /// How long a link that was left must be good. The time doubles if it fails again before it is stable.
+    /// How long a link that was left must be good. The time doubles if it fails again before it is
+    /// stable.
     const HOLD_MIN: Duration = Duration::from_secs(5);
     const HOLD_MAX: Duration = Duration::from_secs(80);
     const STABLE_AFTER: Duration = Duration::from_secs(300);
@@ -131,12 +140,13 @@ pub(crate) enum Observation {
 pub(crate) enum Sign {
     /// A request has arrived from it.
     Called,
-    /// Its pulse has arrived. `delivered` counts the bytes that it has received on the direct link, unless it runs an
-    /// older release.
+    /// Its pulse has arrived. `delivered` counts the bytes that it has received on the direct link,
+    /// unless it runs an older release.
     Pulse { delivered: Option<u64>, is_waiting: bool, is_starved: bool },
     /// It has responded to a pulse.
     Response { round_trip: Duration, reaches: Vec<u64>, gives_way: bool },
-    /// The bytes that this node has received on the direct link, and the longest wait of data since the last tick.
+    /// The bytes that this node has received on the direct link, and the longest wait of data since
+    /// the last tick.
     Traffic { received: u64, wait: Duration },
     /// Its port refuses connections.
     Died,
@@ -158,12 +168,14 @@ pub(crate) enum Finding {
 /// The output of the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Send probes over the direct link, in each direction until one takes at most the time that is `enough`.
+    /// Send probes over the direct link, in each direction until one takes at most the time that is
+    /// `enough`.
     Load {
         peer: NodeId,
         enough: Duration,
     },
-    /// Send one probe each way over another path, and give it up unless it arrives `within` this time.
+    /// Send one probe each way over another path, and give it up unless it arrives `within` this
+    /// time.
     Time {
         peer: NodeId,
         path: Path,

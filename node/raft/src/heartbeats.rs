@@ -1,6 +1,8 @@
-//! The few heartbeats that shards' groups send: after a request was lost, and to peers that run an older release.
+//! The few heartbeats that shards' groups send: after a request was lost, and to peers that run an
+//! older release.
 //!
-//! Invariant: none is sent to a peer that does not respond to pulses. Must not know what a heartbeat carries.
+//! Invariant: none is sent to a peer that does not respond to pulses. Must not know what a
+//! heartbeat carries.
 
 use tristream_base::tasks::Tasks;
 

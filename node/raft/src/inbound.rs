@@ -1,9 +1,9 @@
-//! Serves the requests of peers to the groups of this node: replicated entries, heartbeats, votes, leader
-//! transfers, snapshots, and entries for the repair of a peer's log.
+//! Serves the requests of peers to the groups of this node: replicated entries, heartbeats, votes,
+//! leader transfers, snapshots, and entries for the repair of a peer's log.
 //!
-//! Invariants: a request of another cluster, or entries and votes that are
-//! meant for another node, never reach a group; for a group that is not open here the response is "unreachable",
-//! and nothing changes. Must not know tonic's services:
+//! Invariants: a request of another cluster, or entries and votes that are meant for another node,
+//! never reach a group; for a group that is not open here the response is "unreachable", and
+//! nothing changes. Must not know tonic's services:
 //! `rpc` calls this module.
 
 mod sessions;
@@ -30,7 +30,8 @@ use sessions::Sessions;
 /// How many responses of one stream, of all its sessions, may wait to be sent.
 const RESPONSES_WAITING_MAX: usize = 256;
 
-/// How many heartbeats of one stream are processed concurrently. Further ones wait in the connection.
+/// How many heartbeats of one stream are processed concurrently. Further ones wait in the
+/// connection.
 const HEARTBEATS_AT_ONCE_MAX: usize = 1_024;
 
 /// The frames of a peer's stream.
@@ -82,8 +83,8 @@ impl Inbound {
         Ok(ReceiverStream::new(out))
     }
 
-    /// Serves one peer's stream of heartbeats (AppendEntries requests without entries), of pulses or of votes until it
-    /// ends.
+    /// Serves one peer's stream of heartbeats (AppendEntries requests without entries), of pulses
+    /// or of votes until it ends.
     pub async fn beat(
         &self,
         mut frames: impl Frames,
@@ -121,7 +122,8 @@ impl Inbound {
         from: NodeId,
         frame: wire::ReplicateFrame,
     ) -> wire::ReplicateAnswer {
-        let (group, session) = (frame.group, frame.session);
+        let group = frame.group;
+        let session = frame.session;
         let voted = |response| wire::AppendAnswer { voted: Some(response), ..Default::default() };
         let response = match frame {
             wire::ReplicateFrame { pulse: Some(pulse), .. }
@@ -196,10 +198,11 @@ impl Inbound {
         }
     }
 
-    /// Arranges to tell `leader` over this stream which of its entries are in memory here, if the durability level
-    /// needs that.
+    /// Arranges to tell `leader` over this stream which of its entries are in memory here, if the
+    /// durability level needs that.
     fn report_held(&self, leader: NodeId, responses: &Responses) {
-        let (responses, room) = (responses.downgrade(), self.groups.room().clone());
+        let responses = responses.downgrade();
+        let room = self.groups.room().clone();
         let report = move |group: GroupId, id| {
             let response = wire::ReplicateAnswer {
                 group: group.0,
@@ -262,7 +265,8 @@ impl Inbound {
         Ok(())
     }
 
-    /// A node that responded in place of another would count twice in a quorum. Older releases name no addressee.
+    /// A node that responded in place of another would count twice in a quorum. Older releases name
+    /// no addressee.
     fn check_addressee(&self, to: u64) -> Result<(), Status> {
         let me = self.groups.me();
         if to != 0 && to != me.0 && !planted!(AddresseeUnchecked) {
@@ -288,19 +292,21 @@ impl Inbound {
         self.groups.neighbours().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
-        // An older release, or a leader that has restarted, sends an ordinary RequestVote. openraft would always reject
-        // that, because its lease never expires in a group without timers.
+        // An older release, or a leader that has restarted, sends an ordinary RequestVote. openraft
+        // would always reject that, because its lease never expires in a group without timers.
         let ignores_lease =
             message.leadership_transfer || takeover::has_lost_leader(&self.groups, &*group);
         let asked = request.vote;
         let mut response = group.vote(request, ignores_lease).await.map_err(Status::unavailable)?;
         if planted!(ResumedLeadership) && response.vote.leader_id() == asked.leader_id() {
-            (response.vote, response.vote_granted) = (asked, true);
+            response.vote = asked;
+            response.vote_granted = true;
         }
         Ok(convert::to_wire_vote_response(&response))
     }
 
-    /// Handles a pre-vote request: whether the sender would get this node's vote. Changes no vote and no log.
+    /// Handles a pre-vote request: whether the sender would get this node's vote. Changes no vote
+    /// and no log.
     #[boxed]
     pub async fn pre_vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
@@ -315,14 +321,16 @@ impl Inbound {
         Ok(convert::to_wire_vote_response(&response))
     }
 
-    /// Leadership transfer: a leader asks this node to take over its group, or (`only_asks`) whether it would.
+    /// Leadership transfer: a leader asks this node to take over its group, or (`only_asks`)
+    /// whether it would.
     #[boxed]
     pub async fn transfer_leader(
         &self,
         message: wire::GroupTransfer,
     ) -> Result<wire::TransferAnswer, Status> {
         self.check_cluster(&message.cluster)?;
-        // A peer whose version does not know this question gets no leadership by transfer, only by elections.
+        // A peer whose version does not know this question gets no leadership by transfer, only by
+        // elections.
         if message.only_asks {
             let needed = message.last.as_ref().map(convert::from_wire_id);
             let needed = needed.as_ref().map(convert::entry_id);
@@ -382,7 +390,8 @@ impl Inbound {
         if message.indexes.len() > repair::ENTRIES_MAX {
             return Err(Status::invalid_argument("too many entries requested at once"));
         }
-        // Reads the log, not the group: the group may not be open here yet, because it waits for an entry itself.
+        // Reads the log, not the group: the group may not be open here yet, because it waits for an
+        // entry itself.
         let log = self.groups.log(GroupId(message.group));
         Ok(repair::serve(&log, &message.indexes).await)
     }

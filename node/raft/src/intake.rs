@@ -1,7 +1,7 @@
 //! Limits the rate at which this node takes entries for the replicas that are being moved to it.
 //!
-//! The receiver sets the pace, so the limit holds however many leaders send and whoever drives the moves. Must not know
-//! what is in an entry.
+//! The receiver sets the pace, so the limit holds however many leaders send and whoever drives the
+//! moves. Must not know what is in an entry.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ impl Intake {
         loop {
             let Some(rate) = *rates.borrow_and_update() else { return };
             let turn = {
-                let (mut free_at, now) = (self.free_at.lock(), Instant::now());
+                let mut free_at = self.free_at.lock();
+                let now = Instant::now();
                 let turn = free_at.map_or(now, |at| at.max(now));
                 *free_at = Some(turn + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64));
                 turn
@@ -50,7 +51,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_share_the_rate_and_a_new_rate_applies_at_once() {
-        let (intake, began) = (Intake::default(), Instant::now());
+        let intake = Intake::default();
+        let began = Instant::now();
         intake.set_rate(Some(1_000));
         futures::future::join_all([2_000; 3].map(|bytes| intake.admit(bytes))).await;
         assert_eq!(began.elapsed().as_secs(), 4);

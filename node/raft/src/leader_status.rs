@@ -1,10 +1,11 @@
 //! Whether a group has a leader, as far as this node can know without sending a message.
 //!
-//! Owns the one rule for it: a leader is valid while this node has recent evidence of its leadership. On the leader,
-//! the evidence is a quorum's responses to its AppendEntries requests or to the node's pulses. On a follower, it is a
-//! message from the leader, or a pulse that renews the leader's claim on the group. Without evidence, the leader that
-//! openraft names may be dead, deposed or partitioned away. No acknowledgment and no read depends on this. Must not
-//! know who asks.
+//! Owns the one rule for it: a leader is valid while this node has recent evidence of its
+//! leadership. On the leader, the evidence is a quorum's responses to its AppendEntries requests or
+//! to the node's pulses. On a follower, it is a message from the leader, or a pulse that renews the
+//! leader's claim on the group. Without evidence, the leader that openraft names may be dead,
+//! deposed or partitioned away. No acknowledgment and no read depends on this. Must not know who
+//! asks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,19 +34,22 @@ pub(super) enum ReplicaState {
     },
     /// It is the leader, but is waiting to be replaced.
     SteppingDown,
-    /// It has recent evidence of a leader. `claimed_by` is that leader, if its pulses renew the evidence.
+    /// It has recent evidence of a leader. `claimed_by` is that leader, if its pulses renew the
+    /// evidence.
     Follower {
         claimed_by: Option<NodeId>,
     },
-    /// It has no leader, and starts no election, because it needs no leader (`dormancy`) or is a learner.
+    /// It has no leader, and starts no election, because it needs no leader (`dormancy`) or is a
+    /// learner.
     Idle,
     /// It has no leader, and needs one.
     Leaderless {
         term: u64,
         /// The former leader, if this term had one.
         former: Option<NodeId>,
-        /// Whether an election may be in progress: a candidate has started one since the group was opened, or the group
-        /// awaits its first one, or a peer may have woken this replica in order to start one.
+        /// Whether an election may be in progress: a candidate has started one since the group was
+        /// opened, or the group awaits its first one, or a peer may have woken this replica in
+        /// order to start one.
         is_electing: bool,
         last_contact: Option<Instant>,
     },
@@ -68,9 +72,10 @@ impl LeaderContact {
         self.0.lock().last = Some(Instant::now());
     }
 
-    /// Records that the leader of `term` is transferring its leadership, which gives the target time to be elected.
-    /// Only the first request of a term counts, so that a leader that repeats a failing transfer cannot prevent an
-    /// election. The request never counts as the first contact, because it carries no commit index.
+    /// Records that the leader of `term` is transferring its leadership, which gives the target
+    /// time to be elected. Only the first request of a term counts, so that a leader that repeats a
+    /// failing transfer cannot prevent an election. The request never counts as the first contact,
+    /// because it carries no commit index.
     pub(super) fn record_transfer(&self, term: u64) {
         let mut messages = self.0.lock();
         if messages.transfer_in < Some(term) {
@@ -85,13 +90,14 @@ impl LeaderContact {
 }
 
 impl Status {
-    /// The group's leader, if this node has had evidence within the lease that a quorum follows it. Otherwise `None`.
+    /// The group's leader, if this node has had evidence within the lease that a quorum follows it.
+    /// Otherwise `None`.
     pub fn led_by(&self) -> Option<NodeId> {
         self.leader.filter(|_| self.proof_age_ms.is_some_and(|age| age <= self.lease_ms))
     }
 
-    /// Whether the group is reported as dormant: it is retired and has no leader. That includes the transitions into
-    /// and out of dormancy.
+    /// Whether the group is reported as dormant: it is retired and has no leader. That includes the
+    /// transitions into and out of dormancy.
     pub fn is_dormant(&self) -> bool {
         self.is_retired && self.led_by().is_none()
     }
@@ -120,13 +126,15 @@ impl Inner {
             || is_within(self.last_evidence(&metrics), lease)
     }
 
-    /// Uses the leadership that was published last, because `takeover` is notified of each change of that.
+    /// Uses the leadership that was published last, because `takeover` is notified of each change
+    /// of that.
     pub(super) fn replica_state(&self) -> ReplicaState {
         if self.has_ended.load(Ordering::Relaxed) {
             return ReplicaState::Stopped;
         }
         let now = *self.leadership.borrow();
-        let (term, timeout) = (now.term, self.config.election_timeout_min);
+        let term = now.term;
+        let timeout = self.config.election_timeout_min;
         match now.leader {
             Some(leader) if leader == self.me && self.is_stepping_down(term) => {
                 ReplicaState::SteppingDown
@@ -180,8 +188,8 @@ impl Inner {
         self.leader_contact.at().filter(|at| !peer.has_died_since(*at))
     }
 
-    /// When the leader last renewed its claim. A claim counts only once this replica has also received a message,
-    /// because a replica that has just opened may not know the commit index.
+    /// When the leader last renewed its claim. A claim counts only once this replica has also
+    /// received a message, because a replica that has just opened may not know the commit index.
     fn last_claim_renewal(&self, leader: NodeId, term: u64) -> Option<Instant> {
         self.leader_contact.at()?;
         self.transport.liveness.get(leader)?.claim_renewed_at(self.id, term)
@@ -197,13 +205,15 @@ impl Inner {
             .max(Voters::of(metrics.membership_config.membership()).reached(response).flatten())
     }
 
-    /// On the leader: when each replica last responded. Once a replica has responded in this term, its node's responses
-    /// to pulses count for it, up to the time when a request of the group failed.
+    /// On the leader: when each replica last responded. Once a replica has responded in this term,
+    /// its node's responses to pulses count for it, up to the time when a request of the group
+    /// failed.
     pub(super) fn last_responses<'a>(
         &'a self,
         metrics: &'a RaftMetrics<Types>,
     ) -> impl Iterator<Item = (NodeId, Option<Instant>)> + 'a {
-        let (liveness, term) = (&self.transport.liveness, metrics.current_term);
+        let liveness = &self.transport.liveness;
+        let term = metrics.current_term;
         let pulses_count = metrics.heartbeat.is_some()
             && !self.is_stepping_down(term)
             && !liveness.has_replaced(self.id, term, self.me);

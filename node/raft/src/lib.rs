@@ -1,8 +1,9 @@
-//! Consensus: one Raft group per shard, one for the metadata and one for the lease tables, all on the node's shared log.
+//! Consensus: one Raft group per shard, one for the metadata and one for the lease tables, all on
+//! the node's shared log.
 //!
-//! Owns the types through which the layers above use a group: `Machine`, `Group`, `Groups`. No other layer uses
-//! `openraft`. Invariant: a proposal that resolves to `Ok` is synced on a majority and applied here. Must not know what
-//! a command means.
+//! Owns the types through which the layers above use a group: `Machine`, `Group`, `Groups`. No
+//! other layer uses `openraft`. Invariant: a proposal that resolves to `Ok` is synced on a majority
+//! and applied here. Must not know what a command means.
 //!
 //! ```text
 //!  Group::propose --> openraft core --> LogStore ----------> log (fsync) --.
@@ -95,25 +96,29 @@ pub use quorum::Voters;
 pub use readers::Reader;
 pub use rebuild::{Piece, Pieces, Rebuild};
 
-/// The target under which `openraft` logs. It reports an absent peer several times a second for each group.
+/// The target under which `openraft` logs. It reports an absent peer several times a second for
+/// each group.
 pub const LOG_TARGET: &str = "openraft";
 
-/// The state that a group replicates. `apply` must be deterministic: it uses no clock and no randomness.
+/// The state that a group replicates. `apply` must be deterministic: it uses no clock and no
+/// randomness.
 pub trait Machine: Send + 'static {
     /// What a proposer gets back.
     type Reply: Send + 'static;
 
-    /// Applies one committed command. A command that the machine does not know stops the group on this
-    /// node: it is never skipped.
+    /// Applies one committed command. A command that the machine does not know stops the group on
+    /// this node: it is never skipped.
     fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Self::Reply, MachineError>;
 
-    /// The time in milliseconds at which the leader proposed the command, for commands whose timestamps never decrease
-    /// along the log; 0 for others. The log stores it beside the entry and can search by it.
+    /// The time in milliseconds at which the leader proposed the command, for commands whose
+    /// timestamps never decrease along the log; 0 for others. The log stores it beside the entry
+    /// and can search by it.
     fn stamp_ms(_command: &Bytes) -> u64 {
         0
     }
 
-    /// Whether the command matters only to readers. A follower without any may then apply it a moment later.
+    /// Whether the command matters only to readers. A follower without any may then apply it a
+    /// moment later.
     fn is_for_readers(_command: &Bytes) -> bool {
         false
     }
@@ -132,8 +137,8 @@ pub trait Machine: Send + 'static {
         16 << 20
     }
 
-    /// The last entry that no reader and no replica needs any more; `None` while every entry is needed. The
-    /// group purges its log up to the newest checkpoint at or before it.
+    /// The last entry that no reader and no replica needs any more; `None` while every entry is
+    /// needed. The group purges its log up to the newest checkpoint at or before it.
     fn purgeable(&self) -> Option<u64> {
         None
     }
@@ -164,9 +169,11 @@ pub enum ProposeError {
 /// The state of a group, as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The newest leader that is known. It may be dead, or have lost its majority: see [`Status::led_by`].
+    /// The newest leader that is known. It may be dead, or have lost its majority: see
+    /// [`Status::led_by`].
     pub leader: Option<NodeId>,
-    /// Milliseconds since this node last had evidence that `leader` is valid; `None` if it never had any.
+    /// Milliseconds since this node last had evidence that `leader` is valid; `None` if it never
+    /// had any.
     pub proof_age_ms: Option<u64>,
     /// The length of the leader's lease. Evidence that is older has expired.
     pub lease_ms: u64,
@@ -186,8 +193,8 @@ pub struct Status {
     pub matched: Vec<(NodeId, Option<u64>)>,
     /// Milliseconds since a quorum last responded; on the leader only.
     pub quorum_ack_age_ms: Option<u64>,
-    /// On the leader: milliseconds since each other replica last responded, `None` when it never did.
-    /// Empty elsewhere.
+    /// On the leader: milliseconds since each other replica last responded, `None` when it never
+    /// did. Empty elsewhere.
     pub silent_ms: Vec<(NodeId, Option<u64>)>,
     /// Why the group has stopped on this node. `None` while it runs, and once it was closed.
     pub stopped: Option<String>,
@@ -202,6 +209,7 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
     /// Its term.
     pub term: u64,
-    /// Whether it is this node, confirmed by a quorum and with everything of earlier terms applied here.
+    /// Whether it is this node, confirmed by a quorum and with everything of earlier terms applied
+    /// here.
     pub ready_here: bool,
 }

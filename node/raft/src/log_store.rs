@@ -1,9 +1,9 @@
 //! openraft's log storage, on the node's shared log.
 //!
-//! Invariant: whatever is reported to openraft as durable is durable. Each read for a follower is bounded in bytes,
-//! however long the requested range is. Entry ids come from memory, not from the entries, so a group opens even if
-//! entries that its state covers are damaged. The peers may have purged those, and then no replica could repair them.
-//! Must not know what a command means.
+//! Invariant: whatever is reported to openraft as durable is durable. Each read for a follower is
+//! bounded in bytes, however long the requested range is. Entry ids come from memory, not from the
+//! entries, so a group opens even if entries that its state covers are damaged. The peers may have
+//! purged those, and then no replica could repair them. Must not know what a command means.
 
 use std::fmt::Debug;
 use std::io;
@@ -34,12 +34,14 @@ pub(super) struct LogStore {
     copies: Arc<Copies>,
     repairing_log: RepairingLog,
     stamp_ms: fn(&Bytes) -> u64,
-    /// While openraft starts, it uses only the id of single entries before this index. 0 once it has started.
+    /// While openraft starts, it uses only the id of single entries before this index. 0 once it
+    /// has started.
     ids_before: Arc<AtomicU64>,
 }
 
 impl LogStore {
-    /// `stamp_ms`: see `Machine::stamp_ms`. `applied`: the last entry that the machine's state covers.
+    /// `stamp_ms`: see `Machine::stamp_ms`. `applied`: the last entry that the machine's state
+    /// covers.
     pub(super) fn new(
         group: GroupId,
         repairing_log: RepairingLog,
@@ -54,9 +56,9 @@ impl LogStore {
 
     /// A blank entry with the id of the entry asked for, while openraft starts.
     ///
-    /// openraft reads the first entry of the log for its id, and then calls `get_key_log_ids`. All other entries that
-    /// it reads before that call lie after those that the state covers. So the blank entry is never applied, and
-    /// never sent.
+    /// openraft reads the first entry of the log for its id, and then calls `get_key_log_ids`. All
+    /// other entries that it reads before that call lie after those that the state covers. So the
+    /// blank entry is never applied, and never sent.
     fn id_only(&self, from: u64, to: u64) -> Option<RaftEntry> {
         let is_asked =
             from.checked_add(1) == Some(to) && to <= self.ids_before.load(Ordering::Acquire);
@@ -132,7 +134,8 @@ impl RaftLogReader<Types> for LogStore {
         range: RangeInclusive<RaftLogId>,
     ) -> io::Result<Vec<RaftLogId>> {
         self.ids_before.store(0, Ordering::Release);
-        let (first, last) = (range.start().index(), range.end().index());
+        let first = range.start().index();
+        let last = range.end().index();
         let missing = || convert::bad(format!("entries {first} to {last} are not all in the log"));
         let lasts: Vec<EntryId> = self.log.lasts(first, last).ok_or_else(missing)?;
         Ok(lasts.into_iter().map(convert::log_id).collect())
@@ -203,7 +206,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         let last = last.map(|id| id.index());
-        // `divergence` refuses such a leader, but cannot know the commits that are still on their way to the log.
+        // `divergence` refuses such a leader, but cannot know the commits that are still on their
+        // way to the log.
         if last < self.log.state().committed.map(|id| id.index) {
             return Err(convert::bad(super::divergence::REFUSAL));
         }

@@ -1,12 +1,15 @@
-//! Detects a peer that has lost entries which it had acknowledged to this node (`tristream_peers_with_lost_memory`).
+//! Detects a peer that has lost entries which it had acknowledged to this node
+//! (`tristream_peers_with_lost_memory`).
 //!
-//! Owns the newest entry that a peer has acknowledged, for each group that this node leads. A peer acknowledges only
-//! what its disk has synced, and a leader never removes its own entries. So if a peer acknowledged an entry before a
-//! request was sent, and then reports a conflict at or before that entry, it runs on a stale data directory, or its
-//! disk has lost synced writes. Invariant: reordered responses and ordinary restarts, elections and repairs cause no
-//! alarm. Must not know how requests travel, nor what becomes of such a peer.
+//! Owns the newest entry that a peer has acknowledged, for each group that this node leads. A peer
+//! acknowledges only what its disk has synced, and a leader never removes its own entries. So if a
+//! peer acknowledged an entry before a request was sent, and then reports a conflict at or before
+//! that entry, it runs on a stale data directory, or its disk has lost synced writes. Invariant:
+//! reordered responses and ordinary restarts, elections and repairs cause no alarm. Must not know
+//! how requests travel, nor what becomes of such a peer.
 //!
-//! A new leader has no acknowledgments to compare with. It finds the end of the peer's log, and sends it the rest.
+//! A new leader has no acknowledgments to compare with. It finds the end of the peer's log, and
+//! sends it the rest.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +36,8 @@ pub(super) struct Acknowledgments {
 #[derive(Default)]
 struct Known {
     newest: BTreeMap<GroupId, Acknowledged>,
-    /// Whether the loss has been logged. It is not logged again until the peer has regained all entries.
+    /// Whether the loss has been logged. It is not logged again until the peer has regained all
+    /// entries.
     is_reported: bool,
 }
 
@@ -59,7 +63,8 @@ impl Acknowledgments {
         Acknowledgments { node, az: az.to_owned(), known: Mutex::default() }
     }
 
-    /// Call this before sending a request, and pass the result to `check_response`. `vote` is that of the request.
+    /// Call this before sending a request, and pass the result to `check_response`. `vote` is that
+    /// of the request.
     pub(super) fn before(&self, group: GroupId, vote: &RaftVote) -> Baseline {
         let term = vote.leader_id().term;
         let known = self.known.lock();
@@ -71,8 +76,9 @@ impl Acknowledgments {
     /// Records a response, and passes it on.
     ///
     /// # Errors
-    /// The response shows that the peer has lost acknowledged entries. openraft must not see it, because it would
-    /// repeat its request at once and forever, and consider the peer a healthy follower.
+    /// The response shows that the peer has lost acknowledged entries. openraft must not see it,
+    /// because it would repeat its request at once and forever, and consider the peer a healthy
+    /// follower.
     pub(super) fn check_response(
         &self,
         before: Baseline,
@@ -116,8 +122,8 @@ impl Acknowledgments {
         self.known.lock().newest.remove(&group);
     }
 
-    /// Forgets the groups that this node does not lead. Returns whether the peer has lost acknowledged entries in any
-    /// of the remaining groups, and keeps a warning set while it has.
+    /// Forgets the groups that this node does not lead. Returns whether the peer has lost
+    /// acknowledged entries in any of the remaining groups, and keeps a warning set while it has.
     pub(super) fn review(
         &self,
         is_leader_of: impl Fn(GroupId) -> bool,
@@ -127,9 +133,10 @@ impl Acknowledgments {
         known.newest.retain(|group, _| is_leader_of(*group));
         known.is_reported = known.newest.values().any(|acknowledged| acknowledged.is_lost);
         let subject = format!("memory of {}", self.az);
-        match known.is_reported {
-            true => warnings.set(&subject, format!("{} {WHAT_TO_DO}", self.az)),
-            false => warnings.clear(&subject),
+        if known.is_reported {
+            warnings.set(&subject, format!("{} {WHAT_TO_DO}", self.az))
+        } else {
+            warnings.clear(&subject)
         }
         known.is_reported
     }

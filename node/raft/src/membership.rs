@@ -4,9 +4,10 @@
 //!  {1,2,3}  -->  {1,2,3} + learner 4  --4 has caught up-->  {1,2,3} and {1,2,4}  -->  {1,2,4}
 //! ```
 //!
-//! Invariants: the next step follows from the membership alone, so any leader can continue after any crash, also toward
-//! another destination. A node votes only once it has everything that was committed a moment before. After a move was
-//! reported as done, no step of an earlier one follows. Must not know who asks for the steps.
+//! Invariants: the next step follows from the membership alone, so any leader can continue after
+//! any crash, also toward another destination. A node votes only once it has everything that was
+//! committed a moment before. After a move was reported as done, no step of an earlier one follows.
+//! Must not know who asks for the steps.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,8 +29,8 @@ use super::quorum::Voters;
 use super::types::Types;
 use super::{Groups, Machine, ProposeError, discard};
 
-/// A learner has caught up if it reaches, within this time, the commit index as of the start of the wait. Under load,
-/// no replica ever has the newest entry.
+/// A learner has caught up if it reaches, within this time, the commit index as of the start of the
+/// wait. Under load, no replica ever has the newest entry.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 /// How long the commit of a membership may take.
 const COMMIT_TIME: Duration = Duration::from_secs(2);
@@ -56,9 +57,9 @@ pub struct MoveStep {
     pub bytes_left: u64,
 }
 
-/// The membership that follows `now` on the way to one in which `to` votes in place of the nodes for which
-/// `is_replaced` is true, and the stage that it reaches. Replaced nodes that are among `learners` remain members.
-/// `None`: there is nothing left to do.
+/// The membership that follows `now` on the way to one in which `to` votes in place of the nodes
+/// for which `is_replaced` is true, and the stage that it reaches. Replaced nodes that are among
+/// `learners` remain members. `None`: there is nothing left to do.
 fn next(
     now: &Membership<u64, ()>,
     to: u64,
@@ -91,8 +92,9 @@ fn unavailable(why: impl ToString) -> ProposeError {
 }
 
 impl Groups {
-    /// Takes the next step in making `to` the group's only voter of its zone. Wakes a dormant group. `is_due` is awaited
-    /// while this node leads and takes no other step, and must confirm that the move is still wanted.
+    /// Takes the next step in making `to` the group's only voter of its zone. Wakes a dormant
+    /// group. `is_due` is awaited while this node leads and takes no other step, and must confirm
+    /// that the move is still wanted.
     ///
     /// # Errors
     /// This node does not lead, or the step did not finish. Trying again is safe, at any node.
@@ -146,8 +148,8 @@ impl<M: Machine> Group<M> {
         self.inner.is_learner()
     }
 
-    /// Whether this replica lacks the group's history although it may vote: a recovery has made it a voter, or its log
-    /// has diverged.
+    /// Whether this replica lacks the group's history although it may vote: a recovery has made it
+    /// a voter, or its log has diverged.
     pub fn lacks_history(&self) -> bool {
         self.inner.awaits_log() || self.inner.transport.diverged.contains(self.inner.id)
     }
@@ -168,7 +170,8 @@ impl Inner {
         }
         self.wake(WakeReason::Group);
         is_due.await?;
-        let (now, members) = (self.committed_membership()?, self.transport.roster.now());
+        let now = self.committed_membership()?;
+        let members = self.transport.roster.now();
         let nodes = now.membership().nodes().map(|(node, ())| NodeId(*node));
         if let Some(node) = nodes.chain([to]).find(|node| members.get(*node).is_none()) {
             return Err(unavailable(format!("the leader has not learned of node {node} yet")));
@@ -179,9 +182,10 @@ impl Inner {
         let Some((membership, stage)) = next(now.membership(), to.0, is_replaced, &learners) else {
             // A deposed leader may have an outdated membership.
             let read = self.confirm_leadership().await.map_err(unavailable)?;
-            return match read.committed_leader_id().term == leadership.term {
-                true => Ok(Some(MoveStep { stage: Stage::Done, bytes_left: 0 })),
-                false => Err(ProposeError::NotLeader { leader: None }),
+            return if read.committed_leader_id().term == leadership.term {
+                Ok(Some(MoveStep { stage: Stage::Done, bytes_left: 0 }))
+            } else {
+                Err(ProposeError::NotLeader { leader: None })
             };
         };
         let matched =
@@ -191,8 +195,8 @@ impl Inner {
                 matched(&self.raft.data_metrics().borrow_watched()).map_or(0, |id| id.index() + 1);
             Some(MoveStep { stage, bytes_left: self.log.bytes_from(next) })
         };
-        // This wait also precedes the last step. A node without the joint membership would not know that it votes, and
-        // in a dormant group no leader would tell it.
+        // This wait also precedes the last step. A node without the joint membership would not know
+        // that it votes, and in a dormant group no leader would tell it.
         if stage != Stage::Added && !planted!(PromotedEarly) {
             let committed = self.raft.data_metrics().borrow_watched().local_committed;
             let caught_up = self.wait_until(|metrics| matched(metrics) >= committed);
@@ -218,21 +222,24 @@ impl Inner {
 
     pub(super) async fn sync_learners(&self) -> Result<(), ProposeError> {
         let Ok(_turn) = self.moving.try_lock() else { return Ok(()) };
-        let (now, nodes) = (self.committed_membership()?, self.transport.roster.now().ids());
+        let now = self.committed_membership()?;
+        let nodes = self.transport.roster.now().ids();
         let sets = now.membership().get_joint_config().clone();
         let wanted = Membership::new_with_defaults(sets, nodes.iter().map(|node| node.0));
-        match wanted == *now.membership() {
-            true => Ok(()),
-            false => self.change_membership(&now, wanted).await,
+        if wanted == *now.membership() {
+            Ok(())
+        } else {
+            self.change_membership(&now, wanted).await
         }
     }
 
     fn committed_membership(&self) -> Result<StoredMembershipOf<Types>, ProposeError> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        match metrics.local_committed >= *metrics.membership_config.log_id() {
-            true => Ok((*metrics.membership_config).clone()),
-            false => Err(unavailable("a membership is not committed yet")),
+        if metrics.local_committed >= *metrics.membership_config.log_id() {
+            Ok((*metrics.membership_config).clone())
+        } else {
+            Err(unavailable("a membership is not committed yet"))
         }
     }
 
@@ -262,16 +269,18 @@ impl Inner {
         Voters::of(self.raft.server_metrics().borrow_watched().membership_config.membership())
     }
 
-    /// A replica that has been promoted may not know it yet, but it still grants votes. A replica that returns after it
-    /// was discarded finds itself as a voter in old memberships, so it is a learner until it reaches its floor. A
-    /// replica whose log has diverged also counts as a learner, so that it serves no reads.
+    /// A replica that has been promoted may not know it yet, but it still grants votes. A replica
+    /// that returns after it was discarded finds itself as a voter in old memberships, so it is a
+    /// learner until it reaches its floor. A replica whose log has diverged also counts as a
+    /// learner, so that it serves no reads.
     pub(super) fn is_learner(&self) -> bool {
         (self.is_incoming || self.id.is_meta()) && !is_voter(&self.raft, self.me)
             || discard::is_below(&self.log, self.floor)
             || self.transport.diverged.contains(self.id)
     }
 
-    /// Whether a recovery has made this replica a voter before it has the log. No move wakes the group for it.
+    /// Whether a recovery has made this replica a voter before it has the log. No move wakes the
+    /// group for it.
     pub(super) fn awaits_log(&self) -> bool {
         !self.is_incoming && discard::is_below(&self.log, self.floor)
     }

@@ -1,10 +1,11 @@
-//! openraft's network: sends entries over shared streams to each peer, and heartbeats and votes over other streams
-//! (`peer_stream`). Leadership transfers and snapshots (`checkpoints`) use separate calls.
+//! openraft's network: sends entries over shared streams to each peer, and heartbeats and votes
+//! over other streams (`peer_stream`). Leadership transfers and snapshots (`checkpoints`) use
+//! separate calls.
 //!
-//! Invariants: an AppendEntries request without entries never waits behind large messages; a group has at most one
-//! session to a peer, so that its entries arrive in the order in which they were sent. (openraft sends heartbeats
-//! through `stream_append` too. A session for each would end the session that carries the entries.) Must not know what
-//! is in an entry.
+//! Invariants: an AppendEntries request without entries never waits behind large messages; a group
+//! has at most one session to a peer, so that its entries arrive in the order in which they were
+//! sent. (openraft sends heartbeats through `stream_append` too. A session for each would end the
+//! session that carries the entries.) Must not know what is in an entry.
 
 mod append_stream;
 mod checkpoints;
@@ -42,10 +43,11 @@ pub(super) use transport::Transport;
 
 type RpcError = RPCError<Types>;
 
-/// The minimum timeout of an AppendEntries request without entries. The first one of a term waits until the peer has
-/// synced its vote.
+/// The minimum timeout of an AppendEntries request without entries. The first one of a term waits
+/// until the peer has synced its vote.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// The longest timeout of a vote or a leadership transfer. openraft asks for its election timeout, which may be endless.
+/// The longest timeout of a vote or a leadership transfer. openraft asks for its election timeout,
+/// which may be endless.
 const VOTE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 fn unreachable(why: impl std::fmt::Display) -> RpcError {
@@ -63,7 +65,8 @@ pub(super) struct Connection {
     transport: Arc<Transport>,
     group: GroupId,
     to: NodeId,
-    /// Set for the entries of a shard's group, whose retries are paced by `retry_backlog` instead of openraft.
+    /// Set for the entries of a shard's group, whose retries are paced by `retry_backlog` instead
+    /// of openraft.
     retry: Option<Retry>,
     /// How many attempts to send a snapshot have run out of time.
     snapshot_timeouts: u32,
@@ -100,8 +103,9 @@ impl Connection {
         self.ask_vote(request, true, deadline).await
     }
 
-    /// Uses a stream if the peer's release supports that. A separate call costs more, and HTTP/2 closes a connection on
-    /// which many calls are canceled, as they are once a quorum has responded.
+    /// Uses a stream if the peer's release supports that. A separate call costs more, and HTTP/2
+    /// closes a connection on which many calls are canceled, as they are once a quorum has
+    /// responded.
     async fn ask_vote(
         &self,
         request: &VoteRequest<Types>,
@@ -130,7 +134,8 @@ impl Connection {
         convert::from_wire_vote_response(&response).map_err(unreachable)
     }
 
-    /// Asks whether `to` would take over leadership, and has the log as far as `needed`. Changes no vote and no log there.
+    /// Asks whether `to` would take over leadership, and has the log as far as `needed`. Changes no
+    /// vote and no log there.
     pub(super) async fn ask_take_over(
         &self,
         needed: Option<EntryId>,
@@ -193,8 +198,8 @@ impl Connection {
         let mut client = self.bulk_client()?;
         let response = call(deadline, client.fetch_entries(message)).await?;
         let id = |id: &wire::LogId| convert::entry_id(&convert::from_wire_id(id));
-        let (committed, ids) =
-            (response.committed.as_ref().map(id), response.ids.iter().map(id).collect());
+        let committed = response.committed.as_ref().map(id);
+        let ids = response.ids.iter().map(id).collect();
         let entries = response.entries.into_iter().map(convert::from_wire_log_entry);
         let entries = entries.collect::<std::io::Result<_>>().map_err(unreachable)?;
         Ok(Fetched { entries, ids, committed })
@@ -310,10 +315,7 @@ impl RaftNetworkV2<Types> for Connection {
         let mut client = self.client()?;
         let response =
             call(option.hard_ttl().min(VOTE_TIMEOUT_MAX), client.transfer_leader(message)).await?;
-        match response.accepted {
-            true => Ok(Ok(())),
-            false => Err(unreachable("the peer refused leadership")),
-        }
+        if response.accepted { Ok(Ok(())) } else { Err(unreachable("the peer refused leadership")) }
     }
 }
 

@@ -1,7 +1,8 @@
 //! A read barrier in one round trip: of three voters, the leader and one follower are a quorum.
 //!
-//! Invariant: both replicas are sampled inside openraft's task after the read began, and their whole votes match. No lease
-//! and no clock takes part (docs/internals/decisions/017-two-replicas-confirm-a-read.md). Must not know what is read.
+//! Invariant: both replicas are sampled inside openraft's task after the read began, and their
+//! whole votes match. No lease and no clock takes part
+//! (docs/internals/decisions/017-two-replicas-confirm-a-read.md). Must not know what is read.
 
 use std::sync::atomic::Ordering;
 
@@ -30,11 +31,12 @@ impl From<Sample> for wire::AppendAnswer {
     }
 }
 
-/// The commit index, if the replica leads, has committed an entry of its own, and `pair` is a quorum of its only
-/// membership.
+/// The commit index, if the replica leads, has committed an entry of its own, and `pair` is a
+/// quorum of its only membership.
 fn read_index(state: &RaftState<Types>, pair: [NodeId; 2]) -> Option<u64> {
     let committed = state.local_committed().max(state.cluster_committed())?;
-    let (vote, memberships) = (state.vote_ref(), &state.membership_state);
+    let vote = state.vote_ref();
+    let memberships = &state.membership_state;
     let [voters] = &memberships.effective().membership().get_joint_config()[..] else {
         return None;
     };
@@ -49,7 +51,8 @@ fn read_index(state: &RaftState<Types>, pair: [NodeId; 2]) -> Option<u64> {
 impl Inner {
     /// `None` if this replica has stopped, is retired, or gives up its leadership.
     pub(super) async fn sample(&self, partner: NodeId) -> Option<Sample> {
-        let (pair, term) = ([self.me, partner], self.leadership.borrow().term);
+        let pair = [self.me, partner];
+        let term = self.leadership.borrow().term;
         if self.is_retired()
             || (self.is_stepping_down(term) && !planted!(BarrierIgnoresVote))
             || self.has_ended.load(Ordering::Relaxed)
@@ -65,8 +68,9 @@ impl Inner {
 }
 
 impl Groups {
-    /// Like [`Group::read_barrier`](super::Group::read_barrier), at any voter among `replicas`, by one message to one other.
-    /// `None` if that does not promptly settle it, and the leader must then ask a quorum.
+    /// Like [`Group::read_barrier`](super::Group::read_barrier), at any voter among `replicas`, by
+    /// one message to one other. `None` if that does not promptly settle it, and the leader must
+    /// then ask a quorum.
     #[doc(hidden)]
     #[boxed]
     pub async fn pair_barrier(&self, id: GroupId, replicas: &[NodeId]) -> Option<u64> {

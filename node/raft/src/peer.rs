@@ -1,6 +1,7 @@
 //! `Peer`: an open group without the type of its machine, as `inbound` and `groups` use it.
 //!
-//! Invariant: no call blocks for longer than openraft, the log or a peer does. Must not know other groups.
+//! Invariant: no call blocks for longer than openraft, the log or a peer does. Must not know other
+//! groups.
 
 use std::io;
 use std::sync::atomic;
@@ -67,14 +68,16 @@ pub(super) trait Peer: Send + Sync {
     ) -> BoxFuture<'_, Result<RaftVote, String>>;
     /// Leadership transfer, on the side of the old leader.
     fn transfer_leadership(&self, to: u64) -> BoxFuture<'_, Result<(), String>>;
-    /// Starts an election as if it were the target of a leadership transfer, so that voters grant their votes although
-    /// the old leader's lease has not expired.
+    /// Starts an election as if it were the target of a leadership transfer, so that voters grant
+    /// their votes although the old leader's lease has not expired.
     fn campaign(&self) -> BoxFuture<'_, Result<(), String>>;
-    /// Sends a heartbeat, if this replica leads and is to stay leader. Returns whether it does. Never waits.
+    /// Sends a heartbeat, if this replica leads and is to stay leader. Returns whether it does.
+    /// Never waits.
     fn heartbeat(&self) -> bool;
     fn replica_state(&self) -> ReplicaState;
     fn sample(&self, partner: NodeId) -> BoxFuture<'_, Option<Sample>>;
-    /// Records that a peer needs this replica. Returns whether it is awake; if not, it soon will be.
+    /// Records that a peer needs this replica. Returns whether it is awake; if not, it soon will
+    /// be.
     fn wake(&self) -> bool;
     /// Takes the next step towards dormancy, if one is due.
     fn advance_dormancy(&self) -> BoxFuture<'_, ()>;
@@ -94,7 +97,8 @@ pub(super) trait Peer: Send + Sync {
     fn status(&self) -> Status;
     fn voters(&self) -> Voters;
     fn is_learner(&self) -> bool;
-    /// See [`Groups::step_move`](super::Groups::step_move). `None`: this node must give up the leadership first.
+    /// See [`Groups::step_move`](super::Groups::step_move). `None`: this node must give up the
+    /// leadership first.
     fn step_move<'a>(
         &'a self,
         to: NodeId,
@@ -108,7 +112,8 @@ pub(super) trait Peer: Send + Sync {
     /// Shortens the next opening by a checkpoint, if it can.
     fn prepare_restart(&self) -> BoxFuture<'_, ()>;
     fn shutdown(&self) -> BoxFuture<'_, ()>;
-    /// After `shutdown`: ends what is left of the group, and waits until nothing of it can write to the log.
+    /// After `shutdown`: ends what is left of the group, and waits until nothing of it can write to
+    /// the log.
     fn end(&self) -> BoxFuture<'_, ()>;
 }
 
@@ -135,11 +140,10 @@ impl Peer for Inner {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, Result<Appended, String>> {
-        let requests = match self.is_learner() && !self.id.is_meta() {
-            true => self.paced(requests),
-            false => requests,
-        };
-        let (requests, readers) = (self.until_declined(requests), self.readers.clone());
+        let requests =
+            if self.is_learner() && !self.id.is_meta() { self.paced(requests) } else { requests };
+        let requests = self.until_declined(requests);
+        let readers = self.readers.clone();
         let is_for_readers = self.is_for_readers;
         let requests = requests.inspect(move |request| {
             let is_urgent = |entry: &&RaftEntry| {
@@ -149,13 +153,14 @@ impl Peer for Inner {
                 readers.mark_urgent(entry.log_id.index());
             }
         });
-        let (transport, log) = (self.transport.clone(), self.log.clone());
+        let transport = self.transport.clone();
+        let log = self.log.clone();
         let requests = requests.take_while(move |request| {
             std::future::ready(transport.diverged.admits(&log, request))
         });
         let requests = requests.take_until(self.ending.clone().cancelled_owned()).boxed();
-        let (responses, leader_contact) =
-            (self.raft.stream_append(requests), self.leader_contact.clone());
+        let responses = self.raft.stream_append(requests);
+        let leader_contact = self.leader_contact.clone();
         Box::pin(responses.map(move |response| {
             if !matches!(response, Err(_) | Ok(Err(AppendError::HigherVote(_)))) {
                 leader_contact.record();
@@ -172,7 +177,8 @@ impl Peer for Inner {
         if request.last_log_id < self.floor.map(convert::log_id) {
             return self.pre_vote(request);
         }
-        // openraft ignores the lease for a leadership transfer from the leader that this replica follows.
+        // openraft ignores the lease for a leadership transfer from the leader that this replica
+        // follows.
         request.leadership_transfer_from =
             ignores_lease.then(|| self.raft.server_metrics().borrow_watched().vote);
         Box::pin(async move { self.raft.vote(request).await.map_err(|e| e.to_string()) })
@@ -183,7 +189,8 @@ impl Peer for Inner {
         request: VoteRequest<Types>,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, String>> {
         Box::pin(async move {
-            let (theirs, floor) = (request.last_log_id, self.floor.map(convert::log_id));
+            let theirs = request.last_log_id;
+            let floor = self.floor.map(convert::log_id);
             let mut response = self.raft.pre_vote(request).await.map_err(|e| e.to_string())?;
             response.vote_granted &= theirs >= floor;
             response.last_log_id = response.last_log_id.max(floor);
@@ -195,8 +202,9 @@ impl Peer for Inner {
         self.raft.runtime_config().elect(may && self.config.ticks(self.id));
     }
 
-    /// openraft has no call by which a leader steps down without naming a successor. The leader therefore stops its
-    /// heartbeats and drops its leadership claim, and the others elect a new leader.
+    /// openraft has no call by which a leader steps down without naming a successor. The leader
+    /// therefore stops its heartbeats and drops its leadership claim, and the others elect a new
+    /// leader.
     fn allow_leading(&self, may: bool) {
         self.raft.runtime_config().heartbeat(may);
         let resigned = self.is_resigning.swap(!may, atomic::Ordering::Relaxed);
@@ -225,7 +233,8 @@ impl Peer for Inner {
                 return Ok(false);
             }
             self.leader_contact.record_transfer(request.from_leader().leader_id().term);
-            // openraft waits for the leader's last entry as long as its election timeout, which may be endless.
+            // openraft waits for the leader's last entry as long as its election timeout, which may
+            // be endless.
             let response = self.raft.handle_transfer_leader(request);
             let Ok(response) = tokio::time::timeout(self.config.lease(), response).await else {
                 return Ok(false);
@@ -273,9 +282,9 @@ impl Peer for Inner {
                 && vote.leader_id().node_id == self.me.0
                 && vote.leader_id().term == self.opened_in
             {
-                // This is a leader that has restarted. openraft has demoted its vote in memory only, and refuses a
-                // transfer while that differs from the saved vote. Voters that have lost the leader also accept an
-                // ordinary RequestVote.
+                // This is a leader that has restarted. openraft has demoted its vote in memory
+                // only, and refuses a transfer while that differs from the saved vote. Voters that
+                // have lost the leader also accept an ordinary RequestVote.
                 return self.raft.trigger().elect(false).await.map_err(|e| e.to_string());
             }
             let request = TransferLeaderRequest::new(vote, self.me.0, None);
@@ -385,17 +394,22 @@ impl Peer for Inner {
 }
 
 impl Inner {
-    /// Delays `requests` by the node's limit on moves, for as long as this replica is a learner. They end when the disk
-    /// is low, so that a move does not use up the reserve.
+    /// Delays `requests` by the node's limit on moves, for as long as this replica is a learner.
+    /// They end when the disk is low, so that a move does not use up the reserve.
     fn paced(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, AppendEntriesRequest<Types>> {
-        let (transport, raft, me) = (self.transport.clone(), self.raft.clone(), self.me);
-        let (log, floor, room) = (self.log.clone(), self.floor, self.room.clone());
+        let transport = self.transport.clone();
+        let raft = self.raft.clone();
+        let me = self.me;
+        let log = self.log.clone();
+        let floor = self.floor;
+        let room = self.room.clone();
         let admitted = requests.then(move |request| {
             let is_learner = !is_voter(&raft, me) || discard::is_below(&log, floor);
-            let (transport, bytes) = (transport.clone(), convert::command_bytes(&request));
+            let transport = transport.clone();
+            let bytes = convert::command_bytes(&request);
             let has_room = !is_learner || bytes == 0 || !room.is_low();
             async move {
                 if is_learner {

@@ -1,7 +1,9 @@
-//! What this node knows of its peers: which groups they claim to lead, and what `health` says of them.
+//! What this node knows of its peers: which groups they claim to lead, and what `health` says of
+//! them.
 //!
-//! Invariant: everything here expires. A peer's leadership claims are evidence only as of its newest pulse that renewed
-//! them, and not at all once its process is known to have died. Must not know openraft, nor how pulses travel.
+//! Invariant: everything here expires. A peer's leadership claims are evidence only as of its
+//! newest pulse that renewed them, and not at all once its process is known to have died. Must not
+//! know openraft, nor how pulses travel.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,8 +51,8 @@ struct PeerState {
     claims: BTreeSet<(GroupId, u64)>,
 }
 
-/// Whether a peer responds to pulses, and whether it renews its claims. When either changes, `takeover` examines every
-/// group.
+/// Whether a peer responds to pulses, and whether it renews its claims. When either changes,
+/// `takeover` examines every group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Health {
     pub(super) responds: bool,
@@ -62,8 +64,10 @@ impl Neighbours {
         let monitor = Arc::new(Monitor::new(limits, roster.now()));
         let shared = monitor.clone();
         let peers = PerPeer::new(roster, move |member| {
-            let (node, monitor) = (member.node, shared.clone());
-            let (known_since, returns) = (Instant::now(), watch::channel(()).0);
+            let node = member.node;
+            let monitor = shared.clone();
+            let known_since = Instant::now();
+            let returns = watch::channel(()).0;
             Some(PeerLiveness { node, monitor, known_since, state: Mutex::default(), returns })
         });
         Neighbours { roster: roster.clone(), peers, monitor }
@@ -113,8 +117,8 @@ impl Neighbours {
         self.responds(node) && self.get(node).is_some_and(|peer| !peer.contact(|it| it.gives_way))
     }
 
-    /// The average round trip to the farthest peer that responds, up to the time after which a peer counts as down.
-    /// Deadlines grow with it.
+    /// The average round trip to the farthest peer that responds, up to the time after which a peer
+    /// counts as down. Deadlines grow with it.
     #[doc(hidden)]
     pub fn round_trip(&self) -> Duration {
         let Thresholds { down, stalled, .. } = self.monitor.limits;
@@ -128,18 +132,21 @@ impl Neighbours {
     /// Whether data has just waited on a link that delivers little.
     #[doc(hidden)]
     pub fn has_narrow_link(&self) -> bool {
-        let (within, now) = (self.monitor.limits.stalled, Instant::now());
+        let within = self.monitor.limits.stalled;
+        let now = Instant::now();
         self.iter().any(|(_, peer)| peer.contact(|it| it.was_stuck(within, now)))
     }
 
-    /// Whether a peer's state is about to change: it is late but not down yet, or is heard but has not responded yet.
+    /// Whether a peer's state is about to change: it is late but not down yet, or is heard but has
+    /// not responded yet.
     #[doc(hidden)]
     pub fn is_changing(&self, node: NodeId) -> bool {
         self.responds(node) == (self.silence(node) > self.monitor.limits.late)
     }
 
-    /// Resolves when a call that begins now should be abandoned, because the peer has stopped responding, or
-    /// `must_lead` and cannot. A transfer that advances and a wait for a commit are no stalls.
+    /// Resolves when a call that begins now should be abandoned, because the peer has stopped
+    /// responding, or `must_lead` and cannot. A transfer that advances and a wait for a commit are
+    /// no stalls.
     #[doc(hidden)]
     pub async fn stalled(&self, node: NodeId, must_lead: bool) {
         let Thresholds { stalled, pulse, .. } = self.monitor.limits;
@@ -181,7 +188,8 @@ impl Neighbours {
         self.iter().any(|(_, peer)| !peer.has_responded(self.monitor.limits.stalled))
     }
 
-    /// Whether any peer has stopped renewing its claims for a while, which may mean that its disk is stalled.
+    /// Whether any peer has stopped renewing its claims for a while, which may mean that its disk
+    /// is stalled.
     pub fn is_one_unfit(&self) -> bool {
         self.iter().any(|(_, peer)| peer.is_unfit())
     }
@@ -192,15 +200,15 @@ impl Neighbours {
         until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
     }
 
-    /// Whether this node and the peers for which `counts` is true cover a majority of the zones. With one node per
-    /// zone, that is a quorum of every group that has no replica to move.
+    /// Whether this node and the peers for which `counts` is true cover a majority of the zones.
+    /// With one node per zone, that is a quorum of every group that has no replica to move.
     pub(super) fn are_majority(&self, counts: impl Fn(&PeerLiveness) -> bool) -> bool {
         let members = self.roster.now();
         members.has_most_zones(|it| it.node == members.me || self.get(it.node).is_some_and(&counts))
     }
 
-    /// The peer with the newest claim to lead `group`, among those that renew their claims. This node need not have a
-    /// replica of the group.
+    /// The peer with the newest claim to lead `group`, among those that renew their claims. This
+    /// node need not have a replica of the group.
     pub fn claimed_leader(&self, group: GroupId) -> Option<NodeId> {
         let claim = |(node, peer): (NodeId, &PeerLiveness)| {
             let state = peer.state.lock();
@@ -236,8 +244,8 @@ impl PeerLiveness {
         self.monitor.machine().contact(self.node).map(read).unwrap_or_default()
     }
 
-    /// Records a pulse from the peer, and calls `changed` for each group whose claim has changed. Returns the version
-    /// of the peer's claims that this node now has.
+    /// Records a pulse from the peer, and calls `changed` for each group whose claim has changed.
+    /// Returns the version of the peer's claims that this node now has.
     pub(super) fn record_pulse(&self, pulse: wire::Pulse, changed: impl Fn(GroupId)) -> u64 {
         let wire::Pulse { received_bytes: delivered, is_waiting, is_starved, .. } = pulse;
         self.observe(Sign::Pulse { delivered, is_waiting, is_starved });
@@ -264,15 +272,16 @@ impl PeerLiveness {
         state.drained_until =
             Instant::now().checked_add(Duration::from_millis(response.drained_ms));
         drop(state);
-        let (wire::AppendAnswer { reaches, gives_way, .. }, was_down) =
-            (response, !self.responds());
+        let wire::AppendAnswer { reaches, gives_way, .. } = response;
+        let was_down = !self.responds();
         self.observe(Sign::Response { round_trip, reaches, gives_way });
         if was_down {
             self.returns.send_replace(());
         }
     }
 
-    /// How long a read waits for the peer's sample. `None` if the peer is late, or runs an older release.
+    /// How long a read waits for the peer's sample. `None` if the peer is late, or runs an older
+    /// release.
     pub(super) fn patience_for_sample(&self) -> Option<Duration> {
         let Thresholds { pulse, late, .. } = self.monitor.limits;
         self.contact(|it| {
@@ -366,10 +375,8 @@ mod tests {
         assert_eq!(peer.record_pulse(pulse(5, Some(3), true), drop), 5);
         assert_eq!(peer.claim_renewed_at(GroupId(7), 3), Some(first));
         assert_eq!(peer.claim_renewed_at(GroupId(7), 2), None, "another term");
-        assert!(
-            all.has_replaced(GroupId(7), 3, NodeId(1))
-                && !all.has_replaced(GroupId(7), 3, NodeId(3))
-        );
+        assert!(all.has_replaced(GroupId(7), 3, NodeId(1)));
+        assert!(!all.has_replaced(GroupId(7), 3, NodeId(3)));
 
         tokio::time::sleep(2 * TIMEOUT).await;
         assert_eq!(peer.record_pulse(pulse(6, None, true), drop), 5, "it has other claims by now");
@@ -398,8 +405,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_call_stalls_only_two_seconds_after_its_peer_stops_responding_or_renewing() {
         for (responses, renewals) in [(1, 1), (300, 900), (900, 300), (300, 0)] {
-            let (all, begun) =
-                (Neighbours::new(&Roster::of(2), Thresholds::usual()), Instant::now());
+            let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
+            let begun = Instant::now();
             let peer = all.get(PEER).expect("is known");
             let pulses = async {
                 for count in 0..900 {

@@ -1,10 +1,10 @@
-//! One pipelined gRPC stream to one peer, shared by all groups: four such streams carry entries; three more, on a
-//! connection of their own, the heartbeats, the pulses and the votes.
+//! One pipelined gRPC stream to one peer, shared by all groups: four such streams carry entries;
+//! three more, on a connection of their own, the heartbeats, the pulses and the votes.
 //!
-//! Owns the connection and the sessions on it. Invariants: the responses of a session arrive in order; a session has at
-//! most `IN_FLIGHT_MAX` requests in flight, so a slow group never blocks the others; when the connection breaks,
-//! every session on it ends with an error. An absent peer costs one connection attempt per `RETRY_AFTER`, however
-//! many groups ask. Must not know openraft.
+//! Owns the connection and the sessions on it. Invariants: the responses of a session arrive in
+//! order; a session has at most `IN_FLIGHT_MAX` requests in flight, so a slow group never blocks
+//! the others; when the connection breaks, every session on it ends with an error. An absent peer
+//! costs one connection attempt per `RETRY_AFTER`, however many groups ask. Must not know openraft.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -79,7 +79,8 @@ pub(super) struct Connection {
 #[allow(clippy::large_enum_variant, reason = "nearly every reply is a response")]
 pub(super) enum Reply {
     Response(wire::AppendAnswer),
-    /// The follower has gained a reader since its last response. At most one of these follows each response.
+    /// The follower has gained a reader since its last response. At most one of these follows each
+    /// response.
     AwaitsCommit,
 }
 
@@ -127,7 +128,8 @@ impl PeerStream {
         Ok(Session { id, group, connection, responses })
     }
 
-    /// Sends one request in a session of its own, and waits for the response. Dropping the future ends the session.
+    /// Sends one request in a session of its own, and waits for the response. Dropping the future
+    /// ends the session.
     pub(super) async fn ask(
         &self,
         frame: wire::ReplicateFrame,
@@ -188,8 +190,10 @@ impl PeerStream {
         let mut incoming = opened.map_err(|status| status.to_string())?.into_inner();
         let sessions = Mutex::new(Some(HashMap::new()));
         let connection = Arc::new(Connection { frames, sessions });
-        let (reader, peer) = (Arc::downgrade(&connection), self.peer);
-        let (room, copies) = (self.room.clone(), self.copies.clone());
+        let reader = Arc::downgrade(&connection);
+        let peer = self.peer;
+        let room = self.room.clone();
+        let copies = self.copies.clone();
         self.tasks.spawn(Kind::PeerStream, async move {
             while let Some(response) = incoming.next().await {
                 let Some(connection) = reader.upgrade() else { return };
@@ -215,7 +219,8 @@ impl PeerStream {
             if let Some(connection) = reader.upgrade() {
                 *connection.sessions.lock() = None;
             }
-            // Dropping `incoming` ends the call, which closes `frames`: the next session opens a new one.
+            // Dropping `incoming` ends the call, which closes `frames`: the next session opens a
+            // new one.
         });
         Ok(connection)
     }
@@ -227,8 +232,8 @@ impl Connection {
         self.frames.reserve().await.ok()
     }
 
-    /// Gives a response to its session. A session has room for all responses that it may wait for; one without room is
-    /// broken or dropped, and is removed.
+    /// Gives a response to its session. A session has room for all responses that it may wait for;
+    /// one without room is broken or dropped, and is removed.
     fn deliver(&self, response: wire::ReplicateAnswer) {
         let mut sessions = self.sessions.lock();
         let Some(sessions) = &mut *sessions else { return };

@@ -1,7 +1,8 @@
-//! Splits a message with a checkpoint into pieces and joins them again, so that no limit on gRPC messages applies to the
-//! state of a group.
+//! Splits a message with a checkpoint into pieces and joins them again, so that no limit on gRPC
+//! messages applies to the state of a group.
 //!
-//! Invariant: a joined message has exactly the length that its first piece announced. Must not know what is in a state.
+//! Invariant: a joined message has exactly the length that its first piece announced. Must not know
+//! what is in a state.
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
@@ -9,7 +10,8 @@ use tonic::Status;
 use tristream_log::PAYLOAD_BYTES_MAX;
 use tristream_proto::wire::{GroupCheckpoint, GroupSnapshot};
 
-/// The size of a piece. Entries of other groups share the connection, and wait for one piece at most.
+/// The size of a piece. Entries of other groups share the connection, and wait for one piece at
+/// most.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 
 /// A message with a state.
@@ -65,7 +67,8 @@ pub(super) async fn join<M: Carrier>(
     if whole.len() > length {
         return Err(Status::invalid_argument("the checkpoint is longer than was announced"));
     }
-    (*state, *announced) = (whole.freeze(), 0);
+    *state = whole.freeze();
+    *announced = 0;
     Ok(first)
 }
 

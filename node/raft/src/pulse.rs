@@ -1,9 +1,11 @@
-//! Pulses: the liveness messages that a node sends to each peer, instead of heartbeats for every shard's group.
+//! Pulses: the liveness messages that a node sends to each peer, instead of heartbeats for every
+//! shard's group.
 //!
-//! Owns this node's *leadership claims*: the groups that it leads, with their terms. A pulse carries them until the
-//! peer has them, and then only their version. A pulse that *renews* the claims (`vouches` on the wire) acts as a
-//! heartbeat of each claimed group. Invariant: a node renews its claims only while a majority responds to its pulses
-//! and its disk completes writes. Must not know openraft, nor what a peer concludes (`peer_liveness`).
+//! Owns this node's *leadership claims*: the groups that it leads, with their terms. A pulse
+//! carries them until the peer has them, and then only their version. A pulse that *renews* the
+//! claims (`vouches` on the wire) acts as a heartbeat of each claimed group. Invariant: a node
+//! renews its claims only while a majority responds to its pulses and its disk completes writes.
+//! Must not know openraft, nor what a peer concludes (`peer_liveness`).
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -23,12 +25,12 @@ use super::Config;
 use super::groups::Groups;
 use super::network::Transport;
 
-/// How many consecutive connections a peer's port must refuse before its process counts as dead, and the pause between
-/// two attempts.
+/// How many consecutive connections a peer's port must refuse before its process counts as dead,
+/// and the pause between two attempts.
 const REFUSALS: usize = 3;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(15);
-/// How many connections the port may accept before that, because the kernel closes the sockets of a dead process one by
-/// one.
+/// How many connections the port may accept before that, because the kernel closes the sockets of a
+/// dead process one by one.
 const ACCEPTS: usize = 3;
 
 /// The groups that this node leads and intends to keep leading.
@@ -40,7 +42,8 @@ struct Versioned {
 }
 
 impl Claims {
-    /// Versions start at a random `incarnation`, so that a peer does not confuse them with those of an earlier process.
+    /// Versions start at a random `incarnation`, so that a peer does not confuse them with those of
+    /// an earlier process.
     pub(super) fn new(incarnation: u64) -> Claims {
         Claims(Mutex::new(Versioned { version: incarnation, terms: BTreeMap::new() }))
     }
@@ -90,13 +93,14 @@ pub(super) async fn send_to_all(transport: Arc<Transport>, log: Log, config: Con
     }
 }
 
-/// Sends pulses to one peer. A pulse does not wait for the response to the previous one, because the round trip may be
-/// long.
+/// Sends pulses to one peer. A pulse does not wait for the response to the previous one, because
+/// the round trip may be long.
 async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tasks: &Tasks) {
     let liveness = &transport.liveness;
     let Some(peer) = liveness.get(to) else { return };
     let mut due = pin!(sleep_until(Instant::now()));
-    let (mut asked, mut known) = (FuturesUnordered::new(), None);
+    let mut asked = FuturesUnordered::new();
+    let mut known = None;
     loop {
         tokio::select! {
             () = &mut due => {
@@ -111,7 +115,8 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
                     is_starved,
                     ..transport.claims.pulse(known, renews_claims)
                 };
-                let (sent, response) = (Instant::now(), timeout(config.lease(), transport.pulse(to, pulse)));
+                let sent = Instant::now();
+                let response = timeout(config.lease(), transport.pulse(to, pulse));
                 asked.push(async move { (sent, response.await.ok().and_then(Result::ok)) });
             }
             Some((sent, response)) = asked.next() => {
@@ -125,8 +130,8 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
     }
 }
 
-/// Checks whether the process of `node` has died, after one of its streams broke. If so, its port refuses connections,
-/// and failover need not wait for its pulses to time out.
+/// Checks whether the process of `node` has died, after one of its streams broke. If so, its port
+/// refuses connections, and failover need not wait for its pulses to time out.
 pub(super) async fn check_for_death(groups: &Groups, node: NodeId) {
     let Some(peer) = groups.neighbours().get(node) else { return };
     if !keeps_refusing(|| groups.peers().refuses_connections(node)).await {
@@ -141,7 +146,8 @@ pub(super) async fn check_for_death(groups: &Groups, node: NodeId) {
 
 /// Whether a port refuses several connections in a row, now or very soon.
 async fn keeps_refusing<F: Future<Output = bool>>(refuses: impl Fn() -> F) -> bool {
-    let (mut refusals, mut accepts) = (0, 0);
+    let mut refusals = 0;
+    let mut accepts = 0;
     loop {
         (refusals, accepts) =
             if refuses().await { (refusals + 1, accepts) } else { (0, accepts + 1) };
@@ -167,7 +173,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_death_is_noticed_also_if_the_port_closes_after_the_stream() {
-        assert!(is_dead("xxx").await && is_dead(".xxx").await && is_dead("...xxx").await);
-        assert!(!is_dead("....").await && !is_dead("xx.xx.x..").await);
+        assert!(is_dead("xxx").await);
+        assert!(is_dead(".xxx").await);
+        assert!(is_dead("...xxx").await);
+        assert!(!is_dead("....").await);
+        assert!(!is_dead("xx.xx.x..").await);
     }
 }

@@ -1,7 +1,7 @@
 //! The definition of a quorum, for every decision that this layer makes outside openraft. Pure.
 //!
-//! Invariant: a quorum is a majority of every voter set, of which a joint membership has two. Learners never count.
-//! Must not know what is being decided.
+//! Invariant: a quorum is a majority of every voter set, of which a joint membership has two.
+//! Learners never count. Must not know what is being decided.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn a_learner_does_not_count() {
         let voters = voters(&[&[1, 2, 3]], &[4]);
-        assert!(is_quorum(&voters, &[1, 2]) && !is_quorum(&voters, &[1, 4]));
+        assert!(is_quorum(&voters, &[1, 2]));
+        assert!(!is_quorum(&voters, &[1, 4]));
         assert!(!is_quorum(&Voters::default(), &[1, 2, 3]));
     }
 
@@ -69,7 +70,8 @@ mod tests {
         let joint = voters(&[&[1, 2, 3], &[1, 2, 4]], &[]);
         assert!(is_quorum(&joint, &[1, 2]), "two of four, with the old and the new node down");
         assert!(is_quorum(&joint, &[1, 3, 4]));
-        assert!(!is_quorum(&joint, &[1, 3]) && !is_quorum(&joint, &[1, 4]));
+        assert!(!is_quorum(&joint, &[1, 3]));
+        assert!(!is_quorum(&joint, &[1, 4]));
         assert_eq!(joint.reached(|node| [0, 9, 2, 8, 5][node.0 as usize]), Some(5));
     }
 }

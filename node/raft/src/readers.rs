@@ -1,9 +1,9 @@
 //! Whether anybody on this node needs a group's replica to learn of commits at once.
 //!
-//! Telling a follower that an entry is committed costs almost as much as sending it the entry. A follower without
-//! readers therefore lets its leader delay that commit notice, which the next entry usually replaces
-//! (`network/pipeline`). Invariant: this only delays applying, by at most one pulse; no acknowledgment and no read
-//! barrier depends on it. Must not know who reads.
+//! Telling a follower that an entry is committed costs almost as much as sending it the entry. A
+//! follower without readers therefore lets its leader delay that commit notice, which the next
+//! entry usually replaces (`network/pipeline`). Invariant: this only delays applying, by at most
+//! one pulse; no acknowledgment and no read barrier depends on it. Must not know who reads.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -33,7 +33,8 @@ struct State {
 /// While this lives, the replica learns of commits at once.
 pub struct Reader {
     readers: Readers,
-    /// Whether nobody had been reading, so that the replica may not have applied an entry that was committed before.
+    /// Whether nobody had been reading, so that the replica may not have applied an entry that was
+    /// committed before.
     pub is_first: bool,
 }
 
@@ -51,7 +52,8 @@ impl Readers {
 
     pub(super) fn join(&self) -> Reader {
         let mut state = self.0.lock();
-        let (is_first, session) = (!state.has_any(), state.session.take());
+        let is_first = !state.has_any();
+        let session = state.session.take();
         state.present += 1;
         drop(state);
         session.into_iter().for_each(Waker::wake);

@@ -1,12 +1,14 @@
-//! Rebuilds a group offline: applies the log of a lost cluster to a machine, and writes it as the log of a new one.
+//! Rebuilds a group offline: applies the log of a lost cluster to a machine, and writes it as the
+//! log of a new one.
 //!
 //! ```text
 //!  old checkpoint | old entries, with their ids | blank | closing commands | membership of the new voters
 //! ```
 //!
-//! Invariant: the last entry is the only membership. Old ones become blank entries, so learners and joint memberships
-//! leave no trace, and a replica that is being filled cannot start an election before it has the whole log. That is
-//! why all of it counts as committed. Must not know where the old log comes from, or what a command means.
+//! Invariant: the last entry is the only membership. Old ones become blank entries, so learners and
+//! joint memberships leave no trace, and a replica that is being filled cannot start an election
+//! before it has the whole log. That is why all of it counts as committed. Must not know where the
+//! old log comes from, or what a command means.
 
 use std::io;
 
@@ -106,8 +108,8 @@ impl<M: Machine> Rebuild<M> {
                     this.append(vec![blank(id)]).await?;
                 }
             }
-            // The log is later purged up to a checkpoint, so expired records can be removed only if there are
-            // checkpoints among them.
+            // The log is later purged up to a checkpoint, so expired records can be removed only if
+            // there are checkpoints among them.
             if this.bytes_since_checkpoint >= this.machine.checkpoint_every_bytes() {
                 this.checkpoint(&RaftMembership::default()).await?;
             }
@@ -117,13 +119,15 @@ impl<M: Machine> Rebuild<M> {
 
     /// Ends the log with `commands` and the membership of `voters`, in a term of their own.
     pub async fn finish(&mut self, commands: Vec<Bytes>, voters: [NodeId; 3]) -> io::Result<()> {
-        let (term, first) = (self.last.map_or(0, |last| last.term) + 1, self.next());
+        let term = self.last.map_or(0, |last| last.term) + 1;
+        let first = self.next();
         let id = |offset: usize| EntryId { term, node: voters[0], index: first + offset as u64 };
         let mut entries = vec![blank(id(0))];
         entries.extend((1..).zip(commands).map(|(at, bytes)| command::<M>(id(at), bytes)));
         let last = id(entries.len());
         let members = Membership::new_with_defaults(vec![voters.map(|node| node.0).into()], []);
-        let (log_id, payload) = (convert::log_id(last), EntryPayload::Membership(members.clone()));
+        let log_id = convert::log_id(last);
+        let payload = EntryPayload::Membership(members.clone());
         entries.push(convert::to_log(RaftEntry::new(log_id, payload)));
         self.append(entries).await?;
         self.checkpoint(&RaftMembership::new(Some(log_id), members)).await?;

@@ -1,15 +1,16 @@
 //! Repairs damaged log entries: fetches them from the replicas that hold them.
 //!
-//! Owns the requests to peers, and the responses to theirs. Invariant: an entry is written back only if it matches the
-//! id and the checksum that this node's log has of it, so an outdated peer does no harm. Must not know what is in an
-//! entry, nor who waits for it (`repairing_log`).
+//! Owns the requests to peers, and the responses to theirs. Invariant: an entry is written back
+//! only if it matches the id and the checksum that this node's log has of it, so an outdated peer
+//! does no harm. Must not know what is in an entry, nor who waits for it (`repairing_log`).
 //!
 //! A replica that has damaged entries of a group
 //! - does not start an election: it could not send these entries to the others;
-//! - stays leader if they are committed: a majority holds them, and the other replicas may be damaged too;
+//! - stays leader if they are committed: a majority holds them, and the other replicas may be
+//!   damaged too;
 //! - gives up leadership if one of them may be uncommitted: no other replica may hold it;
-//! - gives up leadership, too, if a follower may still need an entry that one peer has purged and no peer that responds
-//!   holds: the peer that has purged it can lead without it.
+//! - gives up leadership, too, if a follower may still need an entry that one peer has purged and
+//!   no peer that responds holds: the peer that has purged it can lead without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -66,8 +67,8 @@ pub(super) type Indexes = BTreeMap<GroupId, Vec<u64>>;
 pub(super) struct Outcome {
     /// How many entries were repaired.
     pub(super) repaired: usize,
-    /// The entries that a peer has purged, if no peer could supply any. (A peer that lags never had them, or has others
-    /// in their place.)
+    /// The entries that a peer has purged, if no peer could supply any. (A peer that lags never had
+    /// them, or has others in their place.)
     purged: Vec<u64>,
 }
 
@@ -89,7 +90,8 @@ impl Repair {
         others
     }
 
-    /// Asks the peers in turn for these entries of `group`, until all are repaired or all peers were asked.
+    /// Asks the peers in turn for these entries of `group`, until all are repaired or all peers
+    /// were asked.
     #[boxed]
     pub(super) async fn fetch(&self, group: GroupId, mut indexes: Vec<u64>) -> Outcome {
         indexes.truncate(ENTRIES_MAX);
@@ -110,8 +112,9 @@ impl Repair {
         Outcome { repaired, purged }
     }
 
-    /// Like `fetch`. In addition, if a peer's response proves that a damaged entry was never committed, removes it from
-    /// the log, with all entries after it. Returns whether anything changed.
+    /// Like `fetch`. In addition, if a peer's response proves that a damaged entry was never
+    /// committed, removes it from the log, with all entries after it. Returns whether anything
+    /// changed.
     ///
     /// Only for a group that is not open: consensus must not be using the log.
     #[boxed]
@@ -121,7 +124,8 @@ impl Repair {
         mut indexes: Vec<u64>,
     ) -> io::Result<bool> {
         indexes.truncate(ENTRIES_MAX);
-        let (log, asked) = (self.log.group(group), indexes.len());
+        let log = self.log.group(group);
+        let asked = indexes.len();
         for peer in self.others() {
             let Some(fetched) = self.ask(group, peer, &indexes).await else { continue };
             self.write_back(group, peer, fetched.entries, &mut indexes).await;
@@ -147,7 +151,8 @@ impl Repair {
         Ok(indexes.len() < asked)
     }
 
-    /// Restarts the group's log from a peer's checkpoint that covers `index`. Returns whether a peer had one.
+    /// Restarts the group's log from a peer's checkpoint that covers `index`. Returns whether a
+    /// peer had one.
     ///
     /// Only for a group that is not open: consensus must not be using the log.
     #[boxed]
@@ -180,7 +185,8 @@ impl Repair {
         Ok(false)
     }
 
-    /// Rebuilds the checkpoint at the group's purge point from a peer's log. Returns whether a peer had the entries.
+    /// Rebuilds the checkpoint at the group's purge point from a peer's log. Returns whether a peer
+    /// had the entries.
     ///
     /// Only for a group that is not open: consensus must not be using the log.
     #[boxed]
@@ -236,8 +242,8 @@ impl Repair {
         }
     }
 
-    /// Sets which groups may start an election here, and which may stay leader. Returns those that may not stay
-    /// leader.
+    /// Sets which groups may start an election here, and which may stay leader. Returns those that
+    /// may not stay leader.
     fn restrict_leadership(
         &self,
         here: &Groups,
@@ -272,22 +278,24 @@ impl Repair {
     }
 }
 
-/// Whether a peer's log proves that the entry `here` was never committed and never will be. The peer has the entry
-/// `there` at the same index, and knows that `committed` is committed.
+/// Whether a peer's log proves that the entry `here` was never committed and never will be. The
+/// peer has the entry `there` at the same index, and knows that `committed` is committed.
 ///
-/// Up to `committed`, the peer's entries are the committed ones, so another entry at the same index proves it. After
-/// `committed`, it is proven if an earlier leader made `here` than made `committed`: a leader's log has all committed
-/// entries when it is elected, and its own entries come after them (Ongaro, Consensus: Bridging Theory and Practice,
-/// 2014, section 3.6.3).
+/// Up to `committed`, the peer's entries are the committed ones, so another entry at the same index
+/// proves it. After `committed`, it is proven if an earlier leader made `here` than made
+/// `committed`: a leader's log has all committed entries when it is elected, and its own entries
+/// come after them (Ongaro, Consensus: Bridging Theory and Practice, 2014, section 3.6.3).
 fn was_never_committed(here: EntryId, there: Option<EntryId>, committed: Option<EntryId>) -> bool {
     let Some(committed) = committed else { return false };
-    match here.index <= committed.index {
-        true => there.is_some_and(|there| there != here),
-        false => (here.term, here.node) < (committed.term, committed.node),
+    if here.index <= committed.index {
+        there.is_some_and(|there| there != here)
+    } else {
+        (here.term, here.node) < (committed.term, committed.node)
     }
 }
 
-/// Repairs damaged entries in the background, until `groups` returns `None`: the node has closed its groups.
+/// Repairs damaged entries in the background, until `groups` returns `None`: the node has closed
+/// its groups.
 pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
     // The damaged entries that a peer has purged.
     let mut purged = Indexes::new();
@@ -296,8 +304,8 @@ pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> 
         tasks.tick(INTERVAL).await;
         let damaged = repair.damaged();
         let Some(here) = groups() else { return };
-        // Skip the pass over all groups. Only groups with timers need it, because they may have been damaged when they
-        // opened.
+        // Skip the pass over all groups. Only groups with timers need it, because they may have
+        // been damaged when they opened.
         if !std::mem::replace(&mut restricts, !damaged.is_empty())
             && damaged.is_empty()
             && here.config().knows_pulses
@@ -338,8 +346,8 @@ fn is_needed(status: &Status, index: u64) -> bool {
     status.leader.is_some() && status.matched.iter().any(|(_, matched)| *matched < Some(index))
 }
 
-/// The entries to ask for next, as many as one call takes. Each round asks for others, because no peer may hold the
-/// first ones.
+/// The entries to ask for next, as many as one call takes. Each round asks for others, because no
+/// peer may hold the first ones.
 fn next_to_ask(mut indexes: Vec<u64>, round: usize) -> Vec<u64> {
     let begin = round.wrapping_mul(ENTRIES_MAX) % indexes.len().max(1);
     indexes.rotate_left(begin);
@@ -347,8 +355,8 @@ fn next_to_ask(mut indexes: Vec<u64>, round: usize) -> Vec<u64> {
     indexes
 }
 
-/// Responds to a peer's request for entries: those that are intact here, up to about the size of one replication request,
-/// and the newest that is known to be committed.
+/// Responds to a peer's request for entries: those that are intact here, up to about the size of
+/// one replication request, and the newest that is known to be committed.
 pub(super) async fn serve(log: &GroupLog, indexes: &[u64]) -> wire::GroupEntries {
     let state = log.state();
     // Read before the entries: entries up to here cannot change while they are read.

@@ -1,10 +1,11 @@
-//! `RepairingLog`: one group's log, whose reads wait for the repair of damaged entries. Without it, a failed read would
-//! make openraft stop the group.
+//! `RepairingLog`: one group's log, whose reads wait for the repair of damaged entries. Without it,
+//! a failed read would make openraft stop the group.
 //!
-//! Owns how long each reader waits, and what happens to damage before the group opens. Invariants: a damaged entry is
-//! dropped only if a peer's log proves that it was never committed, and only before consensus starts. If the peers have
-//! purged a damaged entry, then, again only before consensus starts, the group restarts from a peer's checkpoint
-//! (`checkpoint_recovery`). Must not know how peers are asked (`repair`), nor what is in an entry.
+//! Owns how long each reader waits, and what happens to damage before the group opens. Invariants:
+//! a damaged entry is dropped only if a peer's log proves that it was never committed, and only
+//! before consensus starts. If the peers have purged a damaged entry, then, again only before
+//! consensus starts, the group restarts from a peer's checkpoint (`checkpoint_recovery`). Must not
+//! know how peers are asked (`repair`), nor what is in an entry.
 
 use std::io;
 use std::ops::Range;
@@ -26,11 +27,11 @@ use super::repair::{ENTRIES_MAX, Repair};
 /// The pause between two attempts of one read.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long consensus waits for a damaged entry. A failed read stops the group on this node, and a node that
-/// restarts with damage may be the first one to be back.
+/// How long consensus waits for a damaged entry. A failed read stops the group on this node, and a
+/// node that restarts with damage may be the first one to be back.
 const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long the opening of a shard's group waits. Other groups wait for their turn meanwhile, and a failed opening is
-/// repeated.
+/// How long the opening of a shard's group waits. Other groups wait for their turn meanwhile, and a
+/// failed opening is repeated.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a consumer's read waits. The consumer can ask again.
 pub(super) const READER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,7 +53,8 @@ impl RepairingLog {
         repair: Arc<Repair>,
         closing: CancellationToken,
     ) -> RepairingLog {
-        let (log, is_open) = (repair.log.group(group), Arc::default());
+        let log = repair.log.group(group);
+        let is_open = Arc::default();
         RepairingLog { log, group, repair, closing, is_open }
     }
 
@@ -69,8 +71,9 @@ impl RepairingLog {
         &self.log
     }
 
-    /// Records that the group is open: from now on only consensus may change the log, and a read that waits does not
-    /// delay the opening of other groups. Must be called before a peer can reach the group.
+    /// Records that the group is open: from now on only consensus may change the log, and a read
+    /// that waits does not delay the opening of other groups. Must be called before a peer can
+    /// reach the group.
     pub(super) fn set_open(&self) {
         self.is_open.store(true, Ordering::Relaxed);
     }
@@ -85,14 +88,16 @@ impl RepairingLog {
     }
 
     fn consensus_timeout(&self) -> Duration {
-        // No other group waits while the metadata group opens, and the node can do nothing without it.
+        // No other group waits while the metadata group opens, and the node can do nothing without
+        // it.
         let waits_alone = self.is_open.load(Ordering::Relaxed) || self.group.is_meta();
         if waits_alone { CONSENSUS_TIMEOUT } else { OPEN_TIMEOUT }
     }
 
-    /// Reads all entries that may be uncommitted. Repairs damaged ones, or drops them if they were never committed:
-    /// in that case no peer may hold them, and no leader can replace them before the group is open here. If the peers
-    /// have purged them, restarts the log from a peer's checkpoint. Must be called before consensus starts.
+    /// Reads all entries that may be uncommitted. Repairs damaged ones, or drops them if they were
+    /// never committed: in that case no peer may hold them, and no leader can replace them before
+    /// the group is open here. If the peers have purged them, restarts the log from a peer's
+    /// checkpoint. Must be called before consensus starts.
     ///
     /// Reads the whole log of the metadata group, because the node stops if that group cannot open.
     pub(super) async fn repair_uncommitted(&self) -> io::Result<()> {
@@ -127,7 +132,8 @@ impl RepairingLog {
         }
     }
 
-    /// Reads from `next` to the end of the log. Fails at a damaged entry; `next` is then an entry at or before it.
+    /// Reads from `next` to the end of the log. Fails at a damaged entry; `next` is then an entry
+    /// at or before it.
     async fn read_on(&self, next: &mut u64) -> io::Result<()> {
         loop {
             let purged = self.log.state().purged;
@@ -138,9 +144,9 @@ impl RepairingLog {
         }
     }
 
-    /// Restarts the log from a peer's checkpoint, or from one that is rebuilt from a peer's log, because this log is
-    /// purged and none of its checkpoints can be read. Returns `lost` if no peer can help in time. Must be called before
-    /// consensus starts.
+    /// Restarts the log from a peer's checkpoint, or from one that is rebuilt from a peer's log,
+    /// because this log is purged and none of its checkpoints can be read. Returns `lost` if no
+    /// peer can help in time. Must be called before consensus starts.
     pub(super) async fn replace_checkpoint(
         &self,
         lost: io::Error,
@@ -169,11 +175,12 @@ impl RepairingLog {
         }
     }
 
-    /// `GroupLog::read`, which first repairs damaged entries, if that takes no longer than `timeout`.
+    /// `GroupLog::read`, which first repairs damaged entries, if that takes no longer than
+    /// `timeout`.
     ///
-    /// If the group is not open yet and the peers have purged a damaged entry, the log restarts from a peer's
-    /// checkpoint. This read fails nevertheless, and the opening with it, because the log is another one now. The
-    /// next opening reads the new log.
+    /// If the group is not open yet and the peers have purged a damaged entry, the log restarts
+    /// from a peer's checkpoint. This read fails nevertheless, and the opening with it, because the
+    /// log is another one now. The next opening reads the new log.
     pub(super) async fn read(
         &self,
         range: Range<u64>,

@@ -1,7 +1,8 @@
-//! The runtime on which openraft runs: tokio, with cheaper channels (docs/internals/decisions/011-the-cost-of-an-entry.md).
+//! The runtime on which openraft runs: tokio, with cheaper channels
+//! (docs/internals/decisions/011-the-cost-of-an-entry.md).
 //!
-//! One entry uses openraft's channels several hundred times. Invariant: they behave as tokio's do, which openraft's own
-//! test suite for runtimes checks. Must not know what a group is.
+//! One entry uses openraft's channels several hundred times. Invariant: they behave as tokio's do,
+//! which openraft's own test suite for runtimes checks. Must not know what a group is.
 
 pub(super) mod queue;
 mod watch;
@@ -70,7 +71,10 @@ impl AsyncRuntime for Runtime {
         C: Future + Send,
         D: Future + Send,
     {
-        let (mut a, mut b, mut c, mut d) = (pin!(a), pin!(b), pin!(c), pin!(d));
+        let mut a = pin!(a);
+        let mut b = pin!(b);
+        let mut c = pin!(c);
+        let mut d = pin!(d);
         poll_fn(|cx| {
             if let Poll::Ready(value) = a.as_mut().poll(cx) {
                 Poll::Ready(Select4::First(value))

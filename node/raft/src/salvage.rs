@@ -1,12 +1,14 @@
-//! Gives a group that has lost its majority new voters, in the logs of its survivors. No survivor may run consensus.
+//! Gives a group that has lost its majority new voters, in the logs of its survivors. No survivor
+//! may run consensus.
 //!
 //! ```text
 //!  source:  its old entries | blank | closing commands | membership of the new voters
 //!  others:  a floor at that membership (`discard`)
 //! ```
 //!
-//! Invariant: only a replica with the source's whole log can be elected, although the others pass through old memberships
-//! while they copy it. Every write may be repeated after a crash. Must not know what a command means.
+//! Invariant: only a replica with the source's whole log can be elected, although the others pass
+//! through old memberships while they copy it. Every write may be repeated after a crash. Must not
+//! know what a command means.
 
 use std::io;
 
@@ -22,7 +24,8 @@ use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use super::types::{RaftEntry, RaftMembership, RaftVote};
 use super::{Machine, Voters, convert, discard};
 
-/// The term, leader and index of an entry. Of two logs, the one with the greater last id is more up to date.
+/// The term, leader and index of an entry. Of two logs, the one with the greater last id is more up
+/// to date.
 type Id = (u64, NodeId, u64);
 
 /// What one survivor has of a group.
@@ -43,28 +46,33 @@ pub struct Remains {
     pub is_damaged: bool,
 }
 
-/// Applies a log to a `new` machine, from the newest checkpoint that `is_usable` up to the first command that
-/// `is_unusable`.
+/// Applies a log to a `new` machine, from the newest checkpoint that `is_usable` up to the first
+/// command that `is_unusable`.
 pub async fn examine<M: Machine>(
     log: &GroupLog,
     new: impl Fn() -> io::Result<M>,
     is_usable: impl Fn(&M) -> bool,
     is_unusable: impl Fn(&Bytes) -> bool,
 ) -> io::Result<(Remains, M)> {
-    let (mut machine, mut usable, mut voters) = (new()?, None, Voters::default());
+    let mut machine = new()?;
+    let mut usable = None;
+    let mut voters = Voters::default();
     for at in log.checkpoints().into_iter().rev() {
         // The log forgets a damaged checkpoint, so the next attempt takes an older one.
         let Some(bytes) = log.read_checkpoint(at).await? else { continue };
-        let ((membership, state), mut restored) = (convert::decode_checkpoint(bytes)?, new()?);
+        let (membership, state) = convert::decode_checkpoint(bytes)?;
+        let mut restored = new()?;
         restored.restore(state).map_err(convert::bad)?;
         if is_usable(&restored) {
-            (machine, usable, voters) =
-                (restored, Some(at.index), Voters::of(membership.membership()));
+            machine = restored;
+            usable = Some(at.index);
+            voters = Voters::of(membership.membership());
             break;
         }
     }
     let state = log.state();
-    let (mut next, end) = (usable.map_or(0, |at| at + 1), state.last.map_or(0, |it| it.index + 1));
+    let mut next = usable.map_or(0, |at| at + 1);
+    let end = state.last.map_or(0, |it| it.index + 1);
     let mut is_cut = false;
     while next < end {
         let entries = match log.read(next..end, REPLICATION_BYTES_TARGET).await {
@@ -114,7 +122,8 @@ pub struct Refounding {
 }
 
 impl Refounding {
-    /// The log of `source` up to the index `kept` continues with `voters`, in a `term` above that of every survivor.
+    /// The log of `source` up to the index `kept` continues with `voters`, in a `term` above that
+    /// of every survivor.
     pub fn new(term: u64, source: NodeId, kept: Option<u64>, voters: Vec<NodeId>) -> Refounding {
         Refounding { term, source, kept, voters, commands: Vec::new(), state: None }
     }
@@ -124,7 +133,8 @@ impl Refounding {
         self.commands.push((M::stamp_ms(command), command.to_vec()));
     }
 
-    /// Replaces the log of the source by `machine`, which has applied the entry `kept`. No command may be added afterward.
+    /// Replaces the log of the source by `machine`, which has applied the entry `kept`. No command
+    /// may be added afterward.
     pub fn begin_with<M: Machine>(&mut self, mut machine: M) -> io::Result<()> {
         for (at, (_, command)) in self.commands.iter().enumerate() {
             machine.apply(self.id(at + 1), &command.clone().into()).map_err(convert::bad)?;
@@ -182,7 +192,8 @@ impl Refounding {
         }
         let mut entries = vec![super::rebuild::blank(self.id(0))];
         for (stamp_ms, payload) in self.commands.iter().cloned() {
-            let (id, payload) = (self.id(entries.len()), payload.into());
+            let id = self.id(entries.len());
+            let payload = payload.into();
             entries.push(Entry { id, kind: EntryKind::Command, stamp_ms, payload });
         }
         let membership = EntryPayload::Membership(self.membership(&[]));
@@ -192,7 +203,8 @@ impl Refounding {
         log.settle().await
     }
 
-    /// Replaces the whole log by `state`, a checkpoint as of [`Refounding::last`]. For a group that needs no old entries.
+    /// Replaces the whole log by `state`, a checkpoint as of [`Refounding::last`]. For a group that
+    /// needs no old entries.
     #[boxed]
     pub async fn replace(
         &self,

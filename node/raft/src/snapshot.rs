@@ -1,9 +1,10 @@
-//! Snapshots: chooses the checkpoint that a leader sends to a replica that lags too far, and up to which a log is
-//! purged.
+//! Snapshots: chooses the checkpoint that a leader sends to a replica that lags too far, and up to
+//! which a log is purged.
 //!
-//! Owns nothing: the log stores the checkpoints. Invariant: a snapshot is a checkpoint at or below the trim point, or
-//! the one at the purge point, so a replica that installs it misses no retained entry. (After a snapshot of the
-//! newest state it would lack the whole log.) Must not know what is in a state.
+//! Owns nothing: the log stores the checkpoints. Invariant: a snapshot is a checkpoint at or below
+//! the trim point, or the one at the purge point, so a replica that installs it misses no retained
+//! entry. (After a snapshot of the newest state it would lack the whole log.) Must not know what is
+//! in a state.
 
 use std::io;
 use std::sync::Arc;
@@ -20,11 +21,12 @@ use super::types::Types;
 pub(super) type SnapshotMetaOf = openraft::alias::SnapshotMetaOf<Types>;
 pub(super) type SnapshotOf = openraft::alias::SnapshotOf<Types, Bytes>;
 
-/// A purge may remove the chosen checkpoint before it is read. Another one is then chosen, up to this many times.
+/// A purge may remove the chosen checkpoint before it is read. Another one is then chosen, up to
+/// this many times.
 const TRIES: usize = 8;
 
-/// The newest checkpoint at or below the trim point, or else the one at the purge point. `purgeable`: see
-/// `Machine::purgeable`.
+/// The newest checkpoint at or below the trim point, or else the one at the purge point.
+/// `purgeable`: see `Machine::purgeable`.
 pub(super) fn choose(log: &GroupLog, purgeable: Option<u64>) -> Option<EntryId> {
     let purged = log.state().purged.map(|purged| purged.index);
     let upto = purgeable.max(purged)?;

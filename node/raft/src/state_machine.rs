@@ -1,8 +1,9 @@
 //! Applies committed entries to a group's `Machine`, on behalf of openraft.
 //!
-//! Owns the applied position, the membership as of that position, and the time at which the state is checkpointed.
-//! Invariants: the machine sees each command once, in order, exactly up to `applied`; a machine restored from a
-//! checkpoint has the same state as one that applied every entry. Must not know what a command means.
+//! Owns the applied position, the membership as of that position, and the time at which the state
+//! is checkpointed. Invariants: the machine sees each command once, in order, exactly up to
+//! `applied`; a machine restored from a checkpoint has the same state as one that applied every
+//! entry. Must not know what a command means.
 
 use std::any::Any;
 use std::io;
@@ -70,7 +71,8 @@ impl<M: super::Machine> AnyMachine for M {
 pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     /// Index of the newest applied entry.
     pub(super) applied: watch::Sender<Option<u64>>,
-    /// The leader that created the newest applied entry: (term, node). A new leader is ready once this is itself.
+    /// The leader that created the newest applied entry: (term, node). A new leader is ready once
+    /// this is itself.
     pub(super) applied_leader: watch::Sender<Option<(u64, u64)>>,
     /// Set from the moment that this replica declines records until it has caught up (`full_disk`).
     pub(super) has_declined: AtomicBool,
@@ -106,8 +108,8 @@ impl Shared {
 }
 
 impl<M: ?Sized> Shared<M> {
-    /// Makes the `StateMachine` end at the next entry, and waits until it is gone. openraft must have stopped: it does
-    /// not wait for the task in which it applies entries.
+    /// Makes the `StateMachine` end at the next entry, and waits until it is gone. openraft must
+    /// have stopped: it does not wait for the task in which it applies entries.
     pub(super) async fn end(&self) {
         self.is_abandoned.store(true, Ordering::Relaxed);
         self.ended.cancelled().await;
@@ -188,9 +190,11 @@ impl StateMachine {
         self.log.checkpoint(applied, checkpoint).await
     }
 
-    /// Asserts that `at` is the next entry to apply. That depends on this replica alone, and not on any command.
+    /// Asserts that `at` is the next entry to apply. That depends on this replica alone, and not on
+    /// any command.
     fn check_order(&self, at: EntryId) {
-        let (group, next) = (self.log.group(), self.applied.map_or(0, |last| last.index() + 1));
+        let group = self.log.group();
+        let next = self.applied.map_or(0, |last| last.index() + 1);
         assert!(at.index >= next, "group {group} applies {at:?} again");
         invariant!(at.index == next, "group {group} skips from entry {next} to {at:?}");
         invariant!(
@@ -206,7 +210,8 @@ impl StateMachine {
     }
 }
 
-/// The log is purged, and none of its checkpoints can be read: the group can only continue from a peer's.
+/// The log is purged, and none of its checkpoints can be read: the group can only continue from a
+/// peer's.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the log was purged and no checkpoint can be read")]
 struct Lost;
@@ -331,12 +336,13 @@ impl RaftStateMachine<Types> for StateMachine {
         self.builder()
     }
 
-    /// Replaces the state by the leader's snapshot. Durable when it returns, because openraft then reports everything
-    /// up to there as durable.
+    /// Replaces the state by the leader's snapshot. Durable when it returns, because openraft then
+    /// reports everything up to there as durable.
     ///
-    /// The log reports a checkpoint only if it has the last entry that the checkpoint covers, or is purged up to there.
-    /// So the purge must be durable, too; openraft's own comes later and does nothing. The log queues the checkpoint
-    /// before the purge, so no crash leaves a purge without its checkpoint.
+    /// The log reports a checkpoint only if it has the last entry that the checkpoint covers, or is
+    /// purged up to there. So the purge must be durable, too; openraft's own comes later and does
+    /// nothing. The log queues the checkpoint before the purge, so no crash leaves a purge without
+    /// its checkpoint.
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf, data: Bytes) -> io::Result<()> {
         let Some(last) = meta.last_log_id else { return Ok(()) };
         let (membership, state) = convert::decode_checkpoint(data.clone())?;

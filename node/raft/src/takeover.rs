@@ -1,10 +1,11 @@
 //! Failover: one task per node, which finds the groups without a leader and runs their elections.
 //!
-//! A shard's group has no election timer of its own. The task examines a group after an event in that group, when a
-//! peer goes down or returns, and for as long as no leadership claim (`pulse`) covers the group. An idle cluster
-//! therefore costs the same with any number of groups. The task also maintains this node's own claims. Invariant: it
-//! only requests votes, and a candidate that lacks a committed entry does not get them, so a mistake here costs time
-//! but never a record. Must not know what a group is for.
+//! A shard's group has no election timer of its own. The task examines a group after an event in
+//! that group, when a peer goes down or returns, and for as long as no leadership claim (`pulse`)
+//! covers the group. An idle cluster therefore costs the same with any number of groups. The task
+//! also maintains this node's own claims. Invariant: it only requests votes, and a candidate that
+//! lacks a committed entry does not get them, so a mistake here costs time but never a record. Must
+//! not know what a group is for.
 
 mod election;
 mod events;
@@ -37,7 +38,8 @@ const SCAN_PAUSE_PER_GROUP: Duration = Duration::from_micros(20);
 /// Runs until `groups` returns `None`: the node has closed its groups.
 pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
     let mut monitor = Monitor::default();
-    let (mut elections, mut running) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut elections = FuturesUnordered::new();
+    let mut running = BTreeSet::new();
     while let Some(groups) = groups() {
         let now = Instant::now();
         let latest = groups.tasks().next_tick(groups.config().pulse());
@@ -51,8 +53,8 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
             while running.len() < AT_ONCE
                 && let Some(id) = due.find(|id| running.insert(*id))
             {
-                let (groups, pause) =
-                    (groups.clone(), monitor.schedule.attempt(id, Instant::now()));
+                let groups = groups.clone();
+                let pause = monitor.schedule.attempt(id, Instant::now());
                 elections.push(async move {
                     election::try_election(&groups, id, pause).await;
                     id
@@ -104,8 +106,8 @@ impl Monitor {
         groups.events().end_scan(&self.unclaimed);
     }
 
-    /// Updates this node's claim and the schedule for one group. Returns whether the group can be left out of the scans
-    /// until its next event.
+    /// Updates this node's claim and the schedule for one group. Returns whether the group can be
+    /// left out of the scans until its next event.
     fn examine(&mut self, groups: &Groups, id: GroupId, now: Instant) -> bool {
         let replica_state =
             groups.peer(id).map_or(ReplicaState::Stopped, |group| group.replica_state());
@@ -115,8 +117,8 @@ impl Monitor {
                 (Some(term), None, !groups.neighbours().has_replaced(id, term, groups.me()))
             }
             ReplicaState::SteppingDown => (None, None, false),
-            // This uses the health as of the start of the scan. A peer that has begun to renew its claims since then
-            // may stop again before the next scan notices the change.
+            // This uses the health as of the start of the scan. A peer that has begun to renew its
+            // claims since then may stop again before the next scan notices the change.
             ReplicaState::Follower { claimed_by } => {
                 let renews_claims = |(node, health): &(NodeId, Health)| {
                     Some(*node) == claimed_by && health.renews_claims
@@ -144,8 +146,8 @@ impl Monitor {
                     .get(*node)
                     .is_some_and(|peer| peer.claim_renewed_at(id, term).is_some())
         };
-        // A peer claims the group, so this replica has just opened. Its pre-vote request only makes it known to the
-        // leader.
+        // A peer claims the group, so this replica has just opened. Its pre-vote request only makes
+        // it known to the leader.
         if self.peers.iter().any(is_claimed) {
             return 0;
         }
@@ -157,9 +159,10 @@ impl Monitor {
         };
         let others = self.peers.iter().filter(may_start_election).map(|(node, _)| *node);
         let candidates: Vec<NodeId> = others.chain([groups.me()]).collect();
-        match groups.avoids_leading() {
-            true => candidates.len() as u32,
-            false => schedule::turn(&candidates, groups.me(), id),
+        if groups.avoids_leading() {
+            candidates.len() as u32
+        } else {
+            schedule::turn(&candidates, groups.me(), id)
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Serves a Raft service on a network in memory, so that the tests of this layer can run on paused time.
+//! Serves a Raft service on a network in memory, so that the tests of this layer can run on paused
+//! time.
 //!
 //! Must not know what the service does.
 

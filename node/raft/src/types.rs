@@ -22,8 +22,9 @@ impl fmt::Display for Command {
     }
 }
 
-/// A machine's reply, on its way back to the proposer. Only `Group<M>` knows its type; entries without a
-/// command have none. openraft requires `Sync`, which the mutex provides; nothing ever locks it.
+/// A machine's reply, on its way back to the proposer. Only `Group<M>` knows its type; entries
+/// without a command have none. openraft requires `Sync`, which the mutex provides; nothing ever
+/// locks it.
 pub(crate) struct Reply(parking_lot::Mutex<Option<Box<dyn Any + Send>>>);
 
 impl Reply {

@@ -1,8 +1,9 @@
 //! The certificates of the peer port, which every node derives from the cluster secret.
 //!
-//! Each secret yields an Ed25519 authority, which certifies the node of each zone. Invariants: nothing here is random or
-//! expires, so all nodes agree and no clock can part them. During a rotation the old authority also certifies the new
-//! one, so a node's chain is valid for everyone who trusts either.
+//! Each secret yields an Ed25519 authority, which certifies the node of each zone. Invariants:
+//! nothing here is random or expires, so all nodes agree and no clock can part them. During a
+//! rotation the old authority also certifies the new one, so a node's chain is valid for everyone
+//! who trusts either.
 
 use std::sync::Arc;
 
@@ -58,7 +59,8 @@ impl NodeTls {
             }
         }
 
-        let (roots, versions) = (Arc::new(roots), &[&rustls::version::TLS13]);
+        let roots = Arc::new(roots);
+        let versions = &[&rustls::version::TLS13];
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.clone(), provider().into());
         let mut server = ServerConfig::builder_with_provider(provider().into())
@@ -68,7 +70,8 @@ impl NodeTls {
         server.alpn_protocols = vec![b"h2".to_vec()];
         // Connections are few and last long, and every one should present its certificate.
         server.send_tls13_tickets = 0;
-        // A client that has a choice sends a share for P-384, which is many times slower. All releases accept X25519.
+        // A client that has a choice sends a share for P-384, which is many times slower. All
+        // releases accept X25519.
         let mut offered = provider();
         offered.kx_groups.retain(|group| group.name() == rustls::NamedGroup::X25519);
         let mut client = ClientConfig::builder_with_provider(offered.into())
@@ -80,7 +83,8 @@ impl NodeTls {
     }
 }
 
-/// The name that only the node in `zone` has in its certificate, or without a zone the name that all nodes have.
+/// The name that only the node in `zone` has in its certificate, or without a zone the name that
+/// all nodes have.
 pub fn server_name(zone: Option<&str>) -> Result<ServerName<'static>, Error> {
     Ok(zone.map_or_else(|| NATIVE_SERVER_NAME.to_owned(), name).try_into()?)
 }
@@ -133,7 +137,8 @@ mod tests {
         Secrets::parse(&lines.join("\n")).expect("secrets")
     }
 
-    /// A node with the secrets `from` dials `zone`, and reaches the node of az-b with the secrets `to`.
+    /// A node with the secrets `from` dials `zone`, and reaches the node of az-b with the secrets
+    /// `to`.
     fn handshake(from: &[u8], to: &[u8], zone: &str) -> Result<(), Error> {
         let client = NodeTls::new(&secrets(from), "az-a")?.client;
         let server = NodeTls::new(&secrets(to), "az-b")?.server;
@@ -151,7 +156,8 @@ mod tests {
             }
             std::mem::swap(&mut one, &mut other);
         }
-        assert!(one.peer_certificates().is_some() && other.peer_certificates().is_some());
+        assert!(one.peer_certificates().is_some());
+        assert!(other.peer_certificates().is_some());
         let group = one.negotiated_key_exchange_group().map(|group| group.name());
         assert_eq!(group, Some(rustls::NamedGroup::X25519));
         Ok(())

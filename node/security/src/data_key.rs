@@ -4,9 +4,10 @@
 //!  format, arrival, count, calls | epoch u32, salt 24 bytes | records under AES-256-GCM | tag 16 bytes
 //! ```
 //!
-//! Each batch has a key of its own, which derives from the data key and the random salt. Everything before the records
-//! is authenticated, together with the stream's incarnation and the shard's id. A restore keeps both of those.
-//! Invariant: a batch decrypts only unchanged, and only for the stream, shard and epoch for which it was encrypted.
+//! Each batch has a key of its own, which derives from the data key and the random salt. Everything
+//! before the records is authenticated, together with the stream's incarnation and the shard's id.
+//! A restore keeps both of those. Invariant: a batch decrypts only unchanged, and only for the
+//! stream, shard and epoch for which it was encrypted.
 
 use std::fmt;
 
@@ -64,7 +65,8 @@ impl DataKey {
         out.freeze()
     }
 
-    /// The records of an encrypted batch. `None` if it was changed, or belongs to another key or shard.
+    /// The records of an encrypted batch. `None` if it was changed, or belongs to another key or
+    /// shard.
     pub fn decrypt(&self, payload: &[u8], shard: ShardId) -> Option<Batch> {
         let (envelope, records_at) = Batch::envelope(payload).ok()??;
         let (key, once) = single_use(&self.bytes, &envelope[EPOCH_BYTES..]);
@@ -76,7 +78,8 @@ impl DataKey {
     }
 
     fn authenticated(&self, shard: ShardId, head: &[u8]) -> Aad<Vec<u8>> {
-        let (stream, shard) = (self.stream.0.to_le_bytes(), shard.index().to_le_bytes());
+        let stream = self.stream.0.to_le_bytes();
+        let shard = shard.index().to_le_bytes();
         Aad::from([&stream[..], &shard, &self.epoch.to_le_bytes(), head].concat())
     }
 }
@@ -131,11 +134,14 @@ mod tests {
 
         #[test]
         fn a_batch_hides_its_records_and_shows_its_calls(batch in batch(), salt: [u8; 24]) {
-            let (key, shard, clear) = (key(1, 2, 3), ShardId::from(4), batch.encode());
+            let key = key(1, 2, 3);
+            let shard = ShardId::from(4);
+            let clear = batch.encode();
             let stored = key.encrypt(b"x", &batch, shard, salt).slice(1..);
             let shows = |part: &[u8]| stored.windows(part.len()).any(|window| window == part);
             for record in &batch.records {
-                prop_assert!(!shows(&record.data) && !shows(record.partition_key.as_str().as_bytes()));
+                prop_assert!(!shows(&record.data));
+                prop_assert!(!shows(record.partition_key.as_str().as_bytes()));
             }
             prop_assert_eq!(Batch::peek(&stored), Batch::peek(&clear));
             prop_assert_eq!(Batch::calls(&stored), Batch::calls(&clear));
@@ -147,7 +153,8 @@ mod tests {
 
         #[test]
         fn a_batch_decrypts_only_unchanged_and_in_its_place(batch in batch(), mask in 1u8..) {
-            let (own, shard) = (key(1, 2, 3), ShardId::from(4));
+            let own = key(1, 2, 3);
+            let shard = ShardId::from(4);
             let stored = own.encrypt(&[], &batch, shard, [5; SALT_BYTES]);
             for other in [key(9, 2, 3), key(1, 9, 3), key(1, 2, 9)] {
                 prop_assert_eq!(other.decrypt(&stored, shard), None);

@@ -1,7 +1,9 @@
-//! Users, their access keys and their policies, as the metadata stores them, and the changes of these.
+//! Users, their access keys and their policies, as the metadata stores them, and the changes of
+//! these.
 //!
-//! Both are stored formats. Invariants: every key belongs to a user, and every attached policy exists. Applying a change
-//! never parses a policy, so nodes of different versions agree on the outcome.
+//! Both are stored formats. Invariants: every key belongs to a user, and every attached policy
+//! exists. Applying a change never parses a policy, so nodes of different versions agree on the
+//! outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

@@ -1,8 +1,10 @@
-//! Encrypts small values for the metadata: the secrets of access keys, and the data keys of streams.
+//! Encrypts small values for the metadata: the secrets of access keys, and the data keys of
+//! streams.
 //!
-//! Each cluster secret yields one wrapping key. A rotation stores the former wrapping keys under the new one, so no value
-//! is encrypted again. Invariants: the current secret opens every value, and a former secret opens none that was wrapped
-//! after it was replaced. A value opens only with the context that it was wrapped for.
+//! Each cluster secret yields one wrapping key. A rotation stores the former wrapping keys under
+//! the new one, so no value is encrypted again. Invariants: the current secret opens every value,
+//! and a former secret opens none that was wrapped after it was replaced. A value opens only with
+//! the context that it was wrapped for.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -118,7 +120,8 @@ impl fmt::Debug for Keyring {
     }
 }
 
-/// The key for one message, which derives from a random `salt`. AES-GCM's own nonce can therefore be constant.
+/// The key for one message, which derives from a random `salt`. AES-GCM's own nonce can therefore
+/// be constant.
 pub(crate) fn single_use(key: &[u8; 32], salt: &[u8]) -> (LessSafeKey, Nonce) {
     match UnboundKey::new(&AES_256_GCM, &derive(key, salt)) {
         Ok(key) => (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])),

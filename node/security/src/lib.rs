@@ -1,4 +1,5 @@
-//! The pure parts of security. This crate does no I/O, and its callers supply the time and all randomness.
+//! The pure parts of security. This crate does no I/O, and its callers supply the time and all
+//! randomness.
 //!
 //! ```text
 //!  secret     the cluster secret, and the keys that derive from it

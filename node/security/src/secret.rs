@@ -1,7 +1,8 @@
 //! The cluster secret, the text of its file, and the keys that derive from it.
 //!
-//! The file has one secret per line, as 64 hexadecimal digits: one, or during a rotation the new one and then the old
-//! one. Invariant: each purpose has a key of its own, and none reveals the secret or another key.
+//! The file has one secret per line, as 64 hexadecimal digits: one, or during a rotation the new
+//! one and then the old one. Invariant: each purpose has a key of its own, and none reveals the
+//! secret or another key.
 
 use std::fmt;
 
@@ -79,7 +80,8 @@ pub(crate) fn derive(key: &[u8; 32], purpose: &[u8]) -> [u8; 32] {
 pub struct Secrets(Vec<Secret>);
 
 impl Secrets {
-    /// Reads the text of a secret file. It may have blank lines, `#` comments, CRLF and a byte-order mark.
+    /// Reads the text of a secret file. It may have blank lines, `#` comments, CRLF and a
+    /// byte-order mark.
     ///
     /// # Errors
     /// A sentence that quotes nothing of the text.
@@ -163,7 +165,8 @@ mod tests {
         let three = ["01", "02", "03"].map(|byte| byte.repeat(32)).join("\n");
         for (text, why) in [("", "no secret"), ("\nhunter2", "line 2"), (&three, "more than 2")] {
             let error = Secrets::parse(text).expect_err("a bad file");
-            assert!(error.contains(why) && !error.contains("hunter2"), "{error}");
+            assert!(error.contains(why), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
         }
     }
 

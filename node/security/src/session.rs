@@ -1,7 +1,8 @@
 //! Temporary credentials of a role. No node stores them.
 //!
-//! The session token is `CLAIMS.CODE`, in characters that a URL does not escape. The code and the secret access key are
-//! HMACs of the claims under different keys. Invariant: the token, which every request shows, does not reveal the secret.
+//! The session token is `CLAIMS.CODE`, in characters that a URL does not escape. The code and the
+//! secret access key are HMACs of the claims under different keys. Invariant: the token, which
+//! every request shows, does not reveal the secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -39,7 +40,8 @@ impl Session {
         (format!("{claims}.{code}"), secret_key(secret, &claims))
     }
 
-    /// The claims and the secret access key of a token that one of `secrets` has sealed, even if it has expired.
+    /// The claims and the secret access key of a token that one of `secrets` has sealed, even if it
+    /// has expired.
     pub fn open(token: &str, secrets: &Secrets) -> Option<(Session, String)> {
         let (claims, code) = token.split_once('.')?;
         let code = URL_SAFE_NO_PAD.decode(code).ok()?;
@@ -71,13 +73,15 @@ mod tests {
         fn a_token_opens_only_unchanged_and_with_its_secret(
             name in ".{0,9}", at: prop::sample::Index, letter in "[ -~]?",
         ) {
-            let (old, new) = (Secret::new([1; 32]), Secret::new([2; 32]));
+            let old = Secret::new([1; 32]);
+            let new = Secret::new([2; 32]);
             let session = Session { name, ..Session::default() };
             let (token, key) = session.seal(&old);
             let both = Secrets::from(old).rotated(new.clone());
             prop_assert_eq!(Session::open(&token, &both), Some((session, key)));
             prop_assert_eq!(Session::open(&token, &new.into()), None);
-            let (mut changed, at) = (token.clone(), at.index(token.len()));
+            let mut changed = token.clone();
+            let at = at.index(token.len());
             changed.replace_range(at..=at, &letter);
             prop_assert!(changed == token || Session::open(&changed, &both).is_none());
         }

@@ -1,7 +1,8 @@
 //! Bearer tokens, for callers that cannot sign: monitors and the console.
 //!
-//! A token is `PURPOSE.ACCESS_KEY_ID.EXPIRY.CODE`, where the code is an HMAC under the cluster secret. No node stores it.
-//! Invariant: a token only names a key, so it grants no more than that key does at the time of its use.
+//! A token is `PURPOSE.ACCESS_KEY_ID.EXPIRY.CODE`, where the code is an HMAC under the cluster
+//! secret. No node stores it. Invariant: a token only names a key, so it grants no more than that
+//! key does at the time of its use.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -82,15 +83,18 @@ mod tests {
             at: prop::sample::Index,
             letter in "[ -~]",
         ) {
-            let (old, new) = (Secret::new([1; 32]), Secret::new([2; 32]));
+            let old = Secret::new([1; 32]);
+            let new = Secret::new([2; 32]);
             let token = Token { purpose: PURPOSES[purpose].0, access_key_id, expires: Timestamp(expires) };
-            let (text, before) = (token.seal(&old), Timestamp(expires - 1));
+            let text = token.seal(&old);
+            let before = Timestamp(expires - 1);
             let both = Secrets::from(old).rotated(new.clone());
 
             prop_assert_eq!(Token::open(&text, &both, before), Some(token));
             prop_assert_eq!(Token::open(&text, &both, Timestamp(expires)), None);
             prop_assert_eq!(Token::open(&text, &new.into(), before), None);
-            let (mut changed, at) = (text.clone(), at.index(text.len()));
+            let mut changed = text.clone();
+            let at = at.index(text.len());
             changed.replace_range(at..=at, &letter);
             prop_assert!(changed == text || Token::open(&changed, &both, before).is_none());
         }

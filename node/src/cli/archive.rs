@@ -1,5 +1,5 @@
-//! The settings of the archive. Flags override the table `archive` in `node.toml`, which overrides the same table in the
-//! `archive.toml` that `up` and `restore` write beside it.
+//! The settings of the archive. Flags override the table `archive` in `node.toml`, which overrides
+//! the same table in the `archive.toml` that `up` and `restore` write beside it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -88,7 +88,8 @@ impl ArchiveFlags {
         self.url.as_ref().filter(|url| !url.contains("://")).map(Path::new)
     }
 
-    /// Makes the location independent of the working directory and the environment. A relative one starts from `base`.
+    /// Makes the location independent of the working directory and the environment. A relative one
+    /// starts from `base`.
     pub(super) fn resolved(mut self, base: &Path) -> anyhow::Result<ArchiveFlags> {
         ensure!(self.url.as_deref() != Some(""), "the URL of the archive is empty");
         if let Some(dir) = self.directory() {
@@ -115,12 +116,14 @@ impl ArchiveFlags {
         all.settings()
     }
 
-    /// What `up` must save for the nodes with these `node.toml` files. A new location is tried first.
+    /// What `up` must save for the nodes with these `node.toml` files. A new location is tried
+    /// first.
     pub(super) async fn of_cluster(
         &self,
         configs: &[&Path],
     ) -> anyhow::Result<Option<ArchiveFlags>> {
-        let (flags, mut saved) = (self.clone().resolved(Path::new("."))?, ArchiveFlags::default());
+        let flags = self.clone().resolved(Path::new("."))?;
+        let mut saved = ArchiveFlags::default();
         for config in configs {
             let by_hand = Self::read(config)?;
             ensure!(
@@ -149,8 +152,8 @@ impl ArchiveFlags {
     /// Writes `archive.toml` into the directory of a node.
     pub(super) fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let archive = ArchiveFlags { endpoint: self.s3_endpoint(), ..self.clone() };
-        let (path, text) =
-            (dir.join(SAVED), HEAD.to_owned() + &toml::to_string(&File { archive })?);
+        let path = dir.join(SAVED);
+        let text = HEAD.to_owned() + &toml::to_string(&File { archive })?;
         // An unchanged cluster also starts on a full disk.
         if durable::read(&path)?.as_ref() == Some(&text) {
             return Ok(());

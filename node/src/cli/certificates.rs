@@ -1,7 +1,8 @@
-//! The generated certificate of `up` and of `node --tls-dir`, and the local authority that signs it.
+//! The generated certificate of `up` and of `node --tls-dir`, and the local authority that signs
+//! it.
 //!
-//! Invariants: the authority's key is never stored, so nobody can sign other certificates for those who trust it; only
-//! the owner can read the certificate's key.
+//! Invariants: the authority's key is never stored, so nobody can sign other certificates for those
+//! who trust it; only the owner can read the certificate's key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -76,8 +77,8 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The files in `dir`. Generates them if one is missing, expires soon, or lacks one of the `added` names. Several
-    /// processes may do this in the same directory at once.
+    /// The files in `dir`. Generates them if one is missing, expires soon, or lacks one of the
+    /// `added` names. Several processes may do this in the same directory at once.
     pub(super) fn find_or_make(dir: &Path, added: &[String]) -> anyhow::Result<Files> {
         let lock = durable::create_dir_all(dir, 0o777).and_then(|()| fs::File::open(dir));
         let lock = lock.with_context(|| format!("cannot create {}", dir.display()))?;
@@ -112,7 +113,8 @@ impl Files {
 
     /// Whether a client that trusts the authority takes the certificate, now and for some days.
     fn check(&self, now: UnixTime) -> anyhow::Result<()> {
-        let (certificate, key) = (fs::read(&self.certificate)?, fs::read(&self.key)?);
+        let certificate = fs::read(&self.certificate)?;
+        let key = fs::read(&self.key)?;
         let shown = net::Chain::parse(&certificate, &key).map_err(anyhow::Error::msg)?.certified;
         let mut roots = RootCertStore::empty();
         let authorities = net::certificates(&fs::read(&self.authority)?);
@@ -121,7 +123,8 @@ impl Files {
             .build()?;
         let later = UnixTime::since_unix_epoch(time(now) + LEFT_DAYS_MIN * DAY);
         for name in &self.names {
-            let (name, leaf) = (ServerName::try_from(name.as_str())?, shown.end_entity_cert()?);
+            let name = ServerName::try_from(name.as_str())?;
+            let leaf = shown.end_entity_cert()?;
             client.verify_server_cert(leaf, &[], &name, &[], later)?;
         }
         Ok(())
@@ -131,7 +134,8 @@ impl Files {
         let begin = date_time_ymd(1970, 1, 1) + (time(now).saturating_sub(DAY));
         let params = |names: &[String], title: &str| {
             let mut params = CertificateParams::new(names)?;
-            (params.not_before, params.not_after) = (begin, begin + VALID_DAYS * DAY);
+            params.not_before = begin;
+            params.not_after = begin + VALID_DAYS * DAY;
             params.distinguished_name.push(DnType::CommonName, title);
             anyhow::Ok(params)
         };

@@ -1,6 +1,7 @@
 //! `tristream completions`: the script by which a shell completes commands and flags.
 //!
-//! Invariant: made from the same description of the command line that parses it, so that the two agree.
+//! Invariant: made from the same description of the command line that parses it, so that the two
+//! agree.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! The exit statuses by which `tristream node --detailed-exit-status` tells a supervisor why it must not be restarted.
+//! The exit statuses by which `tristream node --detailed-exit-status` tells a supervisor why it
+//! must not be restarted.
 //!
 //! Invariants: the numbers never change. Without the flag, each of them is 1, as in every release.
 

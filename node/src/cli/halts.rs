@@ -1,7 +1,7 @@
 //! Lets faults kill, stop, pause and wipe the process of `tristream node`.
 //!
-//! Supervisors delay restarts, Docker and Kubernetes for longer each time. So a node exits only under `tristream up`, which
-//! restarts it at once, and otherwise replaces its own process.
+//! Supervisors delay restarts, Docker and Kubernetes for longer each time. So a node exits only
+//! under `tristream up`, which restarts it at once, and otherwise replaces its own process.
 //!
 //! Invariant: no other code lends a node its process, so a program that embeds one is never halted.
 
@@ -29,8 +29,8 @@ pub(super) const STOPPED: u8 = 75;
 /// The flags.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct FaultFlags {
-    /// File with the fault token, unless the settings have one. A node with faults enabled generates
-    /// it if it is missing; nodes can share it. Also applies with --config.
+    /// File with the fault token, unless the settings have one. A node with faults enabled
+    /// generates it if it is missing; nodes can share it. Also applies with --config.
     #[arg(long, env = "TRISTREAM_FAULT_TOKEN_FILE", value_name = "FILE")]
     fault_token_file: Option<PathBuf>,
 }
@@ -42,7 +42,8 @@ pub(super) struct Halts {
 }
 
 impl Halts {
-    /// Completes the settings, and waits while a fault keeps this node down. `None` if the process must exit instead.
+    /// Completes the settings, and waits while a fault keeps this node down. `None` if the process
+    /// must exit instead.
     pub(super) async fn begin(
         flags: &FaultFlags,
         config: &mut Config,

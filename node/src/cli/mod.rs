@@ -1,8 +1,8 @@
 //! The command line: arguments in, an exit code out.
 //!
-//! One file per command. Invariant: what a program may want to read goes to standard output, everything
-//! else to standard error; a failure is one sentence that says what to do next, and a non-zero exit.
-//! The commands that only talk to a cluster are in the crate `tristream-cli`.
+//! One file per command. Invariant: what a program may want to read goes to standard output,
+//! everything else to standard error; a failure is one sentence that says what to do next, and a
+//! non-zero exit. The commands that only talk to a cluster are in the crate `tristream-cli`.
 
 mod archive;
 mod certificates;
@@ -37,9 +37,10 @@ pub use tuning::seconds;
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let commit = option_env!("TRISTREAM_COMMIT").filter(|it| !it.is_empty());
     let commit = commit.map(|it| format!(" (commit {it})")).unwrap_or_default();
-    let mark = match tristream_base::planted::COMPILED {
-        true => " (test build with planted bugs, all off)",
-        false => "",
+    let mark = if tristream_base::planted::COMPILED {
+        " (test build with planted bugs, all off)"
+    } else {
+        ""
     };
     format!("{}{commit}{mark}", env!("CARGO_PKG_VERSION"))
 });
@@ -107,9 +108,10 @@ pub fn command() -> clap::Command {
     <Cli as clap::CommandFactory>::command()
 }
 
-/// More than blocking work can take at a time, so that the log's writes always find a thread: 128 reads of files
-/// (`disk/real.rs`), fewer than 512 hashes of large puts (`services/kinesis/call.rs`, bounded by the memory for their bodies), and a
-/// few tasks in the background. Threads exist only while they are needed.
+/// More than blocking work can take at a time, so that the log's writes always find a thread: 128
+/// reads of files (`disk/real.rs`), fewer than 512 hashes of large puts
+/// (`services/kinesis/call.rs`, bounded by the memory for their bodies), and a few tasks in the
+/// background. Threads exist only while they are needed.
 const BLOCKING_THREADS_MAX: usize = 1_024;
 
 /// Runs the command that the process was started with.

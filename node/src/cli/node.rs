@@ -1,5 +1,5 @@
-//! `tristream node`: runs one node until SIGINT, SIGTERM, SIGHUP, or a failure that it must not survive.
-//! Its subcommand `remove` is a client command.
+//! `tristream node`: runs one node until SIGINT, SIGTERM, SIGHUP, or a failure that it must not
+//! survive. Its subcommand `remove` is a client command.
 
 mod proxy;
 
@@ -54,8 +54,8 @@ Examples:
 pub(super) struct Args {
     #[command(subcommand)]
     pub(super) action: Option<Action>,
-    /// Settings file (TOML). With it, the node ignores the flags and variables for settings. A relative
-    /// `data_dir` in the file is resolved against the file's directory.
+    /// Settings file (TOML). With it, the node ignores the flags and variables for settings. A
+    /// relative `data_dir` in the file is resolved against the file's directory.
     #[arg(long, env = "TRISTREAM_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     /// Availability zone of this node, as in --nodes.
@@ -76,9 +76,9 @@ pub(super) struct Args {
     /// `NAME@ZONE=...`.
     #[arg(long, env = "TRISTREAM_NODES", value_name = "NODES")]
     nodes: Option<String>,
-    /// If the data directory is empty and the cluster exists, replace the lost node of this name, or
-    /// else add a node. Has no effect on a directory in use, so it can stay on. Also applies with
-    /// --config.
+    /// If the data directory is empty and the cluster exists, replace the lost node of this name,
+    /// or else add a node. Has no effect on a directory in use, so it can stay on. Also applies
+    /// with --config.
     #[arg(long, env = "TRISTREAM_JOIN", value_parser = FalseyValueParser::new())]
     join: bool,
     /// Move the data into DIR/set-aside and join as a new node. For one start of a node whose
@@ -165,8 +165,10 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let Some(halts) = Halts::begin(&args.faults, &mut config, &mut signals).await? else {
         return Ok(ExitCode::SUCCESS);
     };
-    let (data_dir, allows_faults) = (config.data_dir.clone(), config.enable_faults);
-    let (az, own) = (config.az.clone(), config.own().clone());
+    let data_dir = config.data_dir.clone();
+    let allows_faults = config.enable_faults;
+    let az = config.az.clone();
+    let own = config.own().clone();
     let name = own.name();
     let streams = args.streams.streams();
     let (report, reported) = watch::channel(Err("put=no read=no: the node is starting".to_owned()));
@@ -186,7 +188,8 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         Err(error) => return args.fail(Stop::of(&error), advise(error, &data_dir)),
     };
     node.metrics().register_collector(screen::log::DroppedLines);
-    let (stopped_by_fault, mut is_fault) = (halts.lend(&node), false);
+    let stopped_by_fault = halts.lend(&node);
+    let mut is_fault = false;
     let _pid_file = PidFile::write(&data_dir)
         .with_context(|| format!("cannot write {}", data_dir.join(pid_file::NAME).display()))?;
     if let Some(siblings) = Siblings::of(&data_dir).filter(|_| allows_faults) {
@@ -225,7 +228,8 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 fn default_memory_limit(nodes: NonZeroU64) -> Option<u64> {
     let bytes = cgroup::limit_bytes()? / nodes;
     if bytes < LIMIT_BYTES_MIN {
-        let (has_mib, needs_mib) = (bytes >> 20, LIMIT_BYTES_MIN >> 20);
+        let has_mib = bytes >> 20;
+        let needs_mib = LIMIT_BYTES_MIN >> 20;
         tracing::warn!(
             has_mib,
             needs_mib,
@@ -235,8 +239,8 @@ fn default_memory_limit(nodes: NonZeroU64) -> Option<u64> {
     Some(bytes.max(LIMIT_BYTES_MIN))
 }
 
-/// Raises the limit on open files as far as the process may. Each client has a descriptor, and the usual limit of 1,024
-/// is meant for programs that call `select`.
+/// Raises the limit on open files as far as the process may. Each client has a descriptor, and the
+/// usual limit of 1,024 is meant for programs that call `select`.
 pub(super) fn raise_descriptors() {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
@@ -246,7 +250,8 @@ pub(super) fn raise_descriptors() {
 }
 
 impl Args {
-    /// Ends the command with this error, and with the exit status of its reason if the caller has asked for that.
+    /// Ends the command with this error, and with the exit status of its reason if the caller has
+    /// asked for that.
     fn fail(&self, stop: Option<Stop>, error: anyhow::Error) -> anyhow::Result<ExitCode> {
         let refusal = stop.and_then(Refusal::of).filter(|_| self.detailed_exit_status);
         let Some(refusal) = refusal else { return Err(error) };
@@ -266,7 +271,9 @@ impl Args {
     fn file_settings(&self, path: &Path) -> anyhow::Result<Config> {
         let config = load(path)?;
         if let Some((setting, _)) = self.tuning.contradiction(&config) {
-            let (flag, key, path) = (setting.flag, setting.key, path.display());
+            let flag = setting.flag;
+            let key = setting.key;
+            let path = path.display();
             tracing::warn!(
                 "{flag} and its variable are ignored with --config: set {key} in {path}"
             );
@@ -303,7 +310,8 @@ impl Args {
         Ok(config)
     }
 
-    /// Applies `--advertise`. An entry in `--nodes` takes precedence, because the other nodes use it.
+    /// Applies `--advertise`. An entry in `--nodes` takes precedence, because the other nodes use
+    /// it.
     fn add_own_address(&self, config: &mut Config) -> anyhow::Result<()> {
         let Some(text) = self.advertise.as_deref().filter(|text| !text.is_empty()) else {
             return Ok(());
@@ -320,7 +328,8 @@ impl Args {
         Ok(())
     }
 
-    /// Applies `--tls-dir`. The user's own certificate takes precedence, so that it can be added to a compose file.
+    /// Applies `--tls-dir`. The user's own certificate takes precedence, so that it can be added to
+    /// a compose file.
     fn generate_certificate(&self, config: &mut Config) -> anyhow::Result<()> {
         let names = self.tls_names.names();
         let Some(dir) = &self.tls_dir else {
@@ -333,14 +342,15 @@ impl Args {
         ensure!(config.tls_listen.is_some(), "--tls-dir requires a port: add --tls-listen");
         if config.tls_certificate.is_none() && config.tls_key.is_none() {
             let files = Files::find_or_make(dir, &names)?;
-            (config.tls_certificate, config.tls_key) = (Some(files.certificate), Some(files.key));
+            config.tls_certificate = Some(files.certificate);
+            config.tls_key = Some(files.key);
         }
         Ok(())
     }
 }
 
-/// Reads a settings file, and the one beside it with the TLS port of a node of `up`. Relative paths start from the folder
-/// of the file, so that both can be moved.
+/// Reads a settings file, and the one beside it with the TLS port of a node of `up`. Relative paths
+/// start from the folder of the file, so that both can be moved.
 pub(super) fn load(path: &Path) -> anyhow::Result<Config> {
     let mut config = Config::load(path).map_err(|error| match io_kind(&error) {
         Some(io::ErrorKind::InvalidData) => anyhow!("{error:#} (save the file as UTF-8 text)"),
@@ -495,7 +505,8 @@ mod tests {
             assert!(bad.settings().is_err_and(|error| error.to_string().contains("--advertise")));
         }
         assert!(advertising("az-a", "d:1/d:2").settings().is_err(), "the name of another zone");
-        assert!(parse_nodes("@az-a=a:1/a:2").is_err() && parse_nodes("a@=a:1/a:2").is_err());
+        assert!(parse_nodes("@az-a=a:1/a:2").is_err());
+        assert!(parse_nodes("a@=a:1/a:2").is_err());
     }
 
     #[test]
@@ -503,7 +514,8 @@ mod tests {
         let refused = || anyhow::Error::new(io::Error::from(io::ErrorKind::PermissionDenied));
         let port = refused().context(CannotListen("cannot listen on 0.0.0.0:80".to_owned()));
         let text = advise(port, Path::new("/data")).to_string();
-        assert!(text.contains("below 1024") && !text.contains("/data"), "{text}");
+        assert!(text.contains("below 1024"), "{text}");
+        assert!(!text.contains("/data"), "{text}");
         let text = advise(refused(), Path::new("/data")).to_string();
         assert!(text.contains("write to /data"), "{text}");
     }
@@ -563,7 +575,8 @@ mod tests {
             "\u{feff}az = \"az-a\"\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(&path, utf16).expect("written");
         let text = load(&path).expect_err("not UTF-8").to_string();
-        assert!(text.contains("node.toml") && text.contains("as UTF-8"), "{text}");
+        assert!(text.contains("node.toml"), "{text}");
+        assert!(text.contains("as UTF-8"), "{text}");
     }
 
     #[test]

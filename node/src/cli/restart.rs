@@ -16,10 +16,12 @@ pub(super) fn gracefully() -> anyhow::Error {
     at_once()
 }
 
-/// Replaces this process by the same command, so that no supervisor is needed. A rejoin is over by now. As with SIGKILL,
-/// the kernel ends all threads wherever they are, and closes all files and sockets.
+/// Replaces this process by the same command, so that no supervisor is needed. A rejoin is over by
+/// now. As with SIGKILL, the kernel ends all threads wherever they are, and closes all files and
+/// sockets.
 ///
-/// The standard library's `exec` first makes SIGPIPE fatal again, while other threads may still write to closed sockets.
+/// The standard library's `exec` first makes SIGPIPE fatal again, while other threads may still
+/// write to closed sockets.
 pub(super) fn at_once() -> anyhow::Error {
     let words = std::env::args_os().filter(|word| word != "--rejoin");
     // The arguments of a process cannot contain a NUL.

@@ -1,4 +1,5 @@
-//! `tristream restore`: writes the data directory from which a new cluster begins, and reports what may be lost.
+//! `tristream restore`: writes the data directory from which a new cluster begins, and reports what
+//! may be lost.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -45,7 +46,8 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// A directory that `tristream backup` wrote, an archive, or the data directory of one stopped node.
+    /// A directory that `tristream backup` wrote, an archive, or the data directory of one stopped
+    /// node.
     #[arg(value_name = "SOURCE")]
     source: PathBuf,
     /// Availability zone of the node that gets the data. Without it, the command restores a cluster
@@ -62,9 +64,9 @@ pub(super) struct Args {
     /// Restore the newest backup in SOURCE even if it is partial, instead of the last complete one.
     #[arg(long)]
     partial: bool,
-    /// Take the old cluster's archive over: that cluster stops writing to it, and the new one deletes
-    /// what expires and what it has not restored. Without it, the old cluster can still delete records
-    /// that the new one needs.
+    /// Take the old cluster's archive over: that cluster stops writing to it, and the new one
+    /// deletes what expires and what it has not restored. Without it, the old cluster can still
+    /// delete records that the new one needs.
     #[arg(long)]
     adopt: bool,
     /// Also replace this cluster, which has adopted the restore point, for example after a wrong
@@ -143,14 +145,16 @@ async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
     };
     let file = args.progress_file.as_deref().map(open).transpose()?;
     let (objects, bytes) = point.verify(args.concurrency.into(), file).await?;
-    let (cluster, begun) = (&point.prefix, point.begun());
-    screen::line(match args.json {
-        true => json!({ "cluster": cluster, "begun": begun, "objects": objects, "bytes": bytes })
-            .to_string(),
-        false => format!(
+    let cluster = &point.prefix;
+    let begun = point.begun();
+    screen::line(if args.json {
+        json!({ "cluster": cluster, "begun": begun, "objects": objects, "bytes": bytes })
+            .to_string()
+    } else {
+        format!(
             "cluster {cluster} as of {begun}: {objects} objects, {} MiB, all intact",
             bytes >> 20
-        ),
+        )
     })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -66,7 +66,8 @@ impl SecurityFlags {
     }
 }
 
-/// Creates a secret in `dir`, unless one of the nodes has had one. If that is lost, the node says so.
+/// Creates a secret in `dir`, unless one of the nodes has had one. If that is lost, the node says
+/// so.
 pub(super) fn ensure<'a>(
     dir: &Path,
     nodes: impl IntoIterator<Item = &'a Path>,
@@ -78,8 +79,8 @@ pub(super) fn ensure<'a>(
     Ok(())
 }
 
-/// The secret file of a node that is laid out as `tristream up` does it. Its settings do not name the file, because an
-/// older binary would refuse them.
+/// The secret file of a node that is laid out as `tristream up` does it. Its settings do not name
+/// the file, because an older binary would refuse them.
 pub(super) fn secret_file_of_up(folder: &Path, config: &Config) -> Option<PathBuf> {
     let folder = std::path::absolute(Path::new(".").join(folder)).ok()?;
     let is_of_up = config.data_dir == Path::new(".") && *folder.file_name()? == *config.name();

@@ -1,7 +1,7 @@
 //! `--stream`: streams that a node creates before `/readyz` reports it as ready.
 //!
-//! Invariant: once `/readyz` has returned 200, the streams accept records. `up` passes its list to all nodes, so
-//! that its `ready` line and the health check of a container both wait for them.
+//! Invariant: once `/readyz` has returned 200, the streams accept records. `up` passes its list to
+//! all nodes, so that its `ready` line and the health check of a container both wait for them.
 
 use std::net::SocketAddr;
 
@@ -23,8 +23,8 @@ pub(super) struct StreamFlag {
     /// applies to a node with a settings file.
     #[arg(long, env = VARIABLE, value_name = "NAME[:SHARDS]")]
     stream: Vec<InitialStreams>,
-    /// Let CreateStream and DeleteStream respond only when they have finished, for tests that do not
-    /// wait for a stream. It is not saved, and also applies to a node with a settings file.
+    /// Let CreateStream and DeleteStream respond only when they have finished, for tests that do
+    /// not wait for a stream. It is not saved, and also applies to a node with a settings file.
     #[arg(long, env = "TRISTREAM_WAIT_FOR_STREAMS", value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) wait_for_streams: bool,
 }
@@ -35,14 +35,15 @@ impl StreamFlag {
     }
 }
 
-/// Creates the streams once the node serves, and publishes the node's readiness to `reported` from then on. Returns only
-/// if a stream cannot be created.
+/// Creates the streams once the node serves, and publishes the node's readiness to `reported` from
+/// then on. Returns only if a stream cannot be created.
 pub(super) async fn create_and_report(
     streams: &InitialStreams,
     node: &Node,
     reported: watch::Sender<Result<(), String>>,
 ) -> anyhow::Error {
-    let (mut ready, mut serving) = (node.readiness(), node.readiness());
+    let mut ready = node.readiness();
+    let mut serving = node.readiness();
     let port = node.kinesis_addr();
     let address = SocketAddr::new(listen::reachable(port.ip()), port.port()).to_string();
     let mut creating = Box::pin(async {

@@ -1,7 +1,7 @@
 //! `tls.toml`: the TLS port that `tristream up` gives a node, beside the `node.toml` of the node.
 //!
-//! Invariant: what `node.toml` says of TLS wins. It is a file of its own because an older binary refuses a `node.toml`
-//! with keys that it does not know.
+//! Invariant: what `node.toml` says of TLS wins. It is a file of its own because an older binary
+//! refuses a `node.toml` with keys that it does not know.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +31,8 @@ impl TlsFile {
     }
 }
 
-/// Adds the port to the settings of the node in `folder`, if there is a file. The node can do without that port.
+/// Adds the port to the settings of the node in `folder`, if there is a file. The node can do
+/// without that port.
 pub(super) fn add(folder: &Path, config: &mut Config) -> anyhow::Result<()> {
     let path = folder.join(NAME);
     let Some(text) = durable::read(&path)? else { return Ok(()) };

@@ -14,14 +14,14 @@ use tristream_server::config::Config;
 /// The flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct Tuning {
-    /// 12-digit account ID for callers whose access key is not an account ID. By default the one that the
-    /// cluster has stored, or 000000000000 in a new cluster.
+    /// 12-digit account ID for callers whose access key is not an account ID. By default the one
+    /// that the cluster has stored, or 000000000000 in a new cluster.
     #[arg(long, env = "TRISTREAM_ACCOUNT", value_name = "ID", value_parser = account)]
     pub(super) account: Option<String>,
-    /// Region of the streams that --stream and the tristream commands create. By default the one that
-    /// the cluster has stored, or us-east-1 in a new cluster; AWS_REGION is never used. Choose it before
-    /// the first start: a later change moves the existing streams for good, but not their groups,
-    /// tables and jobs.
+    /// Region of the streams that --stream and the tristream commands create. By default the one
+    /// that the cluster has stored, or us-east-1 in a new cluster; AWS_REGION is never used. Choose
+    /// it before the first start: a later change moves the existing streams for good, but not their
+    /// groups, tables and jobs.
     #[arg(long, env = "TRISTREAM_REGION", value_name = "REGION", value_parser = region)]
     pub(super) region: Option<String>,
     /// Allow web pages from this origin (https://app.example) or host name (app.example) to use the
@@ -174,7 +174,8 @@ fn kms_endpoint(text: &str) -> Result<String, &'static str> {
     tristream_base::kms::parse_endpoint(text).map(|_| text.to_owned())
 }
 
-/// An empty entry allows nothing: it clears a saved list, and compose passes it for a variable that is not set.
+/// An empty entry allows nothing: it clears a saved list, and compose passes it for a variable that
+/// is not set.
 fn origin(text: &str) -> Result<String, String> {
     let entry = text.trim().to_owned();
     if !entry.is_empty() {

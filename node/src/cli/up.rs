@@ -1,8 +1,9 @@
-//! `tristream up`: runs a cluster of three or more nodes on this machine, each as a process of its own.
+//! `tristream up`: runs a cluster of three or more nodes on this machine, each as a process of its
+//! own.
 //!
-//! Invariant: when the command ends by itself or by a signal of `StopSignals`, it has stopped
-//! all nodes. When it is killed they continue, and the next `up` reports them. A node that dies stays dead, so that
-//! failures can be studied, unless `--respawn` is given.
+//! Invariant: when the command ends by itself or by a signal of `StopSignals`, it has stopped all
+//! nodes. When it is killed they continue, and the next `up` reports them. A node that dies stays
+//! dead, so that failures can be studied, unless `--respawn` is given.
 
 mod adopted;
 mod advice;
@@ -103,21 +104,21 @@ pub(super) struct Args {
     /// streams. The peer ports stay on loopback.
     #[arg(long, env = "TRISTREAM_UP_LISTEN", value_name = "ADDRESS", value_parser = listen::parse)]
     listen: Option<IpAddr>,
-    /// First of the nodes' ports for the Kinesis and admin APIs. By default 4567, or the value saved in
-    /// the data directory.
+    /// First of the nodes' ports for the Kinesis and admin APIs. By default 4567, or the value
+    /// saved in the data directory.
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// First of the nodes' ports for peers and native clients. By default 5567, or the value saved in
-    /// the data directory.
+    /// First of the nodes' ports for peers and native clients. By default 5567, or the value saved
+    /// in the data directory.
     #[arg(long, value_name = "Q", value_parser = clap::value_parser!(u16).range(1..))]
     peer_port: Option<u16>,
-    /// First of the nodes' ports for the Kinesis and admin APIs over TLS. By default 6567, or the value
-    /// saved in the data directory; if such a port is in use, TLS is skipped.
+    /// First of the nodes' ports for the Kinesis and admin APIs over TLS. By default 6567, or the
+    /// value saved in the data directory; if such a port is in use, TLS is skipped.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     tls_port: Option<u16>,
-    /// Port of the endpoint for all nodes, which survives the loss of one; 0 for none. By default the
-    /// value saved in the data directory, or 4560 if --port is 4567; if such a port is in use, it is
-    /// skipped.
+    /// Port of the endpoint for all nodes, which survives the loss of one; 0 for none. By default
+    /// the value saved in the data directory, or 4560 if --port is 4567; if such a port is in use,
+    /// it is skipped.
     #[arg(long, value_name = "E")]
     endpoint_port: Option<u16>,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! Parses the command line so that an empty variable counts as unset, because compose passes unset ones that way.
+//! Parses the command line so that an empty variable counts as unset, because compose passes unset
+//! ones that way.
 
 use clap::{Arg, Command, Parser};
 

@@ -1,6 +1,7 @@
 //! `--zone-delay-ms`, and the file in which `tristream up` saves it.
 //!
-//! The file is in the directory of the cluster, so it also applies to a node that is added, wiped or started by hand.
+//! The file is in the directory of the cluster, so it also applies to a node that is added, wiped
+//! or started by hand.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,8 +19,8 @@ const MS_MAX: u64 = 100;
 #[serde(deny_unknown_fields)]
 pub(super) struct ZoneDelay {
     /// Delay every message between zones by this many milliseconds in each direction, up to 100.
-    /// Requires --enable-faults, and outlasts `tristream fault heal`. By default 0, or the value that
-    /// `up` has saved.
+    /// Requires --enable-faults, and outlasts `tristream fault heal`. By default 0, or the value
+    /// that `up` has saved.
     #[arg(long, env = VARIABLE, value_name = "MS")]
     zone_delay_ms: Option<u64>,
 }

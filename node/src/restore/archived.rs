@@ -34,8 +34,8 @@ pub(crate) fn is_archive(dir: &Path) -> bool {
 }
 
 impl Point {
-    /// The newest point of `cluster` that began no later than `at`. By default, it searches the only cluster that was not
-    /// adopted, and then those that it has adopted.
+    /// The newest point of `cluster` that began no later than `at`. By default, it searches the
+    /// only cluster that was not adopted, and then those that it has adopted.
     pub(crate) async fn choose(
         archive: Archive,
         cluster: Option<String>,
@@ -45,7 +45,9 @@ impl Point {
             Some(prefix) => prefix.clone(),
             None => only_cluster(&archive).await?,
         };
-        let (mut left, mut skipped, mut notes) = (vec![first.clone()], Vec::new(), String::new());
+        let mut left = vec![first.clone()];
+        let mut skipped = Vec::new();
+        let mut notes = String::new();
         while let Some(prefix) = left.pop() {
             let found = search(&archive, &prefix, at).await?;
             skipped.extend(found.damaged);
@@ -69,7 +71,8 @@ impl Point {
         bail!("the cluster {first} has no such restore point{notes}")
     }
 
-    /// Prepares an adoption. It fails if another cluster owns the point, unless `discarded` names that cluster.
+    /// Prepares an adoption. It fails if another cluster owns the point, unless `discarded` names
+    /// that cluster.
     pub(crate) async fn take_over(&mut self, discarded: &[String]) -> anyhow::Result<()> {
         let view = view_of(&self.content, &self.prefix)?;
         self.takeover = Takeover::plan(&self.archive, &view, discarded).await?;
@@ -123,7 +126,8 @@ async fn only_cluster(archive: &Archive) -> anyhow::Result<String> {
         !names.iter().any(|it| it == "marker"),
         "this is the prefix of one cluster: name its parent, and add --cluster"
     );
-    let (mut all, mut found) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut found = Vec::new();
     for prefix in names.into_iter().filter(|name| name != "lost+found") {
         let newest = patiently(|| archive.points(&prefix)).await?.pop();
         all.extend(newest.map(|newest| (prefix, newest)));

@@ -1,8 +1,9 @@
-//! Restores a lost cluster offline: writes one data directory, which founds a new cluster with two empty nodes.
+//! Restores a lost cluster offline: writes one data directory, which founds a new cluster with two
+//! empty nodes.
 //!
-//! Invariants: every record keeps its sequence number, and none is given out again (`plan`); the source is not changed
-//! (`source`); no node starts on a directory whose restore has not finished, because its log gets its name last. Must not
-//! know Raft's formats or those of a backup.
+//! Invariants: every record keeps its sequence number, and none is given out again (`plan`); the
+//! source is not changed (`source`); no node starts on a directory whose restore has not finished,
+//! because its log gets its name last. Must not know Raft's formats or those of a backup.
 //!
 //! ```text
 //!  source --view--> plan --------------------------------> metadata::offline --.
@@ -91,8 +92,8 @@ pub struct RestoredShard {
     pub incomplete: Option<String>,
 }
 
-/// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data directory. `secrets`
-/// must hold the cluster's secret, if it has one.
+/// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data
+/// directory. `secrets` must hold the cluster's secret, if it has one.
 pub async fn run(
     source: &Path,
     secrets: Option<&Secrets>,
@@ -141,7 +142,8 @@ pub(crate) async fn run_newest(
 pub(crate) async fn stored_settings(
     dir: &Path,
 ) -> Option<tristream_state::metadata::SharedSettings> {
-    let (tasks, mut stored) = (Tasks::new(), None);
+    let tasks = Tasks::new();
+    let mut stored = None;
     if let Ok(source) = Source::open(dir, false, &tasks).await {
         stored = source.view().await.ok().and_then(|view| view.shared.as_deref().cloned());
         source.close().await;
@@ -150,7 +152,8 @@ pub(crate) async fn stored_settings(
     stored
 }
 
-/// Refuses a directory that holds a log or belongs to a cluster. One whose restore was interrupted does neither.
+/// Refuses a directory that holds a log or belongs to a cluster. One whose restore was interrupted
+/// does neither.
 pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
     let identity = std::fs::read_to_string(dir.join(IDENTITY)).ok();
     let identity = identity.map(|text| tristream_base::identity::parse(&text, dir)).transpose()?;
@@ -180,15 +183,12 @@ async fn write_directory(
         let mut next = state.succeeded(adopts);
         next.adopted.extend(source.takeover().into_iter().flat_map(|it| it.discarded.clone()));
         *state = Arc::new(next);
-        let owner = match adopts {
-            true => {
-                "Once the new cluster has started, the old one can no longer write to it. After --archive-history, the new \
+        let owner = if adopts {
+            "Once the new cluster has started, the old one can no longer write to it. After --archive-history, the new \
                  one deletes the old restore points, and all archived records that it has not restored."
-            }
-            false => {
-                "Without --adopt, the old cluster still owns them, and whatever it deletes is lost here too. In a drill, \
+        } else {
+            "Without --adopt, the old cluster still owns them, and whatever it deletes is lost here too. In a drill, \
                  start no workers (`up --no-worker`), because they would deliver to the live destinations."
-            }
         };
         warnings.push(format!(
             "Old records stay in the archive, so every new node needs --archive. {owner}"
@@ -203,7 +203,8 @@ async fn write_directory(
     }
     let (rows, tables_incomplete) =
         source.tables(&old).await.context("cannot read the lease tables")?;
-    let (voters, disk) = (plan::voters(&old), Arc::new(RealDisk));
+    let voters = plan::voters(&old);
+    let disk = Arc::new(RealDisk);
     check_unused(dir)?;
     let (folder, _) = Folder::open(disk.clone(), &OsEntropy, dir, az).await?;
     // Again, now that no node or other restore can run on it.
@@ -280,7 +281,9 @@ impl Restore<'_> {
         let (successors, layout) = Default::default();
         let mut view =
             View { streams: BTreeMap::new(), successors, layout, tables: None, ..old.clone() };
-        let (mut shards, mut ends, mut rewound) = (Vec::new(), Ends::new(), BTreeSet::new());
+        let mut shards = Vec::new();
+        let mut ends = Ends::new();
+        let mut rewound = BTreeSet::new();
         for stream in streams {
             let restored = self.stream(stream, &mut view, &mut ends).await;
             shards.extend(restored.with_context(|| format!("stream {}", stream.name))?);
@@ -300,7 +303,8 @@ impl Restore<'_> {
         Ok((shards, rewound))
     }
 
-    /// Writes the shards of a stream, and adds it to `view`. Those that may end before a checkpoint are added to `short`.
+    /// Writes the shards of a stream, and adds it to `view`. Those that may end before a checkpoint
+    /// are added to `short`.
     async fn stream(
         &self,
         old: &Stream,
@@ -313,7 +317,8 @@ impl Restore<'_> {
             opened.extend(second.map(|second| (child.id, second)));
         }
         let mut stream = plan::settle(old, &opened)?;
-        let (mut shards, mut ends) = (BTreeMap::new(), BTreeMap::new());
+        let mut shards = BTreeMap::new();
+        let mut ends = BTreeMap::new();
         for shard in stream.map.shards() {
             let copied = self.copy(shard, old).await.with_context(|| shard.id.to_string())?;
             let is_new = old.status == StreamStatus::Creating
@@ -339,7 +344,8 @@ impl Restore<'_> {
         let second = plan::creation_second(seconds, self.now);
         plan::continue_in_children(&mut stream, second, self.voters, view)?;
         for child in stream.map.open() {
-            let (parent, log) = (child.parents[0], self.log.group(child.group));
+            let parent = child.parents[0];
+            let log = self.log.group(child.group);
             rebuild::begin(child, ends[&parent].last_arrival, log, self.voters).await?;
             shards.entry(parent).and_modify(|it| it.continues_in = Some(child.id.to_string()));
         }
@@ -354,9 +360,11 @@ impl Restore<'_> {
                 progress.add_bytes(entries.iter().map(|entry| entry.payload.len() as u64).sum());
             }
         });
-        let (log, epoch) = (self.log.group(shard.group), stream.settings.data_keys.newest());
+        let log = self.log.group(shard.group);
+        let epoch = stream.settings.data_keys.newest();
         let copied = rebuild::copy(shard, old.boxed(), epoch, log, self.voters, self.now).await?;
-        // An age that the source learned from its peers must not apply to the entries that the restore has added.
+        // An age that the source learned from its peers must not apply to the entries that the
+        // restore has added.
         let within = |aged: Aged| Some(Aged { index: aged.index.min(copied.last_index?), ..aged });
         let ages: Vec<Aged> =
             self.source.ages(shard.group).into_iter().filter_map(within).collect();

@@ -1,8 +1,8 @@
 //! A disk that shows the files of real directories, and keeps every change to them in memory.
 //!
-//! Opening a log recovers it, which writes: a torn tail, lost footers, names. On this disk the usual recovery runs on a
-//! surviving directory, even on a read-only mount. Invariant: real files are opened only for reading. Must not know what
-//! they hold.
+//! Opening a log recovers it, which writes: a torn tail, lost footers, names. On this disk the
+//! usual recovery runs on a surviving directory, even on a read-only mount. Invariant: real files
+//! are opened only for reading. Must not know what they hold.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -97,7 +97,8 @@ impl Disk for Overlay {
 
 impl Opened {
     fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
-        let (content, end) = (self.content.lock(), offset.saturating_add(len as u64));
+        let content = self.content.lock();
+        let end = offset.saturating_add(len as u64);
         if end > content.len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -107,7 +108,8 @@ impl Opened {
             real.read_exact_at(&mut read[..real_len as usize], offset)?;
         }
         for (at, bytes) in &content.writes {
-            let (from, to) = (offset.max(*at), end.min(at + bytes.len() as u64));
+            let from = offset.max(*at);
+            let to = end.min(at + bytes.len() as u64);
             if from < to {
                 let within = |start: u64| (from - start) as usize..(to - start) as usize;
                 read[within(offset)].copy_from_slice(&bytes[within(*at)]);
@@ -131,7 +133,8 @@ impl File for Opened {
         for part in parts.into_iter().filter(|part| !part.is_empty()) {
             let end = offset + part.len() as u64;
             content.writes.push((offset, part));
-            (content.len, offset) = (content.len.max(end), end);
+            content.len = content.len.max(end);
+            offset = end;
         }
         ready(Ok(())).boxed()
     }
@@ -142,7 +145,8 @@ impl File for Opened {
 
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
         let mut content = self.content.lock();
-        (content.len, content.real_len) = (len, content.real_len.min(len));
+        content.len = len;
+        content.real_len = content.real_len.min(len);
         for (at, bytes) in &mut content.writes {
             bytes.truncate(len.saturating_sub(*at) as usize);
         }
@@ -174,9 +178,11 @@ mod tests {
             changes in vec((0..80usize, prop::option::of(vec(any::<u8>(), 1..20))), 0..8),
         ) {
             let dir = tempfile::tempdir().unwrap();
-            let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+            let old = dir.path().join("old");
+            let new = dir.path().join("new");
             fs::write(&old, &real).unwrap();
-            let (disk, mut expected) = (Overlay::default(), real.clone());
+            let disk = Overlay::default();
+            let mut expected = real.clone();
             disk.show(dir.path()).unwrap();
             disk.rename(&old, &new).unwrap();
             prop_assert_eq!(disk.list(dir.path()).unwrap(), ["new"]);

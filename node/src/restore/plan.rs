@@ -1,4 +1,5 @@
-//! What a restore changes in the metadata: it ends reshards, and gives every open shard a child. Pure.
+//! What a restore changes in the metadata: it ends reshards, and gives every open shard a child.
+//! Pure.
 
 use tristream_base::members::NODE_IDS_MAX;
 use tristream_proto::domain::{NodeId, Shard, ShardMap};
@@ -6,8 +7,9 @@ use tristream_state::metadata::{Stream, View, continuation};
 
 pub(super) use continuation::{creation_second, settle};
 
-/// The ids of the new nodes. They lie above those in the view, so that an id in a receipt or a log means one node. A
-/// cluster that has used up many of its ids begins at 1 again, which is safe because no old membership is restored.
+/// The ids of the new nodes. They lie above those in the view, so that an id in a receipt or a log
+/// means one node. A cluster that has used up many of its ids begins at 1 again, which is safe
+/// because no old membership is restored.
 pub(super) fn voters(view: &View) -> [NodeId; 3] {
     let shards = view.streams.values().flat_map(|stream| stream.all_shards());
     let replicas = shards.flat_map(|shard| &shard.replicas);
@@ -17,8 +19,8 @@ pub(super) fn voters(view: &View) -> [NodeId; 3] {
     [first, first + 1, first + 2].map(NodeId)
 }
 
-/// Closes the open shards of a settled stream, and gives each a child with the same range. Takes the group ids and the
-/// map version from `view`, and places all shards on `voters`.
+/// Closes the open shards of a settled stream, and gives each a child with the same range. Takes
+/// the group ids and the map version from `view`, and places all shards on `voters`.
 pub(super) fn continue_in_children(
     stream: &mut Stream,
     creation_second: u64,
@@ -50,7 +52,8 @@ mod tests {
     /// A stream whose shards 0 and 1 are being split into 2, 3 and 4, 5.
     fn splitting() -> (View, Stream) {
         let name: StreamName = "orders".parse().unwrap();
-        let (incarnation, now) = (Incarnation(1), Timestamp(50_000));
+        let incarnation = Incarnation(1);
+        let now = Timestamp(50_000);
         let split = |shard: u32, at: u128| Command::SplitShard {
             name: name.clone(),
             incarnation,
@@ -116,7 +119,8 @@ mod tests {
     #[test]
     fn new_node_ids_follow_the_old_ones_until_they_become_scarce() {
         let first_after = |node| {
-            let (node, replaces) = (NodeId(node), Some(NodeId(1)));
+            let node = NodeId(node);
+            let replaces = Some(NodeId(1));
             let successor = Successor { node, replaces, ..Successor::default() };
             voters(&View { successors: vec![successor], ..View::default() })[0].0
         };

@@ -1,4 +1,5 @@
-//! Repeats a request to the archive while the store is unavailable. Every request of a restore passes through here.
+//! Repeats a request to the archive while the store is unavailable. Every request of a restore
+//! passes through here.
 
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ const REREADS: usize = 2;
 pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(
     request: impl Fn() -> F,
 ) -> Result<T> {
-    let (mut first_failure, mut pause, mut has_told) = (None, PAUSE_MIN, false);
+    let mut first_failure = None;
+    let mut pause = PAUSE_MIN;
+    let mut has_told = false;
     let mut rereads = 0..REREADS;
     loop {
         let error = match request().await {

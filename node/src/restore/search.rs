@@ -1,6 +1,8 @@
-//! Finds the last restore point before a time by bisection, because the names of points do not hold the time of day.
+//! Finds the last restore point before a time by bisection, because the names of points do not hold
+//! the time of day.
 //!
-//! Invariant: the point that it finds began no later than that time, and the next intact one began after it.
+//! Invariant: the point that it finds began no later than that time, and the next intact one began
+//! after it.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +18,19 @@ pub(super) struct Found {
     pub(super) damaged: Vec<String>,
 }
 
-/// Searches `count` points, which `read` returns by their position, oldest first. If the times that it meets are out of
-/// order, a clock was changed, and it reads backward from the newest point instead.
+/// Searches `count` points, which `read` returns by their position, oldest first. If the times that
+/// it meets are out of order, a clock was changed, and it reads backward from the newest point
+/// instead.
 pub(super) async fn last_before<F: Future<Output = Result<RestorePoint>>>(
     time_ms: u64,
     count: usize,
     read: impl Fn(usize) -> F,
 ) -> Result<Found> {
-    let (mut times, mut damaged) = (BTreeMap::new(), BTreeMap::new());
-    let (mut left, mut found, mut is_ordered) = (Vec::from_iter(0..count), None, true);
+    let mut times = BTreeMap::new();
+    let mut damaged = BTreeMap::new();
+    let mut left = Vec::from_iter(0..count);
+    let mut found = None;
+    let mut is_ordered = true;
     while let Some(&newest) = left.last() {
         let at = if is_ordered && !times.is_empty() { left[left.len() / 2] } else { newest };
         left.retain(|it| *it != at);
@@ -39,7 +45,8 @@ pub(super) async fn last_before<F: Future<Output = Result<RestorePoint>>>(
         };
         times.insert(at, point.begun_ms);
         if is_ordered && !times.values().is_sorted() {
-            (left, is_ordered) = ((0..count).collect(), false);
+            left = (0..count).collect();
+            is_ordered = false;
         } else if point.begun_ms <= time_ms {
             left.retain(|it| *it > at);
             found = Some((at, point));

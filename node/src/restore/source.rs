@@ -1,7 +1,7 @@
 //! What a restore reads from: a backup, an archive, or the data directory of one stopped node.
 //!
-//! Invariant: none is changed. A directory gives all of its entries, because an uncommitted one may have been
-//! acknowledged by the other nodes. Must not know what becomes of them.
+//! Invariant: none is changed. A directory gives all of its entries, because an uncommitted one may
+//! have been acknowledged by the other nodes. Must not know what becomes of them.
 
 use std::fs;
 use std::io;
@@ -68,7 +68,8 @@ impl Source {
                 dir,
             )?,
         };
-        let (disk, log_dir) = (Arc::new(Overlay::default()), dir.join(LOG));
+        let disk = Arc::new(Overlay::default());
+        let log_dir = dir.join(LOG);
         let unreadable = || format!("cannot read the log in {}", log_dir.display());
         disk.show(dir).and_then(|()| disk.show(&log_dir)).with_context(unreadable)?;
         let ages = Ages::open(disk.clone(), dir).await;
@@ -103,7 +104,8 @@ impl Source {
         Some(&point.takeover)
     }
 
-    /// The rows of the lease tables, if the source has any, and why they may be older than its records.
+    /// The rows of the lease tables, if the source has any, and why they may be older than its
+    /// records.
     pub(super) async fn tables(
         &self,
         view: &View,
@@ -170,8 +172,8 @@ impl Source {
         }
     }
 
-    /// Whether a quorum confirmed the metadata after the tables were copied. A shard without a known gap then has every
-    /// record that a checkpoint names.
+    /// Whether a quorum confirmed the metadata after the tables were copied. A shard without a
+    /// known gap then has every record that a checkpoint names.
     pub(super) fn is_confirmed(&self) -> bool {
         matches!(self, Source::Archive(_))
             || matches!(self, Source::Backup(backup) if backup.gap(GroupId::META).is_none())
@@ -179,8 +181,8 @@ impl Source {
 
     /// What the operator must know beside the gaps of shards and tables, in sentences.
     pub(super) fn warnings(&self, view: &View) -> Vec<String> {
-        let (mut warnings, mut time) =
-            (Vec::new(), "this node's last contact with its cluster".to_owned());
+        let mut warnings = Vec::new();
+        let mut time = "this node's last contact with its cluster".to_owned();
         if let Source::Archive(point) = self {
             time = point.begun();
             warnings.extend(point.takeover.discarded.iter().map(|prefix| format!(

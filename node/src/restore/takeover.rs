@@ -1,7 +1,9 @@
-//! What a restore with `--adopt` takes over. If other clusters have adopted the point's prefix, it adopts theirs too.
+//! What a restore with `--adopt` takes over. If other clusters have adopted the point's prefix, it
+//! adopts theirs too.
 //!
-//! Invariants: a cluster that still owns its prefix is discarded only if the operator has named it. In the list of adopted
-//! prefixes, each one precedes its adopter and all that were restored from it, on which the sweep relies.
+//! Invariants: a cluster that still owns its prefix is discarded only if the operator has named it.
+//! In the list of adopted prefixes, each one precedes its adopter and all that were restored from
+//! it, on which the sweep relies.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,8 @@ pub(super) struct Takeover {
     pub(super) used: BTreeMap<StreamName, Used>,
 }
 
-/// What discarded clusters have given out in a stream. New shards begin beyond it, even if the clock is behind.
+/// What discarded clusters have given out in a stream. New shards begin beyond it, even if the
+/// clock is behind.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Used {
     pub(super) next_shard: u32,
@@ -28,14 +31,16 @@ pub(super) struct Used {
 }
 
 impl Takeover {
-    /// Plans the adoption by a cluster that is restored from `view`. `named` are the values of `--discard`.
+    /// Plans the adoption by a cluster that is restored from `view`. `named` are the values of
+    /// `--discard`.
     pub(super) async fn plan(
         archive: &Archive,
         view: &View,
         named: &[String],
     ) -> anyhow::Result<Takeover> {
         let mut all = lineage(view);
-        let (known, mut at) = (all.len(), 0);
+        let known = all.len();
+        let mut at = 0;
         while let Some(prefix) = all.get(at).cloned() {
             at += 1;
             let chain = adopters(archive, &prefix).await?;
@@ -45,7 +50,8 @@ impl Takeover {
                 "the cluster {owner} has adopted {prefix}. To replace it, stop it for good and add --discard {owner}, \
                  which gives up the records that only it has. To leave it alone, omit --adopt"
             );
-            // The newest adopter with a point knows the order, and the prefixes that are not on this chain.
+            // The newest adopter with a point knows the order, and the prefixes that are not on
+            // this chain.
             let mut earlier = Vec::new();
             for adopter in chain.iter().rev() {
                 if let Some(view) = newest_view(archive, adopter).await? {

@@ -13,7 +13,8 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn only_an_outage_is_retried_and_not_forever() {
-    let (outage, refusal) = (Error::Unavailable(String::new()), Error::Refused(String::new()));
+    let outage = Error::Unavailable(String::new());
+    let refusal = Error::Refused(String::new());
     for (error, seconds, succeeds) in
         [(&outage, 110, true), (&outage, 130, false), (&refusal, 1, false)]
     {
@@ -24,7 +25,8 @@ async fn only_an_outage_is_retried_and_not_forever() {
     }
 }
 
-/// Searches points with these times, where `None` is a damaged one. Also returns the number of reads.
+/// Searches points with these times, where `None` is a damaged one. Also returns the number of
+/// reads.
 async fn search(times: &[Option<u64>], time: u64) -> (search::Found, usize) {
     let reads = Cell::new(0);
     let read = |at: usize| {
@@ -39,10 +41,12 @@ async fn search(times: &[Option<u64>], time: u64) -> (search::Found, usize) {
 async fn a_search_finds_what_a_scan_finds_with_few_reads() {
     let mut rng = StdRng::seed_from_u64(1);
     for _ in 0..2_000 {
-        let (count, time) = (rng.random_range(0..40), rng.random_range(0..22));
+        let count = rng.random_range(0..40);
+        let time = rng.random_range(0..22);
         let times = Vec::from_iter((0..count).map(|at| rng.random_bool(0.7).then_some(1 + at / 2)));
         let at = times.iter().rposition(|it| it.is_some_and(|it| it <= time));
-        let (later, (found, _)) = (&times[at.map_or(0, |at| at + 1)..], search(&times, time).await);
+        let later = &times[at.map_or(0, |at| at + 1)..];
+        let (found, _) = search(&times, time).await;
         assert_eq!(found.point.map(|it| it.begun_ms), at.and_then(|at| times[at]));
         assert_eq!(found.next_ms, later.iter().find_map(|it| *it));
         assert_eq!(found.damaged.len(), later.iter().take_while(|it| it.is_none()).count());
@@ -81,7 +85,8 @@ impl Cluster {
 
     /// Runs for some hours, and then writes an object and a point.
     async fn run(&mut self, archive: &Archive, hours: u64, begun_ms: u64) {
-        let (prefix, span) = (self.prefix(), self.spans.last_mut().unwrap());
+        let prefix = self.prefix();
+        let span = self.spans.last_mut().unwrap();
         archive.mark(&prefix).await.unwrap();
         archive.create(&object::key(&prefix, GroupId(1), span.next), Bytes::new()).await.unwrap();
         span.next += 1;
@@ -103,20 +108,22 @@ impl Cluster {
 #[tokio::test]
 async fn every_remaining_point_can_be_adopted_and_the_rest_is_cleaned_up() {
     for seed in 0..10 {
-        let (mut rng, dir) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
+        let mut rng = StdRng::seed_from_u64(seed);
+        let dir = tempfile::tempdir().unwrap();
         let settings = Settings::new(String::new(), Arc::new(Directory::new(dir.path().into())));
         let archive = Archive::new(settings, None, Tasks::new());
         let has = |key: &String| dir.path().join(key).exists();
         let has_point = |it: &Cluster| has(&format!("{}/points/{}", it.prefix(), it.state.newest));
         // The position of a point in `points` is its time.
-        let (mut live, mut points) =
-            (Cluster::begin(State::default(), vec![], "c0".into()), vec![]);
+        let mut live = Cluster::begin(State::default(), vec![], "c0".into());
+        let mut points = vec![];
         for step in 1..6 {
             for hours in [1, if rng.random_bool(0.2) { 25 } else { 1 }] {
                 live.run(&archive, hours, points.len() as u64).await;
                 points.push(live.clone());
             }
-            let (owner, is_recovery) = (live.prefix(), rng.random_bool(0.25));
+            let owner = live.prefix();
+            let is_recovery = rng.random_bool(0.25);
             // A recovery can precede the first sweep.
             if !is_recovery || rng.random_bool(0.5) {
                 live.sweep(&archive).await;
@@ -149,7 +156,8 @@ async fn every_remaining_point_can_be_adopted_and_the_rest_is_cleaned_up() {
         for old in &points {
             let is_used = live.spans.iter().any(|span| span.prefix == old.prefix());
             assert_eq!(has(&format!("{}/1", old.prefix())), is_used, "seed {seed}");
-            assert!(!has_point(old) && has(&format!("{}/adopted", old.prefix())), "seed {seed}");
+            assert!(!has_point(old), "seed {seed}");
+            assert!(has(&format!("{}/adopted", old.prefix())), "seed {seed}");
         }
     }
 }

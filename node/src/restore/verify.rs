@@ -1,7 +1,7 @@
 //! Reads and checks every object of a restore point.
 //!
-//! Invariant: a progress file lists only objects that were intact, so a check that continues names every bad one again.
-//! Objects never change, so the file also holds for a newer point.
+//! Invariant: a progress file lists only objects that were intact, so a check that continues names
+//! every bad one again. Objects never change, so the file also holds for a newer point.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -24,7 +24,8 @@ use super::retry::patiently;
 const REPORT_PAUSE: Duration = Duration::from_secs(10);
 
 impl Point {
-    /// Reads every object, and names those that are missing or damaged. Returns their number and size.
+    /// Reads every object, and names those that are missing or damaged. Returns their number and
+    /// size.
     pub(crate) async fn verify(
         &self,
         concurrency: usize,
@@ -34,7 +35,8 @@ impl Point {
         let earlier = |key: &str| file.as_ref()?.size_of(key);
         let sizes = self.keys().filter_map(|key| earlier(&key));
         let (mut done, mut bytes) = sizes.fold((0, 0), |(done, sum), size| (done + 1, sum + size));
-        let (count, mut bad) = (self.keys().count(), self.skipped.len());
+        let count = self.keys().count();
+        let mut bad = self.skipped.len();
         if done > 0 {
             screen::say(format!("Continuing after {done} of {count} objects."));
         }
@@ -42,7 +44,8 @@ impl Point {
             Some(_) => "the check did not finish; the same command continues it",
             None => "the check did not finish, so run it again; --progress-file lets it continue",
         };
-        let (progress, mut reported) = (Progress::new("objects", count - done), Instant::now());
+        let progress = Progress::new("objects", count - done);
+        let mut reported = Instant::now();
         let mut results = futures::stream::iter(self.keys().filter(|key| earlier(key).is_none()))
             .map(async |key: String| (self.check(&key).await, key))
             .buffer_unordered(concurrency);
@@ -97,7 +100,8 @@ impl Point {
     }
 }
 
-/// A line that names the archive, and then `KEY SIZE intact` for each object. A torn line is ignored.
+/// A line that names the archive, and then `KEY SIZE intact` for each object. A torn line is
+/// ignored.
 pub(crate) struct ProgressFile {
     path: PathBuf,
     file: File,
@@ -106,7 +110,8 @@ pub(crate) struct ProgressFile {
 }
 
 impl ProgressFile {
-    /// Opens or creates the file. A copy of an archive has the same keys, so the file is tied to a `location`.
+    /// Opens or creates the file. A copy of an archive has the same keys, so the file is tied to a
+    /// `location`.
     pub(crate) fn open(path: &Path, location: &str) -> anyhow::Result<ProgressFile> {
         let mut file = File::options().read(true).append(true).create(true).open(path)?;
         ensure!(fs::symlink_metadata(path)?.is_file(), "it is not a regular file");

@@ -1,4 +1,5 @@
-//! Lets a log filter name a module by its path in `tristream_node`, although it logs under the name of its own crate.
+//! Lets a log filter name a module by its path in `tristream_node`, although it logs under the name
+//! of its own crate.
 //!
 //! Pure. Invariant: as in any filter, the directive with the longest matching target applies.
 
@@ -102,7 +103,8 @@ mod tests {
         ) {
             let directives = picks.iter().map(|(at, n, level)| format!("{:.n$}{level}", SAMPLES[*at].0));
             let filter = directives.collect::<Vec<_>>().join(",");
-            let (then, now): (Targets, Targets) = (filter.parse()?, translate(&filter).parse()?);
+            let then: Targets = filter.parse()?;
+            let now: Targets = translate(&filter).parse()?;
             for (old, new) in SAMPLES {
                 for level in [Level::INFO, Level::DEBUG, Level::TRACE] {
                     prop_assert_eq!(then.would_enable(old, &level), now.would_enable(new, &level), "{}", new);

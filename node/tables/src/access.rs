@@ -14,7 +14,8 @@ use crate::input::{TableName, body};
 use crate::request::is_served;
 use crate::{Call, Response};
 
-/// An action without its prefix `dynamodb:`, and the ARN of its resource, or `None` for the account.
+/// An action without its prefix `dynamodb:`, and the ARN of its resource, or `None` for the
+/// account.
 pub type Permission = (String, Option<String>);
 
 #[derive(Deserialize)]
@@ -27,7 +28,8 @@ struct Names {
     transact_items: Option<Vec<BTreeMap<String, Value>>>,
 }
 
-/// The parts of a transaction, each of which needs the permission of the operation that it resembles.
+/// The parts of a transaction, each of which needs the permission of the operation that it
+/// resembles.
 const PARTS: [&str; 5] = ["Put", "Update", "Delete", "Get", "ConditionCheck"];
 
 /// The permissions that a call needs: at least one.
@@ -40,7 +42,8 @@ pub fn permissions(call: &Call) -> Result<Vec<Permission>, Response> {
     Ok(found)
 }
 
-/// The tags that a call sets, and the keys of those that it sets or removes. Its operation refuses malformed ones.
+/// The tags that a call sets, and the keys of those that it sets or removes. Its operation refuses
+/// malformed ones.
 pub fn request_tags(call: &Call) -> (BTreeMap<String, String>, Vec<String>) {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -77,7 +80,8 @@ fn on_tables(call: &Call) -> Result<Vec<Permission>> {
     }
     let Call { account, region, .. } = call;
     let on = |action: &str, given, suffix: &str| {
-        let (partition, name) = (partition::of(region), TableName::to_read(call, given)?.name);
+        let partition = partition::of(region);
+        let name = TableName::to_read(call, given)?.name;
         let arn = format!("arn:{partition}:dynamodb:{region}:{account}:table/{name}{suffix}");
         Ok((action.to_owned(), Some(arn)))
     };
@@ -111,7 +115,8 @@ mod tests {
     use super::*;
 
     fn needs(operation: &str, body: &'static str) -> Option<String> {
-        let (account, region) = ("1".repeat(12), "r".to_owned());
+        let account = "1".repeat(12);
+        let region = "r".to_owned();
         let call = Call {
             account,
             region,

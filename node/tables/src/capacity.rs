@@ -1,4 +1,5 @@
-//! The capacity units that DynamoDB would charge for a request. They are reported and never enforced.
+//! The capacity units that DynamoDB would charge for a request. They are reported and never
+//! enforced.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ impl Consumed {
         Ok(Consumed { is_wanted, lists_indexes: mode == Some("INDEXES"), tables: BTreeMap::new() })
     }
 
-    /// `rate` is 0.5 for an eventually consistent read, 1 for a consistent one and 2 in a transaction.
+    /// `rate` is 0.5 for an eventually consistent read, 1 for a consistent one and 2 in a
+    /// transaction.
     pub(crate) fn read(&mut self, table: &str, index: Option<&str>, bytes: usize, rate: f64) {
         self.add(table, index, bytes.div_ceil(READ_UNIT_BYTES).max(1) as f64 * rate);
     }

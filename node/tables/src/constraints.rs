@@ -1,6 +1,7 @@
 //! Lists all members of a refused request that violate DynamoDB's model, with their paths.
 //!
-//! The operations stop at the first violation. Invariant: this only rewords their error, so a valid request costs nothing.
+//! The operations stop at the first violation. Invariant: this only rewords their error, so a valid
+//! request costs nothing.
 
 use serde_json::Value;
 use tristream_aws::validate::{Checks, Text};
@@ -24,7 +25,8 @@ pub(crate) fn complete(call: &Call, error: Error) -> Error {
     checks.finish().err().map_or(error, Error::from)
 }
 
-/// The required members of a structure, which is known by the operation or the member that holds it.
+/// The required members of a structure, which is known by the operation or the member that holds
+/// it.
 fn required(holder: &str, path: &str) -> Option<&'static [&'static str]> {
     let is_index = path.starts_with("globalSecondaryIndexUpdates");
     Some(match holder {
@@ -98,7 +100,8 @@ fn structure(checks: &mut Checks, holder: &str, prefix: &str, value: &Value) {
 }
 
 fn member(checks: &mut Checks, name: &str, path: &str, value: &Value) {
-    let (text, number) = (value.as_str(), value.as_i64());
+    let text = value.as_str();
+    let number = value.as_i64();
     match (name, value) {
         (_, Value::Array(items)) => {
             let (min, max) = match name {

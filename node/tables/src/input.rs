@@ -1,4 +1,5 @@
-//! What the inputs of all operations have in common: the JSON body, constraints on members, and the table's name.
+//! What the inputs of all operations have in common: the JSON body, constraints on members, and the
+//! table's name.
 
 use serde::de::DeserializeOwned;
 use tristream_aws::validate::{Checks, Pattern, Text};

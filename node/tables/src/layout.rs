@@ -1,4 +1,5 @@
-//! The stored format. Logs, checkpoints and backups contain these rows, so it may be extended but never changed.
+//! The stored format. Logs, checkpoints and backups contain these rows, so it may be extended but
+//! never changed.
 //!
 //! ```text
 //!  key                                                        value
@@ -23,7 +24,8 @@
 //!           09 varint(count) the attributes of a map, as in an item
 //! ```
 //!
-//! Texts and numbers sort as their values do, and none is a prefix of another. Ids are never reused.
+//! Texts and numbers sort as their values do, and none is a prefix of another. Ids are never
+//! reused.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -65,7 +67,8 @@ pub(crate) struct Table {
     pub created_ms: u64,
     #[prost(bool, tag = "9")]
     pub is_protected: bool,
-    /// When billing became `PAY_PER_REQUEST`, if it is that now. This and the fields below are only echoed.
+    /// When billing became `PAY_PER_REQUEST`, if it is that now. This and the fields below are only
+    /// echoed.
     #[prost(uint64, optional, tag = "10")]
     pub on_demand_since_ms: Option<u64>,
     #[prost(message, required, tag = "11")]
@@ -128,7 +131,8 @@ pub(crate) fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a row of the lease tables is damaged")
 }
 
-/// The key of a table's row. With an empty name it is the prefix of all tables of the account and region.
+/// The key of a table's row. With an empty name it is the prefix of all tables of the account and
+/// region.
 pub(crate) fn table_key(account: &str, region: &str, name: &str) -> Vec<u8> {
     let mut key = TABLES.to_vec();
     for part in [account, region] {

@@ -1,7 +1,8 @@
 //! The part of DynamoDB's API that Kinesis consumers use, evaluated on ordered rows of bytes.
 //!
-//! This crate is pure: it has no clock, randomness or I/O, and knows nothing of Raft. A [`Call`] is parsed into a
-//! [`Request`], which runs on a [`Draft`] and yields a [`Response`]. The caller replicates the draft's changes.
+//! This crate is pure: it has no clock, randomness or I/O, and knows nothing of Raft. A [`Call`] is
+//! parsed into a [`Request`], which runs on a [`Draft`] and yields a [`Response`]. The caller
+//! replicates the draft's changes.
 //!
 //! ```text
 //!  request     the names of the operations, and the promise that an error changes nothing

@@ -1,7 +1,8 @@
-//! DynamoDB's numbers: exact decimals of up to 38 significant digits, with magnitudes from 1E-130 to below 1E+126.
+//! DynamoDB's numbers: exact decimals of up to 38 significant digits, with magnitudes from 1E-130
+//! to below 1E+126.
 //!
-//! A number is held in its stored form (see `layout`), which is unique and sorts as the values do. Literals are checked
-//! in one pass over their text, so no arithmetic ever meets a huge one.
+//! A number is held in its stored form (see `layout`), which is unique and sorts as the values do.
+//! Literals are checked in one pass over their text, so no arithmetic ever meets a huge one.
 
 use std::fmt;
 
@@ -78,7 +79,8 @@ impl Number {
     /// The exact sum or difference. It is an error if that is not a valid number.
     pub(crate) fn add(&self, other: &Number, subtract: bool) -> Result<Number, String> {
         let decimal = |n: &Number| n.to_string().parse::<BigDecimal>().map_err(|e| e.to_string());
-        let (left, right) = (decimal(self)?, decimal(other)?);
+        let left = decimal(self)?;
+        let right = decimal(other)?;
         let result = if subtract { left - right } else { left + right };
         let (digits, scale) = result.into_bigint_and_exponent();
         Number::parse(&format!("{digits}e{}", -scale))

@@ -12,13 +12,15 @@ use crate::operations::{get, page, settings, tables, write};
 use crate::response::Json;
 use crate::{Draft, Response, constraints};
 
-/// The JSON of an item can be nine times its size, so only the items of a transaction can exceed this.
+/// The JSON of an item can be nine times its size, so only the items of a transaction can exceed
+/// this.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Declares each operation once, for both [`OPERATIONS`] and the dispatch.
 macro_rules! operations {
     (served { $($name:ident => $parse:path,)* } refused { $($feature:literal: $($other:ident)*,)* }) => {
-        /// The names of the operations that clients may call: those that are served, and those that are refused by name.
+        /// The names of the operations that clients may call: those that are served, and those that
+        /// are refused by name.
         pub const OPERATIONS: &[&str] = &[$(stringify!($name),)* $($(stringify!($other),)*)*];
 
         pub(crate) fn is_served(operation: &str) -> bool {
@@ -97,8 +99,8 @@ pub struct Call {
     pub operation: String,
     /// Its input in JSON.
     pub body: Bytes,
-    /// Whether the cluster itself calls. Only it may change the tables whose names begin with `tristream.`, and call
-    /// `ListAllTables`.
+    /// Whether the cluster itself calls. Only it may change the tables whose names begin with
+    /// `tristream.`, and call `ListAllTables`.
     pub is_internal: bool,
 }
 

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use tristream_aws::Exception;
 
-/// The exceptions that [`Response::code`] knows, by the namespace of their `__type`. The last is the default.
+/// The exceptions that [`Response::code`] knows, by the namespace of their `__type`. The last is
+/// the default.
 const NAMESPACES: [(&str, &[&str]); 4] = [
     ("com.amazon.coral.validate", &["ValidationException"]),
     ("com.amazon.coral.availability", &["ThrottlingException"]),
@@ -54,7 +55,8 @@ pub struct Response {
 }
 
 impl Response {
-    /// `ok`, or the name of the exception. An exception that DynamoDB does not have is `UnknownError`.
+    /// `ok`, or the name of the exception. An exception that DynamoDB does not have is
+    /// `UnknownError`.
     pub fn code(&self) -> &'static str {
         if self.status == 200 {
             return "ok";

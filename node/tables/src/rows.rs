@@ -134,7 +134,8 @@ mod tests {
         ) {
             let bytes = |byte: u8| Bytes::from(vec![byte]);
             let base: BTreeMap<_, _> = base.into_iter().map(|(k, v)| (bytes(k), bytes(v))).collect();
-            let (mut draft, mut after) = (Draft::new(&base), base.clone());
+            let mut draft = Draft::new(&base);
+            let mut after = base.clone();
             for (key, value) in changes {
                 draft.extend([(bytes(key), value.map(bytes))].into());
                 match value {

@@ -1,4 +1,5 @@
-//! What a table's definition implies for an item: its key, its rows in the indexes, and when it expires.
+//! What a table's definition implies for an item: its key, its rows in the indexes, and when it
+//! expires.
 
 use tristream_aws::partition;
 
@@ -15,7 +16,8 @@ impl Table {
         format!("arn:{}:dynamodb:{region}:{account}:table/{name}", partition::of(region))
     }
 
-    /// The attributes that identify an item in the table or in one of its indexes, in the order of the row's key.
+    /// The attributes that identify an item in the table or in one of its indexes, in the order of
+    /// the row's key.
     pub(crate) fn key_attributes<'a>(
         &'a self,
         index: Option<&'a Index>,
@@ -27,7 +29,8 @@ impl Table {
         self.key_attributes(index).any(|key| key.name == name)
     }
 
-    /// The key of the row that a `Key` parameter names. It must have the key attributes and no others.
+    /// The key of the row that a `Key` parameter names. It must have the key attributes and no
+    /// others.
     pub(crate) fn row_of_key(&self, index: Option<&Index>, key: &Item) -> Result<Vec<u8>> {
         let fits = |own: &KeyAttribute| key.get(&own.name).is_some_and(|v| v.kind() == own.kind);
         if !self.key_attributes(index).all(fits) || !key.keys().all(|n| self.is_key(index, n)) {
@@ -63,7 +66,8 @@ impl Table {
         Some((key, layout::encode_item(projected)))
     }
 
-    /// Refuses a write that gives an index's key an invalid value. Values that are older than the index may stay.
+    /// Refuses a write that gives an index's key an invalid value. Values that are older than the
+    /// index may stay.
     pub(crate) fn check_index_keys(&self, old: Option<&Item>, new: &Item) -> Result<()> {
         for index in &self.indexes {
             for (position, key @ KeyAttribute { name, kind }) in index.keys.iter().enumerate() {
@@ -93,7 +97,9 @@ impl Table {
 impl KeyAttribute {
     /// Checks a value of the partition key (position 0) or the sort key (position 1).
     pub(crate) fn check(&self, position: usize, value: &Value) -> Result<()> {
-        let (name, expected, actual) = (&self.name, &self.kind, value.kind());
+        let name = &self.name;
+        let expected = &self.kind;
+        let actual = value.kind();
         if actual != expected {
             return Err(Error::parameter(format!(
                 "Type mismatch for key {name} expected: {expected} actual: {actual}"

@@ -1,4 +1,5 @@
-//! Attributes rows to tables, so that the caller can share a limited space among them. Must not know the limits.
+//! Attributes rows to tables, so that the caller can share a limited space among them. Must not
+//! know the limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,7 +34,8 @@ impl Sizes {
         };
     }
 
-    /// The existing tables to which `changes` belong. A row of an index changes only with an item or with its table.
+    /// The existing tables to which `changes` belong. A row of an index changes only with an item
+    /// or with its table.
     pub fn changed(&self, rows: &Draft<'_>, changes: &Changes) -> io::Result<Vec<Usage>> {
         let is_table = |key: &&bytes::Bytes| key.starts_with(layout::TABLES);
         let mut keys: BTreeSet<_> = changes.keys().filter(is_table).cloned().collect();

@@ -1,7 +1,7 @@
 //! Reads and changes the rows of tables and items.
 //!
-//! Invariant: the index rows and expiry rows are exactly those that the items imply. A write changes only the rows that
-//! differ, because each changed row is replicated whole.
+//! Invariant: the index rows and expiry rows are exactly those that the items imply. A write
+//! changes only the rows that differ, because each changed row is replicated whole.
 
 use std::io;
 
@@ -12,9 +12,11 @@ use crate::layout::{self, Index, Table, damaged};
 use crate::value::Item;
 use crate::{Direction, Draft, Rows, Scan};
 
-/// As in DynamoDB, a time to live that ended more than five years ago is taken for a mistake and ignored.
+/// As in DynamoDB, a time to live that ended more than five years ago is taken for a mistake and
+/// ignored.
 const EXPIRY_AGE_SECONDS_MAX: u64 = 5 * 365 * 24 * 3600;
-/// One call of [`expire`] ends once the keys of its deleted rows have this size, because they must fit a log entry.
+/// One call of [`expire`] ends once the keys of its deleted rows have this size, because they must
+/// fit a log entry.
 const EXPIRY_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn with_prefix<'a>(rows: &'a Draft<'_>, prefix: &[u8]) -> Scan<'a> {
@@ -136,7 +138,8 @@ pub(crate) fn set_expiry_rows(rows: &mut Draft<'_>, table: &Table, exist: bool) 
     })
 }
 
-/// Deletes up to `items_max` items whose time to live has ended. The work does not grow with the other items.
+/// Deletes up to `items_max` items whose time to live has ended. The work does not grow with the
+/// other items.
 ///
 /// # Errors
 /// The rows cannot be read.

@@ -1,6 +1,7 @@
 //! Attribute values and items, their sizes as DynamoDB counts them, and their JSON.
 //!
-//! A value that was parsed is valid: its sets are not empty and have no duplicates, and it is not nested too deeply.
+//! A value that was parsed is valid: its sets are not empty and have no duplicates, and it is not
+//! nested too deeply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -128,7 +129,8 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
-/// Reads an object with one member, which is named after the type. Null and unknown members do not count.
+/// Reads an object with one member, which is named after the type. Null and unknown members do not
+/// count.
 struct Tagged;
 
 impl<'de> de::Visitor<'de> for Tagged {

@@ -1,5 +1,5 @@
-//! Starts a cluster inside this process. The struct literals name every field, so a new field fails here as it would in
-//! a user's program.
+//! Starts a cluster inside this process. The struct literals name every field, so a new field fails
+//! here as it would in a user's program.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -91,7 +91,8 @@ fn world() -> World {
     }
 }
 
-/// The addresses of three nodes, on ports below those that the system gives to outgoing connections.
+/// The addresses of three nodes, on ports below those that the system gives to outgoing
+/// connections.
 fn free_addresses() -> anyhow::Result<Vec<NodeAddress>> {
     let ports = 10_000 + (std::process::id() % 18_000) as u16..32_000;
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
@@ -104,7 +105,8 @@ fn free_addresses() -> anyhow::Result<Vec<NodeAddress>> {
 }
 
 async fn call(node: &Node, operation: &str, input: Value) -> anyhow::Result<Value> {
-    let (address, body) = (node.kinesis_addr(), input.to_string());
+    let address = node.kinesis_addr();
+    let body = input.to_string();
     let request = format!(
         "POST / HTTP/1.0\r\nHost: {address}\r\nX-Amz-Target: Kinesis_20131202.{operation}\r\n\
          Content-Type: application/x-amz-json-1.1\r\nContent-Length: {}\r\n\r\n{body}",
@@ -147,7 +149,8 @@ async fn put_and_read(nodes: &[Node]) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_started_through_the_released_library_serve() -> anyhow::Result<()> {
-    let (dir, addresses) = (tempfile::tempdir()?, free_addresses()?);
+    let dir = tempfile::tempdir()?;
+    let addresses = free_addresses()?;
     let mut nodes = Vec::new();
     for az in ZONES {
         let config = config(az, dir.path(), &addresses);

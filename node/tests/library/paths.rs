@@ -1,4 +1,5 @@
-//! Every public path of release 0.7.0 (commit 84a29e9). A module is covered by the imports of its items.
+//! Every public path of release 0.7.0 (commit 84a29e9). A module is covered by the imports of its
+//! items.
 
 #![allow(unused_imports)]
 

@@ -55,10 +55,8 @@ fn up_says_that_it_ignores_the_listen_variable_of_a_node() {
     up.args(["up", "--port", "7000", "--peer-port", "7001", "--data-dir"]).arg(folder.path());
     let output = up.env("TRISTREAM_KINESIS_LISTEN", "127.0.0.1:7000").output().expect("it runs");
     let told = stderr(&output);
-    assert!(
-        told.contains("TRISTREAM_KINESIS_LISTEN is ignored") && told.contains("--listen"),
-        "{told}"
-    );
+    assert!(told.contains("TRISTREAM_KINESIS_LISTEN is ignored"), "{told}");
+    assert!(told.contains("--listen"), "{told}");
 }
 
 /// The variables are those of `docker-compose.yml`.

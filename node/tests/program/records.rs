@@ -1,4 +1,5 @@
-//! Records in the forms that users have: CSV and JSON lines for `put`, and KPL aggregates for `tail` and the console.
+//! Records in the forms that users have: CSV and JSON lines for `put`, and KPL aggregates for
+//! `tail` and the console.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -6,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Written by the Python package aws-kinesis-agg 1.2.3: tea for alice, coffee for bob, and cake for alice.
+/// Written by the Python package aws-kinesis-agg 1.2.3: tea for alice, coffee for bob, and cake for
+/// alice.
 const AGGREGATE: &str =
     "84mawgoFYWxpY2UKA2JvYhoHCAAaA3RlYRoKCAEaBmNvZmZlZRoICAAaBGNha2VLMnJwtq0stFOiZ2NvvEZe";
 
@@ -28,7 +30,8 @@ fn tail(cluster: &Cluster, arguments: &str) -> (Vec<Value>, String) {
 /// The JSON body of the response to an HTTP/1.0 request.
 fn request(cluster: &Cluster, head: &str, body: &str) -> Value {
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.port)).expect("it listens");
-    let (port, length) = (cluster.port, body.len());
+    let port = cluster.port;
+    let length = body.len();
     write!(stream, "{head}\r\nhost: 127.0.0.1:{port}\r\ncontent-length: {length}\r\n\r\n{body}")
         .expect("sent");
     let mut response = String::new();
@@ -56,7 +59,8 @@ fn put_takes_keys_from_csv_and_json_lines() {
     cluster.succeed("put orders - --format jsonl --key-field to.id", b"{\"to\":{\"id\":7}}\n\n");
     cluster.succeed("put orders {\"id\":8} --format jsonl --key-field id", b"");
     let wrong = cluster.run("put orders - --format csv --key-field client", table);
-    assert!(!wrong.status.success() && stderr(&wrong).contains("\"customer\""), "{wrong:?}");
+    assert!(!wrong.status.success(), "{wrong:?}");
+    assert!(stderr(&wrong).contains("\"customer\""), "{wrong:?}");
     let mut records = tail(&cluster, "orders").0;
     records.sort_by_key(|record| record["partition_key"].as_str().map(str::to_owned));
     let expected = json!([
@@ -69,8 +73,8 @@ fn put_takes_keys_from_csv_and_json_lines() {
     assert_eq!(columns(&records, &["partition_key", "data"]), expected);
 }
 
-/// The stream `one` has one shard, with an aggregate, a damaged one and an ordinary record. The stream `two` has the
-/// aggregate in a shard that does not own the key "bob".
+/// The stream `one` has one shard, with an aggregate, a damaged one and an ordinary record. The
+/// stream `two` has the aggregate in a shard that does not own the key "bob".
 fn with_aggregates(slot: u16) -> Cluster {
     let cluster = Cluster::start(slot);
     cluster.succeed("stream create one --shards 1 --wait", b"");
@@ -103,13 +107,12 @@ fn tail_unpacks_aggregated_records_on_request() {
     assert_eq!(unpacked[2]["sequence_number"], packed[0]["sequence_number"]);
     assert!(notes.contains("digest does not match"), "{notes}");
     let text = stdout(&cluster.succeed("tail one --from trim-horizon --no-follow --unpack", b""));
-    assert!(
-        text.contains("    0    1 bob coffee\n") && text.ends_with("    0    - a plain\n"),
-        "{text}"
-    );
+    assert!(text.contains("    0    1 bob coffee\n"), "{text}");
+    assert!(text.ends_with("    0    - a plain\n"), "{text}");
 
     let (skipped, notes) = tail(&cluster, "two --unpack");
-    assert!(skipped.is_empty() && notes.contains("skipped the 3 user records"), "{notes}");
+    assert!(skipped.is_empty(), "{notes}");
+    assert!(notes.contains("skipped the 3 user records"), "{notes}");
 }
 
 #[test]
@@ -138,7 +141,8 @@ fn the_console_shows_and_finds_user_records() {
         columns(&newest, &["key", "is_text"]),
         json!([["a", true], ["a", false], ["a", false]])
     );
-    assert!(newest[1].get("aggregate").is_none() && newest[2]["aggregate"]["is_skipped"] == false);
+    assert!(newest[1].get("aggregate").is_none());
+    assert_eq!(newest[2]["aggregate"]["is_skipped"], false);
     assert_eq!(user_records(&rows("stream=one&key=bob", 1)[0]), json!([[1, "bob", "coffee"]]));
     assert_eq!(rows("stream=two", 1)[0]["aggregate"]["is_skipped"], true);
 }

@@ -15,7 +15,8 @@ fn shown(cluster: &Cluster, arguments: &str) -> Value {
 #[track_caller]
 fn refused(cluster: &Cluster, arguments: &str, why: &str) {
     let output = cluster.run(&format!("stream {arguments}"), b"");
-    assert!(!output.status.success() && stderr(&output).contains(why), "{output:?}");
+    assert!(!output.status.success(), "{output:?}");
+    assert!(stderr(&output).contains(why), "{output:?}");
 }
 
 #[track_caller]
@@ -113,7 +114,8 @@ fn settings_change_and_change_back(cluster: &Cluster) {
     });
     assert_has(&changed, &expected);
     let text = stdout(&cluster.succeed("stream settings web --metrics all", b""));
-    assert!(text.contains("retention_hours      168\n") && text.contains("IteratorAge"), "{text}");
+    assert!(text.contains("retention_hours      168\n"), "{text}");
+    assert!(text.contains("IteratorAge"), "{text}");
     let restored = shown(
         cluster,
         "settings web --mode provisioned --retention 24h --max-record-size 1024 --encryption off \
@@ -126,7 +128,8 @@ fn consumers_tags_and_policies(cluster: &Cluster) {
     let consumers = shown(cluster, "consumers orders --register billing --register audit");
     assert_has(&consumers["consumers"][1], &json!({"name": "billing", "status": "ACTIVE"}));
     let table = stdout(&cluster.succeed("stream consumers orders --deregister audit", b""));
-    assert!(table.contains("billing") && !table.contains("audit"), "{table}");
+    assert!(table.contains("billing"), "{table}");
+    assert!(!table.contains("audit"), "{table}");
     refused(cluster, "tags orders --consumer audit", "tristream stream consumers");
 
     assert_eq!(shown(cluster, "tags orders --consumer billing c=3")["tags"], json!({"c": "3"}));

@@ -1,7 +1,8 @@
-//! Encodes and decodes a `PutRequest` without a `wire::Record` for each record, which would cost an allocation and
-//! several reference counts on both sides.
+//! Encodes and decodes a `PutRequest` without a `wire::Record` for each record, which would cost an
+//! allocation and several reference counts on both sides.
 //!
-//! Invariant: the results are those of prost. A record with an unusual encoding, or with a mistake, is left to it.
+//! Invariant: the results are those of prost. A record with an unusual encoding, or with a mistake,
+//! is left to it.
 
 use bytes::{BufMut, Bytes};
 use prost::encoding::{
@@ -16,7 +17,8 @@ use crate::wire;
 
 /// The byte that begins the field `records` of a `PutRequest`.
 const RECORD: u8 = bytes_field(6);
-/// The bytes that begin the partition key, the explicit hash key, the data and the call ID of a `Record`.
+/// The bytes that begin the partition key, the explicit hash key, the data and the call ID of a
+/// `Record`.
 const FIELDS: [u8; 4] = [bytes_field(1), bytes_field(2), bytes_field(3), bytes_field(4)];
 const ORDINAL: u8 = 5 << 3;
 /// The most bytes that a record needs besides its key and data.
@@ -55,7 +57,8 @@ impl Put {
 
     /// Decodes a request. Its keys and data share the memory of `message`.
     pub fn decode(message: &Bytes) -> Result<Put, DecodeError> {
-        let (mut rest, mut request) = (&message[..], wire::PutRequest::default());
+        let mut rest = &message[..];
+        let mut request = wire::PutRequest::default();
         let mut records = Vec::new();
         while let Some(&first) = rest.first() {
             if first == RECORD {
@@ -74,10 +77,11 @@ impl Put {
                 request.merge_field(number, kind, &mut rest, DecodeContext::default())?;
             }
         }
-        match request.records.is_empty() {
-            true => Ok(Put { request, records: Ok(records) }),
+        if request.records.is_empty() {
+            Ok(Put { request, records: Ok(records) })
+        } else {
             // A sender may spell the number of a field with more bytes than it needs.
-            false => wire::PutRequest::decode(message.clone()).map(Put::from),
+            wire::PutRequest::decode(message.clone()).map(Put::from)
         }
     }
 }
@@ -106,7 +110,8 @@ fn put_record(out: &mut Vec<u8>, record: &Record) {
     }
 }
 
-/// Decodes a valid record that has a partition key, and its fields in order. `from` is a part of `message`.
+/// Decodes a valid record that has a partition key, and its fields in order. `from` is a part of
+/// `message`.
 fn usual(message: &Bytes, mut from: &[u8]) -> Option<Record> {
     let [key, hash_key, data, call] = FIELDS.map(|field| take(&mut from, field));
     let ordinal = match from.split_off_first() {
@@ -126,8 +131,8 @@ fn usual(message: &Bytes, mut from: &[u8]) -> Option<Record> {
     Some(Record { partition_key, explicit_hash_key, data: message.slice_ref(data?), origin })
 }
 
-/// Takes the value of `field` off the front of `from`. It is empty if another field comes next, and `None` if it is cut
-/// short.
+/// Takes the value of `field` off the front of `from`. It is empty if another field comes next, and
+/// `None` if it is cut short.
 fn take<'a>(from: &mut &'a [u8], field: u8) -> Option<&'a [u8]> {
     let Some(rest) = from.strip_prefix(&[field]) else { return Some(&[]) };
     *from = rest;

@@ -46,9 +46,10 @@ impl TryFrom<wire::Record> for Record {
 
     fn try_from(record: wire::Record) -> Result<Self, BadMessage> {
         // A node that chose the shard says so by a hash key.
-        let partition_key = match record.partition_key.is_empty() {
-            true => (!record.explicit_hash_key.is_empty()).then(PartitionKey::absent),
-            false => PartitionKey::from_string(record.partition_key),
+        let partition_key = if record.partition_key.is_empty() {
+            (!record.explicit_hash_key.is_empty()).then(PartitionKey::absent)
+        } else {
+            PartitionKey::from_string(record.partition_key)
         };
         let partition_key = partition_key
             .ok_or_else(|| BadMessage::new("partition key must have 1 to 256 characters"))?;

@@ -16,8 +16,8 @@ use super::Incarnation;
 pub struct CallId(pub [u8; 16]);
 
 impl CallId {
-    /// The id of a call that `caller` made through an AWS SDK, which named it `invocation`: SHA-256 of
-    /// the arguments, cut to 128 bits. Another body under the same invocation is another call.
+    /// The id of a call that `caller` made through an AWS SDK, which named it `invocation`: SHA-256
+    /// of the arguments, cut to 128 bits. Another body under the same invocation is another call.
     pub fn of_invocation(
         caller: &str,
         stream: Incarnation,

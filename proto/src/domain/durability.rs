@@ -1,13 +1,15 @@
 //! The levels of durability: where a record must be before its put is acknowledged.
 //!
-//! Invariant: a level has one name, in settings, on the wire and in reports. Must not know how it is reached.
+//! Invariant: a level has one name, in settings, on the wire and in reports. Must not know how it
+//! is reached.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Where a record is at least when its put is acknowledged. Only the default loses no acknowledged record.
+/// Where a record is at least when its put is acknowledged. Only the default loses no acknowledged
+/// record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Durability {

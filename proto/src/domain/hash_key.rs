@@ -1,5 +1,5 @@
-//! Hash keys: the place of a record in [0, 2^128), and ranges of them (docs/reference/kinesis-api.md, "Hash
-//! keys").
+//! Hash keys: the place of a record in [0, 2^128), and ranges of them
+//! (docs/reference/kinesis-api.md, "Hash keys").
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,10 +28,11 @@ impl HashKey {
         HashKey(u128::from_be_bytes(Md5::digest(partition_key).into()))
     }
 
-    /// The hash key of a record whose producer leaves its shard to the node. The records of a call are spread evenly over
-    /// the key space, from a place that its id decides.
+    /// The hash key of a record whose producer leaves its shard to the node. The records of a call
+    /// are spread evenly over the key space, from a place that its id decides.
     pub fn spread(origin: Origin) -> HashKey {
-        // 2^128 over the golden ratio: however many records follow each other, their gaps are alike.
+        // 2^128 over the golden ratio: however many records follow each other, their gaps are
+        // alike.
         const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834;
         let first = u128::from_be_bytes(Md5::digest(origin.call.0).into());
         HashKey(first.wrapping_add(STEP.wrapping_mul(origin.ordinal.into())))
@@ -78,8 +79,8 @@ pub struct HashKeyRange {
 }
 
 impl HashKeyRange {
-    /// Where the upper half begins; of an odd number of keys the lower half gets one more. A range of one key cannot
-    /// be split there.
+    /// Where the upper half begins; of an odd number of keys the lower half gets one more. A range
+    /// of one key cannot be split there.
     pub fn middle(self) -> HashKey {
         HashKey((self.first.0 + (self.last.0 - self.first.0) / 2).saturating_add(1))
     }

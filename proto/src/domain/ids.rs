@@ -30,7 +30,8 @@ number_id!(
     u64
 );
 number_id!(
-    /// A Raft group. Group 0 is the metadata group; shard groups count from 1 and are never used again.
+    /// A Raft group. Group 0 is the metadata group; shard groups count from 1 and are never used
+    /// again.
     GroupId,
     u64
 );
@@ -82,7 +83,8 @@ impl ShardId {
     }
 
     /// Reads an id as leniently as AWS does: the text after the first `-`, or all of it, must be
-    /// digits in 0..=2147483647 (docs/reference/kinesis-api.md, "Shard ids"). `None` when it is not.
+    /// digits in 0..=2147483647 (docs/reference/kinesis-api.md, "Shard ids"). `None` when it is
+    /// not.
     pub fn parse_lenient(text: &str) -> Option<ShardId> {
         let digits = text.split_once('-').map_or(text, |(_, rest)| rest);
         if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
@@ -111,12 +113,13 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// Fills `digits` with the last decimal digits of `number`. `write!` takes five times as long, and every record of a put
-/// is answered with 68 digits.
+/// Fills `digits` with the last decimal digits of `number`. `write!` takes five times as long, and
+/// every record of a put is answered with 68 digits.
 #[inline]
 pub(super) fn write_digits(digits: &mut [u8], mut number: u64) {
     const PAIRS: [[u8; 2]; 100] = {
-        let (mut pairs, mut at) = ([[0; 2]; 100], 0);
+        let mut pairs = [[0; 2]; 100];
+        let mut at = 0;
         while at < 100 {
             pairs[at] = [b'0' + at as u8 / 10, b'0' + at as u8 % 10];
             at += 1;
@@ -133,7 +136,8 @@ pub(super) fn write_digits(digits: &mut [u8], mut number: u64) {
 
 /// The name of a stream, unique in the cluster: 1 to 128 characters of `[a-zA-Z0-9_.-]`.
 ///
-/// A stream of another account or region than the cluster's own has both in its name: `123456789012/eu-west-1/orders`.
+/// A stream of another account or region than the cluster's own has both in its name:
+/// `123456789012/eu-west-1/orders`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct StreamName(String);
@@ -165,8 +169,8 @@ impl StreamName {
         StreamName(self.plain().to_owned())
     }
 
-    /// The stream of the same plain name in another account and region. `None` unless the account has 12 digits and the
-    /// region 1 to 32 characters of `[a-zA-Z0-9-]`.
+    /// The stream of the same plain name in another account and region. `None` unless the account
+    /// has 12 digits and the region 1 to 32 characters of `[a-zA-Z0-9-]`.
     pub fn within(&self, account: &str, region: &str) -> Option<StreamName> {
         let legal = is_account(account) && is_region(region);
         legal.then(|| StreamName(format!("{account}/{region}/{}", self.plain())))
@@ -208,10 +212,7 @@ impl TryFrom<String> for StreamName {
             }
             _ => false,
         };
-        match is_legal {
-            true => Ok(StreamName(text)),
-            false => Err(InvalidName(text)),
-        }
+        if is_legal { Ok(StreamName(text)) } else { Err(InvalidName(text)) }
     }
 }
 

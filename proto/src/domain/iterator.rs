@@ -212,7 +212,8 @@ mod tests {
 
     #[test]
     fn every_issue_differs_and_quotes_are_accepted() {
-        let (a, b) = (iterator("s").seal(&key(), [1; 12]), iterator("s").seal(&key(), [2; 12]));
+        let a = iterator("s").seal(&key(), [1; 12]);
+        let b = iterator("s").seal(&key(), [2; 12]);
         assert_ne!(a, b);
         for text in [a, format!("\"{b}\"")] {
             let opened = ShardIterator::open(&text, &key(), Timestamp(1_790_000_000_001), LIFE);
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn it_lives_for_its_life_and_not_a_millisecond_longer() {
-        let (it, text) = (iterator("s"), iterator("s").seal(&key(), [0; 12]));
+        let it = iterator("s");
+        let text = iterator("s").seal(&key(), [0; 12]);
         let at = |ms| ShardIterator::open(&text, &key(), Timestamp(it.issued.0 + ms), LIFE);
         assert!(at(300_000).is_ok());
         let now = Timestamp(it.issued.0 + 300_001);

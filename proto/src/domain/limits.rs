@@ -41,8 +41,8 @@ pub const POLICY_BYTES_MAX: usize = 20 << 10;
 pub const ACCOUNT_SHARDS_MAX: usize = 10_000;
 /// Shards of a stream created without a count.
 pub const SHARDS_DEFAULT: u32 = 4;
-/// Bytes (data and keys) that a shard is meant to take in a second. Streams on demand are scaled by it; no
-/// put is refused for it.
+/// Bytes (data and keys) that a shard is meant to take in a second. Streams on demand are scaled by
+/// it; no put is refused for it.
 pub const SHARD_BYTES_PER_SECOND: u64 = 1 << 20;
 /// Records that a shard is meant to take in a second. See `SHARD_BYTES_PER_SECOND`.
 pub const SHARD_RECORDS_PER_SECOND: u64 = 1_000;
@@ -53,8 +53,8 @@ pub const LIST_STREAMS_DEFAULT: usize = 100;
 pub const RECORD_OVERHEAD_BYTES_MAX: usize = 64;
 /// Fixed overhead of one batch entry.
 pub const BATCH_OVERHEAD_BYTES_MAX: usize = 64;
-/// A batch takes no more puts once its records reach this size. The records of one put stay in one batch, so
-/// a batch is at most this much larger than the largest put.
+/// A batch takes no more puts once its records reach this size. The records of one put stay in one
+/// batch, so a batch is at most this much larger than the largest put.
 pub const BATCH_BYTES_TARGET: usize = 1 << 20;
 /// Most records in one batch entry: the sequence number leaves 20 bits for the position.
 pub const BATCH_RECORDS_MAX: usize = 10_000;

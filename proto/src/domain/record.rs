@@ -11,8 +11,8 @@
 //! u16` when they are consecutive (kind 0), else `count` of `u16` (kind 1). A batch whose records
 //! have no origin is written in format 1.
 //!
-//! Format 3 is encrypted. It begins like format 2, possibly without any call, and continues with an envelope and the
-//! ciphertext of the records. `tristream_security::DataKey` defines those two.
+//! Format 3 is encrypted. It begins like format 2, possibly without any call, and continues with an
+//! envelope and the ciphertext of the records. `tristream_security::DataKey` defines those two.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -30,7 +30,8 @@ const RUN_BYTES_MAX: usize = 16 + 4 + 2 + 1 + 2;
 const CONSECUTIVE: u8 = 0;
 const LISTED: u8 = 1;
 
-/// A partition key: 1 to 256 Unicode characters, or none, where the stream distributes records by itself.
+/// A partition key: 1 to 256 Unicode characters, or none, where the stream distributes records by
+/// itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PartitionKey(Bytes);
 
@@ -162,7 +163,8 @@ impl Batch {
         self.write(prefix, None).0.freeze()
     }
 
-    /// The batch in format 3 behind `prefix`, and the offset of its records, which the caller must encrypt.
+    /// The batch in format 3 behind `prefix`, and the offset of its records, which the caller must
+    /// encrypt.
     pub fn encode_to_encrypt(
         &self,
         prefix: &[u8],
@@ -174,7 +176,8 @@ impl Batch {
     fn write(&self, prefix: &[u8], envelope: Option<&[u8]>) -> (BytesMut, usize) {
         debug_assert!(self.records.len() <= BATCH_RECORDS_MAX);
         let runs = runs(&self.records);
-        // Hardly more than is needed, since the log keeps the buffer. A run may list the ordinal of each record.
+        // Hardly more than is needed, since the log keeps the buffer. A run may list the ordinal of
+        // each record.
         let each = |r: &Record| {
             r.bytes() + RECORD_HEADER_BYTES + 2 + r.explicit_hash_key.map_or(0, |_| 16)
         };
@@ -228,7 +231,8 @@ impl Batch {
         take_runs(&mut &payload[HEADER_BYTES..], count)
     }
 
-    /// The envelope of an encrypted batch, and the offset of its ciphertext. `None` if the batch is not encrypted.
+    /// The envelope of an encrypted batch, and the offset of its ciphertext. `None` if the batch is
+    /// not encrypted.
     pub fn envelope(
         payload: &[u8],
     ) -> Result<Option<(&[u8; Batch::ENVELOPE_BYTES], usize)>, BatchError> {
@@ -333,7 +337,8 @@ fn take_runs(from: &mut impl Buf, count: u32) -> Result<Vec<CallRun>, BatchError
         }
         let mut call = CallId([0; 16]);
         from.copy_to_slice(&mut call.0);
-        let (start, length) = (from.get_u32_le(), from.get_u16_le());
+        let start = from.get_u32_le();
+        let length = from.get_u16_le();
         let kind = from.get_u8();
         let room = (from.remaining() - rest) / 2;
         let ordinals = match kind {

@@ -1,4 +1,5 @@
-//! Sequence numbers in AWS's 186-bit layout, version 2 (docs/reference/kinesis-api.md, "Sequence numbers").
+//! Sequence numbers in AWS's 186-bit layout, version 2 (docs/reference/kinesis-api.md, "Sequence
+//! numbers").
 //!
 //! Hex digits, most significant first: `2` | creation second of the shard (9) | low nibble of the
 //! shard index (1) | counter (16, top bit clear) | `00` | second of the record (9) | shard index
@@ -59,8 +60,9 @@ impl RecordPosition {
 
 /// A record's sequence number. Ordered first by the shard's creation, then by counter.
 ///
-/// Field order is the order of significance, so the derived order is the numeric one among numbers of
-/// shards whose index has the same low nibble; [`SequenceNumber::cmp`] compares the encoded number.
+/// Field order is the order of significance, so the derived order is the numeric one among numbers
+/// of shards whose index has the same low nibble; [`SequenceNumber::cmp`] compares the encoded
+/// number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SequenceNumber {
     /// Second in which the shard was created.
@@ -93,8 +95,8 @@ impl SequenceNumber {
         SequenceNumber { creation_second, shard, counter: COUNTER_MAX, record_second: close_second }
     }
 
-    /// The number of a place, at which there may be no record yet: above the numbers of all records before
-    /// `position`, and below that of a record at it. No record is stamped in second 0.
+    /// The number of a place, at which there may be no record yet: above the numbers of all records
+    /// before `position`, and below that of a record at it. No record is stamped in second 0.
     pub fn of_place(
         shard: ShardId,
         creation_second: u64,
@@ -249,7 +251,8 @@ mod tests {
     #[test]
     fn neighbouring_shards_differ_by_the_step_recorded_from_aws() {
         let start = |i: u32| SequenceNumber::start_of(ShardId::from(i), 1_790_000_000);
-        let (a, b) = (start(0).encode(), start(1).encode());
+        let a = start(0).encode();
+        let b = start(1).encode();
         let (low, borrow) = b.1.overflowing_sub(a.1);
         let step = U192(b.0 - a.0 - u64::from(borrow), low);
         let expected = U192::parse("22300745198530623141535718272648361505980432");
@@ -290,7 +293,8 @@ mod tests {
 
     #[test]
     fn a_reader_goes_on_at_a_place_whether_it_asks_for_what_is_at_or_after_it() {
-        let (shard, created) = (ShardId(ShardIndex(3)), 1_790_000_000);
+        let shard = ShardId(ShardIndex(3));
+        let created = 1_790_000_000;
         for position in [(0, 0), (17, 0), (17, 499), (1 << 40, 0)] {
             let position = RecordPosition { index: position.0, position: position.1 };
             let place = SequenceNumber::of_place(shard, created, position);
@@ -330,7 +334,8 @@ mod tests {
             prop_assume!(number.counter <= COUNTER_MAX - step);
             let later = SequenceNumber { counter: number.counter + step, ..number };
             prop_assert!(number < later);
-            let (a, b) = (number.to_string(), later.to_string());
+            let a = number.to_string();
+            let b = later.to_string();
             prop_assert!((a.len(), a) < (b.len(), b));
         }
 

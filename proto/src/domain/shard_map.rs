@@ -137,8 +137,8 @@ impl ShardMap {
         ShardMap::new(version, shards)
     }
 
-    /// The map without the closed shards among `expired`. The version stays, because every key keeps
-    /// its owner.
+    /// The map without the closed shards among `expired`. The version stays, because every key
+    /// keeps its owner.
     pub fn without(&self, expired: &[ShardId]) -> ShardMap {
         let stays = |shard: &&Shard| shard.is_open() || !expired.contains(&shard.id);
         let shards = self.shards.iter().filter(stays).cloned().collect();
@@ -230,7 +230,8 @@ mod tests {
     fn children_take_over_what_their_parents_owned() {
         let max = u128::MAX;
         let before = map(&[(0, 99), (100, max)]).expect("tiles");
-        let (zero, one) = (ShardId::from(0), ShardId::from(1));
+        let zero = ShardId::from(0);
+        let one = ShardId::from(1);
         let split = before
             .succeeded(
                 MapVersion(2),
@@ -260,7 +261,8 @@ mod tests {
     fn what_is_no_succession_is_refused() {
         let max = u128::MAX;
         let before = map(&[(0, 99), (100, max)]).expect("tiles");
-        let (zero, none) = (ShardId::from(0), ShardId::from(7));
+        let zero = ShardId::from(0);
+        let none = ShardId::from(7);
         let succeed = |parents: &[ShardId], children: Vec<Shard>| {
             before.succeeded(MapVersion(2), parents, children).expect_err("no succession")
         };

@@ -13,7 +13,8 @@ pub(super) struct Median {
     pub(super) smaller: f64,
 }
 
-/// The cut between two different keys that is nearest to the middle; `None` when all keys are equal.
+/// The cut between two different keys that is nearest to the middle; `None` when all keys are
+/// equal.
 pub(super) fn median(sampled: &[HashKey]) -> Option<Median> {
     let count = sampled.len();
     let cuts = (1..count).filter(|&at| sampled[at - 1] < sampled[at]);

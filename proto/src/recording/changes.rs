@@ -1,7 +1,7 @@
 //! Turns what the nodes say of a stream, again and again, into notes of what has changed.
 //!
-//! Pure. Invariant: a node counts as a shard's leader only while it says so itself; of two that do, the one that more
-//! nodes name. Must not know how nodes are asked.
+//! Pure. Invariant: a node counts as a shard's leader only while it says so itself; of two that do,
+//! the one that more nodes name. Must not know how nodes are asked.
 
 use std::collections::BTreeMap;
 

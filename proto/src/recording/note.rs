@@ -1,7 +1,7 @@
 //! Notes of a recording: what happened around the clients, for the page that shows a run.
 //!
-//! Invariant: a recording without its notes is judged as it is with them, and a reader skips notes that it does not
-//! know. Must not know how they are drawn.
+//! Invariant: a recording without its notes is judged as it is with them, and a reader skips notes
+//! that it does not know. Must not know how they are drawn.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +90,8 @@ pub enum Note {
         /// Which record.
         record: RecordName,
     },
-    /// What the leader of a term reports of a shard's log. It may have been deposed without knowing it.
+    /// What the leader of a term reports of a shard's log. It may have been deposed without knowing
+    /// it.
     #[doc(hidden)]
     Log {
         /// `shardId-…`.

@@ -1,6 +1,7 @@
 //! The typed reasons in the responses of nodes. Pure.
 //!
-//! Invariant: the text of a response decides only if it comes from release 0.8.0 or older, which sends no type.
+//! Invariant: the text of a response decides only if it comes from release 0.8.0 or older, which
+//! sends no type.
 
 use crate::wire::{JoinResponse, NodeStatus, WarningKind};
 
@@ -83,7 +84,9 @@ mod tests {
             let refusal = crate::wire::Refusal { message: message.into(), ..Default::default() };
             JoinResponse { refusal: Some(refusal), lacks_majority }.is_without_majority()
         };
-        assert!(judge("no majority: ..", None) && judge("other words", Some(true)));
-        assert!(!judge("other words", None) && !judge("no majority: ..", Some(false)));
+        assert!(judge("no majority: ..", None));
+        assert!(judge("other words", Some(true)));
+        assert!(!judge("other words", None));
+        assert!(!judge("no majority: ..", Some(false)));
     }
 }

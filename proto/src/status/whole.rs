@@ -1,14 +1,15 @@
-//! Whether a node is *whole*: it votes in every group that belongs on it, and each of its replicas keeps up with the leader. Pure.
+//! Whether a node is *whole*: it votes in every group that belongs on it, and each of its replicas
+//! keeps up with the leader. Pure.
 //!
-//! Under load no replica ever has the newest entry, so a replica keeps up if it has what was committed at an earlier
-//! look. Must not know how a status is fetched.
+//! Under load no replica ever has the newest entry, so a replica keeps up if it has what was
+//! committed at an earlier look. Must not know how a status is fetched.
 
 use std::collections::BTreeMap;
 
 use crate::wire::{ClusterStatusResponse, GroupStatus, MoveRoute, MoveStatus};
 
-/// Why the node with the id `node` is not whole, as the end of a sentence about it; `None` if it is. `earlier` is a status
-/// from a moment before `now`, or the same one.
+/// Why the node with the id `node` is not whole, as the end of a sentence about it; `None` if it
+/// is. `earlier` is a status from a moment before `now`, or the same one.
 pub fn shortfall(
     earlier: &ClusterStatusResponse,
     now: &ClusterStatusResponse,
@@ -17,12 +18,12 @@ pub fn shortfall(
     let Some(own) = now.nodes.iter().find(|known| known.id == node && known.alive) else {
         return Some("does not respond".to_owned());
     };
-    // The only node of a zone has every group. Of several, each has those that name it, and a move to it endangers none.
+    // The only node of a zone has every group. Of several, each has those that name it, and a move
+    // to it endangers none.
     let is_alone = now.nodes.iter().filter(|known| known.az == own.az).count() == 1;
     let is_replacing = |it: &MoveRoute| it.to == own.name() && it.reason == "replacement";
-    let awaits = |moves: &&MoveStatus| match is_alone {
-        true if moves.node == node => true,
-        _ => moves.routes.iter().any(is_replacing),
+    let awaits = |moves: &&MoveStatus| {
+        (is_alone && moves.node == node) || moves.routes.iter().any(is_replacing)
     };
     if let Some(moves) = now.moves.as_ref().filter(awaits) {
         return Some(format!(

@@ -1,7 +1,7 @@
 //! Gathers records into a batch, and gives it its id and its partition keys.
 //!
-//! Invariant: a batch fits one call of PutRecords or PutRecordBatch. Its id and its "random" keys derive from the id of
-//! the batch before it, from its byte ranges and from its data.
+//! Invariant: a batch fits one call of PutRecords or PutRecordBatch. Its id and its "random" keys
+//! derive from the id of the batch before it, from its byte ranges and from its data.
 
 use std::ops::Range;
 
@@ -88,7 +88,8 @@ impl Buffer {
         if !self.is_empty() && self.bytes + data.len() > rules.bytes_max {
             return false;
         }
-        let (count, joined_max) = (self.records.len(), rules.aggregate_bytes.min(RECORD_BYTES_MAX));
+        let count = self.records.len();
+        let joined_max = rules.aggregate_bytes.min(RECORD_BYTES_MAX);
         match self.records.last_mut() {
             Some(last) if joined_max > 0 && last.len() + data.len() <= joined_max => {
                 last.extend(data);
@@ -123,7 +124,8 @@ mod tests {
     use super::*;
 
     fn rules(aggregate_bytes: usize) -> Rules {
-        let (keys, truncated_ending) = (Keys::Random, "…".to_owned());
+        let keys = Keys::Random;
+        let truncated_ending = "…".to_owned();
         Rules {
             keys,
             records_max: 2,
@@ -137,7 +139,8 @@ mod tests {
     #[test]
     fn a_batch_ends_at_either_limit_and_equal_batches_differ_in_their_ids() {
         let fill = |aggregate_bytes, previous| {
-            let (rules, mut buffer) = (rules(aggregate_bytes), Buffer::default());
+            let rules = rules(aggregate_bytes);
+            let mut buffer = Buffer::default();
             while buffer.push(&rules, b"a\n", 0..2) {}
             buffer.seal(&rules, previous)
         };
@@ -151,7 +154,8 @@ mod tests {
     #[test]
     fn a_long_record_is_cut_between_characters() {
         let mut data = "é".repeat(RECORD_BYTES_MAX / 2).into_bytes();
-        assert!(rules(0).finish(&mut data) && data.len() <= RECORD_BYTES_MAX);
+        assert!(rules(0).finish(&mut data));
+        assert!(data.len() <= RECORD_BYTES_MAX);
         assert!(String::from_utf8(data).unwrap().ends_with("é…"));
     }
 }

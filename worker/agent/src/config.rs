@@ -1,6 +1,7 @@
 //! The settings of the agent, from the command line or from `agent.json`.
 //!
-//! Invariant: a [`Flow`] is valid, and no key is ignored without a notice. No default names a host other than this one.
+//! Invariant: a [`Flow`] is valid, and no key is ignored without a notice. No default names a host
+//! other than this one.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -35,7 +36,8 @@ pub(crate) struct Config {
     /// Keys that mean something only on AWS.
     pub(crate) ignored: Vec<String>,
     pub(crate) warnings: Vec<String>,
-    /// The state directory that `checkpointFile` implies. The file itself belongs to Amazon's agent.
+    /// The state directory that `checkpointFile` implies. The file itself belongs to Amazon's
+    /// agent.
     pub(crate) state: Option<PathBuf>,
 }
 
@@ -45,7 +47,8 @@ pub(crate) struct Flow {
     /// An absolute pattern, and the glob patterns that it stands for.
     pub(crate) pattern: String,
     pub(crate) globs: Vec<String>,
-    /// The globs of `formerFilePattern`, which names the checkpoint and the key in place of the pattern.
+    /// The globs of `formerFilePattern`, which names the checkpoint and the key in place of the
+    /// pattern.
     pub(crate) former: Option<Vec<String>>,
     /// How long an unfinished line waits, in milliseconds, if the user has set it.
     pub(crate) line_wait: Option<u64>,
@@ -110,12 +113,14 @@ impl Config {
             (None, None) => None,
             _ => bail!("only one of awsAccessKeyId and awsSecretAccessKey is set"),
         };
-        let (kinesis, firehose) = (top.url("kinesis.endpoint")?, top.url("firehose.endpoint")?);
+        let kinesis = top.url("kinesis.endpoint")?;
+        let firehose = top.url("firehose.endpoint")?;
         let listed: Vec<Value> = top.take("flows")?.unwrap_or_default();
         let state = top.text("checkpointFile")?.map(|it| here.join(format!("{it}.tristream")));
         let mut warnings = Vec::from_iter(top.unknown());
         ensure!(!listed.is_empty(), "`flows` must list at least one flow");
-        let (mut flows, mut names) = (vec![], BTreeSet::new());
+        let mut flows = vec![];
+        let mut names = BTreeSet::new();
         for (number, flow) in (1..).zip(listed) {
             let flow = Flow::parse(flow, here).with_context(|| format!("flow {number}"))?;
             ensure!(names.insert(flow.name()), "flow {number} repeats a pattern and destination");
@@ -127,7 +132,8 @@ impl Config {
 }
 
 impl Flow {
-    /// The flow of `tristream agent STREAM GLOB`. Like those of `put`, its records have no line ending.
+    /// The flow of `tristream agent STREAM GLOB`. Like those of `put`, its records have no line
+    /// ending.
     pub(crate) fn short(
         stream: &StreamName,
         (glob, former): (&str, Option<&str>),
@@ -145,7 +151,8 @@ impl Flow {
         }
         let mut flow = Flow { position, ..Flow::parse(flow, here)? };
         flow.batch.keys = keys(option, key, flow.first_pattern())?;
-        (flow.batch.ending, flow.batch.truncated_ending) = ("", String::new());
+        flow.batch.ending = "";
+        flow.batch.truncated_ending = String::new();
         Ok(flow)
     }
 
@@ -162,7 +169,8 @@ impl Flow {
         let mut flow = Object::new(flow)?;
         let former = flow.text("formerFilePattern")?.map(|it| globs(&it, here)).transpose()?;
         let globs = globs(&flow.text("filePattern")?.context("filePattern is required")?, here)?;
-        let (pattern, mut warnings) = (globs[0].clone(), vec![]);
+        let pattern = globs[0].clone();
+        let mut warnings = vec![];
         let destination = match (flow.text("kinesisStream")?, flow.text("deliveryStream")?) {
             (Some(name), None) => Destination::Stream(name.parse()?),
             (None, Some(name)) => Destination::Delivery(name),
@@ -227,7 +235,8 @@ impl std::fmt::Display for Destination {
 
 /// The absolute form of a pattern, and then those of its alternatives.
 fn globs(pattern: &str, here: &Path) -> anyhow::Result<Vec<String>> {
-    let (here, mut globs) = (glob::Pattern::escape(&here.to_string_lossy()), vec![]);
+    let here = glob::Pattern::escape(&here.to_string_lossy());
+    let mut globs = vec![];
     for mut pattern in syntax::alternatives(pattern)? {
         if !pattern.starts_with('/') {
             pattern =

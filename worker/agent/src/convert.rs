@@ -1,7 +1,8 @@
-//! The `dataProcessingOptions`: joins the lines of a record, converts CSV and log lines to JSON, and adds metadata.
+//! The `dataProcessingOptions`: joins the lines of a record, converts CSV and log lines to JSON,
+//! and adds metadata.
 //!
-//! Invariant: the caller learns of every row that is padded or cut, and the members of an object are in the order of
-//! their names.
+//! Invariant: the caller learns of every row that is padded or cut, and the members of an object
+//! are in the order of their names.
 
 use anyhow::{bail, ensure};
 use regex_lite::Regex;
@@ -11,8 +12,8 @@ use tristream_proto::domain::Timestamp;
 
 use crate::dialect;
 
-/// The host, identity and user of an access log. A user may have spaces, and other text may precede the host, only
-/// where that cannot be mistaken for further fields.
+/// The host, identity and user of an access log. A user may have spaces, and other text may precede
+/// the host, only where that cannot be mistaken for further fields.
 const CLIENTS: [&str; 3] = [
     r"^(\S+) (\S+) (\S+)",
     r#"^(\S+) (-) ([^\s\["-]\S*(?: +[^\s\["-]\S*)+)"#,
@@ -180,7 +181,8 @@ impl Step {
             }
             Step::Metadata { metadata, has_time } => {
                 let time = has_time.then(|| format!(r#""ts":"{}","#, when::show(Timestamp(now))));
-                let (time, data) = (time.unwrap_or_default(), json!(text));
+                let time = time.unwrap_or_default();
+                let data = json!(text);
                 Ok((format!(r#"{{{time}"metadata":{metadata},"data":{data}}}"#), None))
             }
         }
@@ -192,13 +194,15 @@ fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> S
     format!("{{{}}}", members.map(member).collect::<Vec<_>>().join(","))
 }
 
-/// The fields of a row, without their quotes. Quotes around a part of a field are text. Also returns whether an unquoted
-/// field lost the spaces around it, which it does with `trims`.
+/// The fields of a row, without their quotes. Quotes around a part of a field are text. Also
+/// returns whether an unquoted field lost the spaces around it, which it does with `trims`.
 fn fields(mut rest: &str, delimiter: &Delimiter, trims: bool) -> Option<(Vec<String>, bool)> {
-    let (mut fields, mut is_trimmed) = (vec![], false);
+    let mut fields = vec![];
+    let mut is_trimmed = false;
     loop {
         let mut quoted: Option<String> = None;
-        let (field, trimmed) = (rest, rest.trim_start_matches(' '));
+        let field = rest;
+        let trimmed = rest.trim_start_matches(' ');
         if trimmed.starts_with('"') && delimiter.split(rest).is_none_or(|it| !it.0.is_empty()) {
             rest = trimmed;
         }

@@ -1,7 +1,8 @@
 //! Decides whether a new file is a copy of a known one, as `copytruncate` and rsync make them.
 //!
-//! Invariant: a file takes over another's place only if it was seen to have the same bytes before that place. An equal
-//! header proves nothing about a file with an unrelated name. In doubt, a file is not a copy, and is sent whole.
+//! Invariant: a file takes over another's place only if it was seen to have the same bytes before
+//! that place. An equal header proves nothing about a file with an unrelated name. In doubt, a file
+//! is not a copy, and is sent whole.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 use crate::tail::{Rank, Tail};
 
-/// A file is compared with this many on either side of it in an [`Index`], which keeps the cost linear.
+/// A file is compared with this many on either side of it in an [`Index`], which keeps the cost
+/// linear.
 const NEIGHBORS: usize = 64;
 
 pub(crate) type Tails = BTreeMap<Rank, Tail>;
@@ -37,9 +39,11 @@ impl Index {
         Index(keys)
     }
 
-    /// The file that continues a truncated or deleted one, and the number of bytes that they have in common.
+    /// The file that continues a truncated or deleted one, and the number of bytes that they have
+    /// in common.
     pub(crate) fn successor(&self, tails: &Tails, original: &Tail) -> Option<(Rank, u64)> {
-        let (old, from) = (&original.cursor, &original.path);
+        let old = &original.cursor;
+        let from = &original.path;
         let unread = self.near(tails, original).filter(|(_, it)| it.is_unread());
         // A copy may have been compressed since it was compared with its original.
         let is_copy = |it: &Tail| {
@@ -49,13 +53,15 @@ impl Index {
         };
         let present = unread.filter(|(_, it)| it.gone.is_none() || is_copy(it));
         let candidates = present.filter_map(|(rank, tail)| {
-            let (is_in_place, is_named) = (tail.path == *from, is_named_after(&tail.path, from));
+            let is_in_place = tail.path == *from;
+            let is_named = is_named_after(&tail.path, from);
             let is_rotation = || name(&tail.path).starts_with(name(from)) || from.exists();
             // In a spool directory, a new file may well equal one that was just deleted.
             if !(original.is_truncated || (is_named && is_rotation())) {
                 return None;
             }
-            let (file, length) = (tail.file().ok()?, tail.cursor.length);
+            let file = tail.file().ok()?;
+            let length = tail.cursor.length;
             let (share, bytes) = if old.is_in(&file).ok()? {
                 (Share::All, old.length)
             } else if !original.is_truncated && original.handle.is_some() {
@@ -72,14 +78,16 @@ impl Index {
                 return None;
             };
             let merit = (share, bytes, is_in_place, is_named, Reverse(rank));
-            // A header and the first bytes of a line are too little to begin in the middle of that line.
+            // A header and the first bytes of a line are too little to begin in the middle of that
+            // line.
             let is_safe = is_named && !(old.place.is_unended() && length > bytes);
             (is_safe || tail.has_two_lines_within(bytes)).then_some(merit)
         });
         candidates.max().map(|(_, bytes, _, _, Reverse(rank))| (rank, bytes))
     }
 
-    /// The file of which an unread one is a copy so far. The error is a file that was truncated since the listing.
+    /// The file of which an unread one is a copy so far. The error is a file that was truncated
+    /// since the listing.
     pub(crate) fn original(&self, tails: &Tails, rank: Rank) -> Result<Option<Rank>, Rank> {
         let copy = &tails[&rank];
         let Ok(file) = copy.file() else { return Ok(None) };
@@ -113,7 +121,8 @@ impl Index {
 
     /// The neighbors of a file that begin as it does.
     fn near<'a>(&self, tails: &'a Tails, tail: &Tail) -> impl Iterator<Item = (Rank, &'a Tail)> {
-        let (head, path) = (&tail.cursor.head, plain(&tail.path));
+        let head = &tail.cursor.head;
+        let path = plain(&tail.path);
         let at = self.0.partition_point(|it| (&it.0, &it.1) < (head, &path));
         (self.0[at.saturating_sub(NEIGHBORS)..self.0.len().min(at + NEIGHBORS)].iter())
             .filter(move |it| it.0.starts_with(head) || head.starts_with(&it.0))
@@ -121,9 +130,11 @@ impl Index {
     }
 }
 
-/// Whether `copy` is to `original` as `app.log`, `app.log.1`, `app-1.log` or `.app.log.tmp` is to `app.log`.
+/// Whether `copy` is to `original` as `app.log`, `app.log.1`, `app-1.log` or `.app.log.tmp` is to
+/// `app.log`.
 pub(crate) fn is_named_after(copy: &Path, original: &Path) -> bool {
-    let (new, stem) = (name(copy), original.file_stem().unwrap_or_default().as_bytes());
+    let new = name(copy);
+    let stem = original.file_stem().unwrap_or_default().as_bytes();
     let rest = new.strip_prefix(stem).or_else(|| new.strip_prefix(b".")?.strip_prefix(stem));
     rest.is_some_and(|it| !it.first().is_some_and(u8::is_ascii_alphanumeric))
         && new.len() >= name(original).len()

@@ -1,7 +1,8 @@
-//! Compiles regular expressions in Java's dialect, in which the configurations of Amazon's agent are written.
+//! Compiles regular expressions in Java's dialect, in which the configurations of Amazon's agent
+//! are written.
 //!
-//! Invariant: a construct has its meaning in Java, is refused, or gets a warning. The exception is `.`, which matches
-//! more, so that no record is skipped for the sake of a rare line separator.
+//! Invariant: a construct has its meaning in Java, is refused, or gets a warning. The exception is
+//! `.`, which matches more, so that no record is skipped for the sake of a rare line separator.
 
 use anyhow::{Result, anyhow, bail};
 use regex_lite::Regex;
@@ -20,11 +21,15 @@ const VERTICAL: &str = r"\n-\r\x85\u2028\u2029";
 /// With `is_line`, the pattern is to be matched against one line with its ending.
 pub(crate) fn compile(pattern: &str, is_line: bool, warnings: &mut Vec<String>) -> Result<Regex> {
     let mut warn = |what: &str| warnings.push(format!("in {pattern:?}, unlike in Java, {what}"));
-    let (tokens, flags) = (Regex::new(TOKEN)?, Regex::new(r"^\?([a-zA-Z]*)(-[a-zA-Z]*)?([:)])")?);
-    let (mut rest, mut out) = (pattern, String::from(if is_line { "(?R)" } else { "" }));
+    let tokens = Regex::new(TOKEN)?;
+    let flags = Regex::new(r"^\?([a-zA-Z]*)(-[a-zA-Z]*)?([:)])")?;
+    let mut rest = pattern;
+    let mut out = String::from(if is_line { "(?R)" } else { "" });
     // Whether the flag `x` is set here, and around each open group.
-    let (mut is_spaced, mut outer) = (false, vec![]);
-    let (mut class, mut is_repeated) = (None::<Vec<&str>>, false);
+    let mut is_spaced = false;
+    let mut outer = vec![];
+    let mut class = None::<Vec<&str>>;
+    let mut is_repeated = false;
     while let Some(token) = tokens.find(rest).map(|it| it.as_str()) {
         let from = rest;
         rest = &rest[token.len()..];
@@ -65,7 +70,10 @@ pub(crate) fn compile(pattern: &str, is_line: bool, warnings: &mut Vec<String>) 
                 // A count after flags repeats nothing.
                 out += if rest.starts_with('{') { "(?:)" } else { "" };
             }
-            (")", _) => (is_spaced, out) = (outer.pop().unwrap_or(false), out + token),
+            (")", _) => {
+                is_spaced = outer.pop().unwrap_or(false);
+                out += token;
+            }
             ("$" | r"\Z" | r"\z", _) if is_line => {
                 if token == r"\z" {
                     warn(r"\z also matches before the line ending");
@@ -101,7 +109,8 @@ fn members(items: &[&str]) -> String {
         let set = set(first).filter(|_| *first != r"\v" || !after.starts_with(&["-"]));
         out += &set.clone().unwrap_or_else(|| one(first));
         if let (None, ["-", last, after @ ..]) = (set, rest) {
-            (out, rest) = (format!("{out}-{}", one(last)), after);
+            out = format!("{out}-{}", one(last));
+            rest = after;
         }
     }
     out

@@ -1,7 +1,9 @@
-//! The files of one pattern: finds them, follows them through rotation, and reads them oldest first.
+//! The files of one pattern: finds them, follows them through rotation, and reads them oldest
+//! first.
 //!
-//! Invariant: a file gets its rank when it is first seen with content, and is read only after every older file has been
-//! read to its end since then. So the lines of a writer stay in order when it moves to a new file.
+//! Invariant: a file gets its rank when it is first seen with content, and is read only after every
+//! older file has been read to its end since then. So the lines of a writer stay in order when it
+//! moves to a new file.
 
 mod discovery;
 mod rotations;
@@ -58,7 +60,8 @@ pub(crate) struct Files {
     header_lines: usize,
     ranks: BTreeMap<Identity, Rank>,
     next: Rank,
-    /// The files that may have something to read, and those whose cursors may differ from the checkpoint.
+    /// The files that may have something to read, and those whose cursors may differ from the
+    /// checkpoint.
     active: BTreeSet<Rank>,
     touched: BTreeSet<Rank>,
     /// The unread files that may be copies, with their originals once these are found.
@@ -136,7 +139,8 @@ impl Files {
         !self.errors.is_empty()
     }
 
-    /// Finds new, changed, renamed and deleted files. With `at_end`, the present content of new files is passed over.
+    /// Finds new, changed, renamed and deleted files. With `at_end`, the present content of new
+    /// files is passed over.
     pub(crate) fn scan(&mut self, at_end: bool, now: u64) {
         self.is_stale = self.is_stale || !self.suspects.is_empty() || !self.listing.refresh(now);
         for identity in self.listing.recent.clone() {
@@ -152,7 +156,8 @@ impl Files {
         self.metrics.files.set(self.tails.len() as i64);
     }
 
-    /// Offers the unread records to `take`, in order. With `is_last`, only a visible writer is waited for.
+    /// Offers the unread records to `take`, in order. With `is_last`, only a visible writer is
+    /// waited for.
     pub(crate) fn read(
         &mut self,
         splitter: &Splitter,
@@ -165,7 +170,9 @@ impl Files {
         } else if is_last {
             self.pass_old_files(now);
         }
-        let (mut from, mut windows, mut ending) = (0, 0, Pass::Done);
+        let mut from = 0;
+        let mut windows = 0;
+        let mut ending = Pass::Done;
         while let Some(&rank) = self.active.range(from..).next() {
             from = rank + 1;
             self.touched.insert(rank);
@@ -231,7 +238,8 @@ impl Files {
                     metrics::report(&self.metrics.unended_lines, &tail.path, what);
                 }
                 Ok(Read::Truncated) => {
-                    (tail.is_truncated, self.is_stale) = (true, true);
+                    tail.is_truncated = true;
+                    self.is_stale = true;
                     return Pass::More;
                 }
                 Ok(Read::Skipped(why)) => {
@@ -279,8 +287,8 @@ impl Files {
         self.reported = std::mem::take(&mut self.errors);
         self.touched.extend(self.tails.keys());
         let earlier = self.listing.listed.min(now);
-        // Only a listing from after a truncation is sure to show the copy. Files that never rest must not stop the
-        // others, so the last round goes on regardless.
+        // Only a listing from after a truncation is sure to show the copy. Files that never rest
+        // must not stop the others, so the last round goes on regardless.
         for rounds_left in (0..8).rev() {
             self.listing.list(now);
             self.is_stale = !self.list_rotations();
@@ -305,7 +313,8 @@ impl Files {
         }
         self.ranks = self.tails.iter().map(|(rank, it)| (it.cursor.identity, *rank)).collect();
         self.active.retain(|rank| self.tails.contains_key(rank));
-        // A deleted file cannot be opened again, so a file that has left the pattern keeps its handle first.
+        // A deleted file cannot be opened again, so a file that has left the pattern keeps its
+        // handle first.
         let mut ranked: Vec<&mut Tail> = self.tails.values_mut().collect();
         ranked.sort_by_key(|it| Reverse((it.gone.is_some() && it.cursor.unread() > 0, it.changed)));
         for (rank, tail) in ranked.into_iter().enumerate().rev() {
@@ -332,7 +341,8 @@ impl Files {
 
     /// Updates the paths and lengths of the known files.
     fn locate(&mut self, now: u64) {
-        let (mut renames, mut rotated) = (Renames::default(), vec![]);
+        let mut renames = Renames::default();
+        let mut rotated = vec![];
         for rank in Vec::from_iter(self.tails.keys().copied()) {
             let Some(tail) = self.tails.get_mut(&rank).filter(|it| !it.is_truncated) else {
                 continue;
@@ -398,12 +408,14 @@ impl Files {
         self.touched.insert(rank);
     }
 
-    /// Lets copies continue the files that were truncated or deleted, and stops following the truncated ones.
+    /// Lets copies continue the files that were truncated or deleted, and stops following the
+    /// truncated ones.
     fn hand_over(&mut self, now: u64) {
         let ended = self.tails.iter().filter(|(_, it)| it.is_truncated || it.is_deleted());
         // The more is known of a file, the better is its claim to a copy.
         let ended = BTreeSet::from_iter(ended.map(|(rank, it)| (Reverse(it.cursor.length), *rank)));
-        let (mut index, mut archives) = (None, Archives::default());
+        let mut index = None;
+        let mut archives = Archives::default();
         for (_, rank) in ended {
             let Some(mut old) = self.tails.remove(&rank) else { continue };
             if old.cursor.copied.is_some() && old.is_unread() && copies::is_hidden(&old.path) {
@@ -431,7 +443,8 @@ impl Files {
                 }
             } else if old.is_truncated {
                 self.metrics.truncated_files.inc();
-                let (name, is_copied) = (&old.cursor.name, archives.have(&old));
+                let name = &old.cursor.name;
+                let is_copied = archives.have(&old);
                 if !is_copied {
                     notice(format!(
                         "{name} was truncated or replaced; reading it from its start, which repeats any old lines among changed ones"
@@ -447,7 +460,8 @@ impl Files {
                         .is_ok_and(|it| it.len() > 0 && Identity::of(&it) != old.cursor.identity)
                 {
                     old.is_replaced = true;
-                    // A file that was rotated before its deletion has a successor, not a replacement.
+                    // A file that was rotated before its deletion has a successor, not a
+                    // replacement.
                     let was_rotated =
                         old.rotated.is_some_and(|it| it < now || old.handle.is_none());
                     let is_alike = |file| old.cursor.begins_like(&file, self.header_lines);
@@ -491,7 +505,8 @@ impl Files {
         });
         for (rank, mut tail) in Vec::from_iter(ended) {
             self.lose(&tail.cursor, 0, "has disappeared");
-            // Without a handle, a deleted file cannot be told from one that was moved. A compressed one may be found later.
+            // Without a handle, a deleted file cannot be told from one that was moved. A compressed
+            // one may be found later.
             if tail.handle.is_none() || !tail.is_deleted() || archives.have(&tail) {
                 tail.cursor.has_departed = true;
                 self.departed.insert(rank, tail.cursor);
@@ -503,7 +518,8 @@ impl Files {
         }
     }
 
-    /// Compares the files that may be copies with their originals, while these still have their content.
+    /// Compares the files that may be copies with their originals, while these still have their
+    /// content.
     fn find_originals(&mut self, now: u64) {
         let mut index = None;
         for rank in std::mem::take(&mut self.suspects).into_keys() {
@@ -530,7 +546,8 @@ impl Files {
 
     /// Reports the unread bytes of a file, except for those among its first `saved` bytes.
     fn lose(&self, cursor: &Cursor, saved: u64, what: &str) {
-        let (name, lost) = (&cursor.name, cursor.unread().min(cursor.length.saturating_sub(saved)));
+        let name = &cursor.name;
+        let lost = cursor.unread().min(cursor.length.saturating_sub(saved));
         if lost > 0 {
             self.metrics.lost_bytes.inc_by(lost);
             notice(format!("{name} {what} with at least {lost} unread bytes, which are lost"));
@@ -547,7 +564,8 @@ impl Files {
     }
 }
 
-/// Whether a file is so new that its original, if it has one, may be about to be truncated or replaced.
+/// Whether a file is so new that its original, if it has one, may be about to be truncated or
+/// replaced.
 fn may_be_copying(tail: &Tail, now: u64) -> bool {
     now < (tail.changed + QUIET_MILLIS).min(tail.found + COPY_WAIT_MILLIS)
 }

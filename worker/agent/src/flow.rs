@@ -1,7 +1,8 @@
-//! Runs one flow: fills a batch from the files, writes it to the checkpoint, and sends it until it is stored.
+//! Runs one flow: fills a batch from the files, writes it to the checkpoint, and sends it until it
+//! is stored.
 //!
-//! Invariants: a batch is sent only from a checkpoint that is on disk, and only after the batch before it is stored. The
-//! checkpoint never passes a record that is only in memory.
+//! Invariants: a batch is sent only from a checkpoint that is on disk, and only after the batch
+//! before it is stored. The checkpoint never passes a record that is only in memory.
 
 #[cfg(test)]
 mod tests;
@@ -107,7 +108,8 @@ impl Flow {
                 let age = oldest.get_or_insert_with(Instant::now).elapsed();
                 pause = pause.min(self.settings.age_max.saturating_sub(age));
                 if is_full || is_ending || pause.is_zero() {
-                    (oldest, pause) = (None, Duration::ZERO);
+                    oldest = None;
+                    pause = Duration::ZERO;
                     self.seal()?;
                     self.send(sink, once).await?;
                 }
@@ -159,7 +161,8 @@ impl Flow {
                 );
                 return true;
             }
-            let (mut is_repaired, mut fit) = (false, None);
+            let mut is_repaired = false;
+            let mut fit = None;
             for step in &settings.steps {
                 is_repaired |= std::str::from_utf8(&data).is_err();
                 match step.apply(&String::from_utf8_lossy(&data), now) {
@@ -216,12 +219,13 @@ impl Flow {
         self.state.save(&self.checkpoint, self.files.take_changes(&self.state), Some(batch))
     }
 
-    /// Removes the batch, which must be stored, from the checkpoint, and notes progress that yielded no record.
+    /// Removes the batch, which must be stored, from the checkpoint, and notes progress that
+    /// yielded no record.
     fn settle(&mut self) -> anyhow::Result<()> {
         let mut changes = vec![];
         if self.buffer.is_empty() {
-            (changes, self.state.searched) =
-                (self.files.take_changes(&self.state), self.files.searched());
+            changes = self.files.take_changes(&self.state);
+            self.state.searched = self.files.searched();
         }
         if self.state.pending.is_some() || !changes.is_empty() {
             self.state.save(&self.checkpoint, changes, None)?;
@@ -229,7 +233,8 @@ impl Flow {
         Ok(())
     }
 
-    /// Sends the batch of the checkpoint. Meanwhile it opens new files, which might be rotated away before it returns.
+    /// Sends the batch of the checkpoint. Meanwhile it opens new files, which might be rotated away
+    /// before it returns.
     async fn send(&mut self, sink: &Sink, once: bool) -> anyhow::Result<()> {
         let Some(batch) = &self.state.pending else { return Ok(()) };
         let mut sending = Box::pin(sink.store(batch, once, &self.metrics));

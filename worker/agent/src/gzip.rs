@@ -1,6 +1,8 @@
-//! Recognizes the gzip file into which a rotation has compressed a known file, by its length and its first bytes.
+//! Recognizes the gzip file into which a rotation has compressed a known file, by its length and
+//! its first bytes.
 //!
-//! Invariant: a match never keeps a line from being sent. It only shows that there is no loss to report.
+//! Invariant: a match never keeps a line from being sent. It only shows that there is no loss to
+//! report.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +20,8 @@ pub(crate) struct Content(u32, Vec<u8>);
 impl Content {
     pub(crate) fn of(path: &Path) -> Option<Content> {
         let file = (is_named(path) && path.is_file()).then(|| File::open(path))?.ok()?;
-        let (mut length, mut head) = ([0; 4], Vec::new());
+        let mut length = [0; 4];
+        let mut head = Vec::new();
         file.read_exact_at(&mut length, file.metadata().ok()?.len().checked_sub(4)?).ok()?;
         GzDecoder::new(file).take(HEAD_BYTES).read_to_end(&mut head).ok()?;
         Some(Content(u32::from_le_bytes(length), head))

@@ -1,12 +1,14 @@
-//! `tristream agent`: follows log files through rotation and restarts, and stores their lines as records.
+//! `tristream agent`: follows log files through rotation and restarts, and stores their lines as
+//! records.
 //!
 //! ```text
 //!  files --> tail --> split --> convert --> batch --> state --> sink        one `flow` drives them
 //!  (which)  (bytes)  (records)  (to JSON)   (id)     (fsync)   (until stored)
 //! ```
 //!
-//! Invariants: a batch is durable before it is sent, so a repeat has the same id and records, and the cluster stores it
-//! once. Whatever is skipped or lost is counted and reported. `split`, `convert`, `batch` and `config` do no I/O.
+//! Invariants: a batch is durable before it is sent, so a repeat has the same id and records, and
+//! the cluster stores it once. Whatever is skipped or lost is counted and reported. `split`,
+//! `convert`, `batch` and `config` do no I/O.
 
 mod batch;
 mod config;
@@ -132,7 +134,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let mut signals = StopSignals::listen()?;
     let (stop, stopped) = watch::channel(false);
-    let ((registry, metrics), mut flows) = (metrics::register(&config.flows), vec![]);
+    let (registry, metrics) = metrics::register(&config.flows);
+    let mut flows = vec![];
     for (settings, metrics) in config.flows.iter().zip(metrics) {
         let sink = sink::Sink::new(&config, &settings.destination, &args.endpoints)?;
         flows.push((flow::Flow::open(settings.clone(), &directory, metrics, when::now().0)?, sink));
@@ -150,7 +153,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         flows.iter_mut().try_for_each(|(flow, _)| flow.resend(since, when::now().0))?;
     }
     for (flow, sink) in flows {
-        let (once, stopped) = (args.once, stopped.clone());
+        let once = args.once;
+        let stopped = stopped.clone();
         running.spawn(async move { Box::pin(flow.run(&sink, once, stopped)).await });
     }
     tokio::select! {

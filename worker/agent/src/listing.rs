@@ -1,7 +1,8 @@
 //! Lists the files that a flow's patterns match, under their real paths.
 //!
-//! Invariant: a listing shows every file that had content when the lengths in it were taken, unless the directories
-//! change without pause. So a file is not read beyond the end of its copy before that copy is known.
+//! Invariant: a listing shows every file that had content when the lengths in it were taken, unless
+//! the directories change without pause. So a file is not read beyond the end of its copy before
+//! that copy is known.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,9 +45,11 @@ impl Listing {
         Listing { patterns, since, checks, ..Listing::default() }
     }
 
-    /// Updates only the recent files. Returns `false` if that is not enough, or if a whole listing is cheap or due.
+    /// Updates only the recent files. Returns `false` if that is not enough, or if a whole listing
+    /// is cheap or due.
     pub(crate) fn refresh(&mut self, now: u64) -> bool {
-        let (count, listed) = (self.files.len(), self.listed);
+        let count = self.files.len();
+        let listed = self.listed;
         let mut refresh = |identity: &Identity| {
             let (path, known) = self.files.get_mut(identity)?;
             self.checks.inc();
@@ -93,7 +96,8 @@ impl Listing {
     fn list_once(&mut self) {
         self.errors.clear();
         let reported = std::mem::take(&mut self.special);
-        let (mut parents, mut targets) = (BTreeMap::new(), BTreeSet::<PathBuf>::new());
+        let mut parents = BTreeMap::new();
+        let mut targets = BTreeSet::<PathBuf>::new();
         for pattern in self.patterns.clone() {
             for path in walk::matches(&pattern, &mut self.errors) {
                 let (path, file, is_link) = resolve(path, &mut parents);
@@ -104,7 +108,8 @@ impl Listing {
         // A pattern that matches a link cannot also match the rotated files of its target.
         let directories = BTreeSet::from_iter(targets.iter().filter_map(|it| it.parent()));
         for entry in directories.iter().flat_map(|it| it.read_dir()).flatten().flatten() {
-            let (path, name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let name = entry.file_name();
             if unrotated(&name.to_string_lossy())
                 .any(|it| targets.contains(&path.with_file_name(it)))
                 && let Ok(file) = entry.metadata()
@@ -146,16 +151,19 @@ impl Renames {
     }
 }
 
-/// The real path, which need not exist, what is there, and whether `path` is a link. `parents` caches real directories.
+/// The real path, which need not exist, what is there, and whether `path` is a link. `parents`
+/// caches real directories.
 fn resolve(
     mut path: PathBuf,
     parents: &mut BTreeMap<PathBuf, PathBuf>,
 ) -> (PathBuf, io::Result<Metadata>, bool) {
-    let (mut file, mut links) = (path.symlink_metadata(), 0);
+    let mut file = path.symlink_metadata();
+    let mut links = 0;
     while file.as_ref().is_ok_and(Metadata::is_symlink)
         && let Ok(target) = path.read_link()
     {
-        (path, links) = (path.with_file_name(target), links + 1);
+        path = path.with_file_name(target);
+        links = links + 1;
         file = if links < LINKS_MAX { path.symlink_metadata() } else { path.metadata() };
     }
     if let Some((parent, name)) = path.parent().zip(path.file_name()) {

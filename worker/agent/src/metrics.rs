@@ -141,7 +141,8 @@ impl Metrics {
 }
 
 pub(crate) async fn serve(listener: TcpListener, registry: Registry) {
-    let (registry, mut connections) = (Arc::new(registry), JoinSet::new());
+    let registry = Arc::new(registry);
+    let mut connections = JoinSet::new();
     loop {
         if connections.len() >= CONNECTIONS_MAX {
             connections.join_next().await;

@@ -1,8 +1,9 @@
-//! Sends a batch until all of it is stored: with the native client, or by PutRecords or PutRecordBatch.
+//! Sends a batch until all of it is stored: with the native client, or by PutRecords or
+//! PutRecordBatch.
 //!
-//! Invariants: every attempt carries the batch's id, so the cluster stores each record once. A record is never stored
-//! before an earlier one of its key: a shard takes the first records of a request, or all, or none, and no request is
-//! sent before the one before it is stored.
+//! Invariants: every attempt carries the batch's id, so the cluster stores each record once. A
+//! record is never stored before an earlier one of its key: a shard takes the first records of a
+//! request, or all, or none, and no request is sent before the one before it is stored.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -107,14 +108,16 @@ impl Sink {
         Ok(Sink::Http(Box::new(Http { url, destination: destination.clone(), keys, region })))
     }
 
-    /// Stores the batch, and returns the number of one record. It retries forever, except after a lasting failure if `may_fail`.
+    /// Stores the batch, and returns the number of one record. It retries forever, except after a
+    /// lasting failure if `may_fail`.
     pub(crate) async fn store(
         &self,
         batch: &Batch,
         may_fail: bool,
         metrics: &Metrics,
     ) -> anyhow::Result<Option<SequenceNumber>> {
-        let (mut unsent, mut failures) = (records(batch)?, 0_u32);
+        let mut unsent = records(batch)?;
+        let mut failures = 0_u32;
         let number = loop {
             let attempt = match self {
                 Sink::Native(native) => put(native, &mut unsent).await.map_err(|error| {
@@ -172,8 +175,8 @@ fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
     (0..).zip(&batch.entries).map(record).collect()
 }
 
-/// Stores records and removes them from `unsent`, until one fails. An attempt has a fixed time, so `request_bytes` adapts
-/// to what the link carries in that time.
+/// Stores records and removes them from `unsent`, until one fails. An attempt has a fixed time, so
+/// `request_bytes` adapts to what the link carries in that time.
 async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceNumber>, Error> {
     let Native { client, stream, is_resolved, request_bytes, .. } = sink;
     if !is_resolved.load(Ordering::Relaxed) {
@@ -182,8 +185,10 @@ async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceN
     }
     let mut number = None;
     while !unsent.is_empty() {
-        let (limit, begun) = (request_bytes.load(Ordering::Relaxed), Instant::now());
-        // More than the target would take two requests to a shard, and the client sends the second even if the first has failed.
+        let limit = request_bytes.load(Ordering::Relaxed);
+        let begun = Instant::now();
+        // More than the target would take two requests to a shard, and the client sends the second
+        // even if the first has failed.
         let mut bytes = BATCH_OVERHEAD_BYTES_MAX;
         let fits = |record: &&Record| {
             bytes += record.bytes() + RECORD_OVERHEAD_BYTES_MAX;
@@ -211,20 +216,26 @@ async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceN
 }
 
 impl Http {
-    /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only what is missing.
+    /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only
+    /// what is missing.
     async fn call(&self, batch: &Batch) -> Result<Option<SequenceNumber>, Failure> {
-        let key = self.keys.key().await.map_err(|error| match error.is_passing {
-            true => Failure::Passing(error.into()),
-            false => Failure::Lasting(error.into()),
+        let key = self.keys.key().await.map_err(|error| {
+            if error.is_passing {
+                Failure::Passing(error.into())
+            } else {
+                Failure::Lasting(error.into())
+            }
         })?;
         let (parts, body) = self.request(batch, &key).map_err(Failure::Lasting)?.into_parts();
         let response =
             fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
-        let (url, status) = (&self.url, response.status());
+        let url = &self.url;
+        let status = response.status();
         let reply: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         if !status.is_success() {
-            let (kind, message) = (text(&reply["__type"]), text(&reply["message"]));
+            let kind = text(&reply["__type"]);
+            let message = text(&reply["message"]);
             let error = anyhow!("{url} returned {status}: {kind} {message}");
             // A session ends early if its role is created again, or the cluster's secret changes.
             let is_over = ["ExpiredToken", "UnrecognizedClient"].iter().any(|it| kind.contains(it));
@@ -245,7 +256,8 @@ impl Http {
             .first()
             .and_then(|it| it["SequenceNumber"].as_str().or(it["RecordId"].as_str())?.parse().ok());
         results.iter().find(|it| !text(&it["ErrorCode"]).is_empty()).map_or(Ok(number), |failed| {
-            let (code, message) = (text(&failed["ErrorCode"]), text(&failed["ErrorMessage"]));
+            let code = text(&failed["ErrorCode"]);
+            let message = text(&failed["ErrorMessage"]);
             Err(Failure::Passing(anyhow!("{url} refused a record: {code} {message}")))
         })
     }

@@ -1,7 +1,7 @@
 //! Splits the bytes of a file into records: recognizes the encoding, finds lines, and groups them.
 //!
-//! Invariant: the records do not depend on how many bytes are offered at a time, and a [`Place`] is all that is needed
-//! to resume. A few times `record_bytes_max` bytes always suffice to advance.
+//! Invariant: the records do not depend on how many bytes are offered at a time, and a [`Place`] is
+//! all that is needed to resume. A few times `record_bytes_max` bytes always suffice to advance.
 
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,8 @@ impl Encoding {
         }
     }
 
-    /// Whether bytes that should be UTF-16 contain the end of a line of ASCII, as another Windows program may append.
+    /// Whether bytes that should be UTF-16 contain the end of a line of ASCII, as another Windows
+    /// program may append.
     pub(crate) fn is_mixed(self, bytes: &[u8]) -> bool {
         let is_end = |it: &[u8]| matches!(it, [b' '..=b'~', b' '..=b'~', b'\r', b'\n']);
         self != Encoding::Bytes && bytes.windows(4).any(is_end)
@@ -98,7 +99,8 @@ pub(crate) struct Place {
 enum Within {
     #[default]
     Start,
-    /// After text that was taken without a line ending. The ending, if it follows, is not an empty line.
+    /// After text that was taken without a line ending. The ending, if it follows, is not an empty
+    /// line.
     Taken,
     /// In a line whose rest is not wanted.
     Discarded,
@@ -144,8 +146,8 @@ pub(crate) struct Splitter {
 }
 
 impl Splitter {
-    /// The place after the next piece of the window, and the record that the piece holds, if any. `None` if more bytes
-    /// are needed.
+    /// The place after the next piece of the window, and the record that the piece holds, if any.
+    /// `None` if more bytes are needed.
     pub(crate) fn next(&self, window: Window, place: Place) -> Option<(Place, Option<Vec<u8>>)> {
         let after = |bytes: usize| place.offset + bytes as u64;
         // A writer that does not append leaves a hole when its file is truncated.
@@ -181,14 +183,16 @@ impl Splitter {
                 }
                 text.push(b'\n');
                 text.extend(line);
-                (used, within) = (used + bytes, next);
+                used = used + bytes;
+                within = next;
             }
         }
         let place = Place { offset: after(used), headers: Some(headers), within };
         Some((place, is_record.then_some(text)))
     }
 
-    /// The text of the line at `from`, the number of its bytes in the file, and where in a line these end.
+    /// The text of the line at `from`, the number of its bytes in the file, and where in a line
+    /// these end.
     fn line(&self, window: Window, from: usize) -> Option<(Vec<u8>, usize, Within)> {
         let newline = window.encoding.newline();
         let unit = newline.len();
@@ -226,7 +230,8 @@ mod tests {
     /// The records of a file that grows by `step` bytes at a time.
     fn records(splitter: &Splitter, file: &[u8], step: usize) -> Vec<String> {
         let (encoding, offset) = detect(file, false).unwrap();
-        let (mut place, mut records) = (Place { offset, ..Place::default() }, vec![]);
+        let mut place = Place { offset, ..Place::default() };
+        let mut records = vec![];
         for length in (offset as usize..file.len()).step_by(step).chain([file.len()]) {
             let is_final = length == file.len();
             let at = |place: Place| Window {
@@ -287,7 +292,8 @@ mod tests {
 
         #[test]
         fn groups_do_not_depend_on_the_pieces(text in "\n([ab\r\n]|b{25}){0,40}", step in 1..9usize) {
-            let (splitter, file) = (splitter(Some("a"), 1), text.as_bytes());
+            let splitter = splitter(Some("a"), 1);
+            let file = text.as_bytes();
             prop_assert_eq!(records(&splitter, file, step), records(&splitter, file, 10_000));
         }
     }

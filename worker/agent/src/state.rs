@@ -1,10 +1,12 @@
 //! The checkpoints: a locked directory with one file for each flow.
 //!
-//! Invariant: a checkpoint changes atomically and durably. It holds the positions *after* the unacknowledged batch, and
-//! that batch itself, so a repeat is identical even if the log files or the configuration have changed.
+//! Invariant: a checkpoint changes atomically and durably. It holds the positions *after* the
+//! unacknowledged batch, and that batch itself, so a repeat is identical even if the log files or
+//! the configuration have changed.
 //!
-//! The first line of a file is a snapshot, which is all that release 0.7.0 reads and writes. Each further line is an
-//! update. A new snapshot replaces them when they are about as large, so the cost of a batch does not depend on idle files.
+//! The first line of a file is a snapshot, which is all that release 0.7.0 reads and writes. Each
+//! further line is an update. A new snapshot replaces them when they are about as large, so the
+//! cost of a batch does not depend on idle files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -81,9 +83,11 @@ pub(crate) struct State {
     pub(crate) last: Id,
     pub(crate) cursors: BTreeMap<Rank, Cursor>,
     pub(crate) pending: Option<Batch>,
-    /// The time of the first start, in milliseconds. After release 0.7.0, that of its last checkpoint.
+    /// The time of the first start, in milliseconds. After release 0.7.0, that of its last
+    /// checkpoint.
     pub(crate) since: u64,
-    /// The time up to which the cursors include all rotated files. It is stored as the file's modification time.
+    /// The time up to which the cursors include all rotated files. It is stored as the file's
+    /// modification time.
     pub(crate) searched: u64,
     /// The second in which each of the stream's oldest known shards was created.
     shards: BTreeMap<u32, u64>,
@@ -126,7 +130,8 @@ impl State {
     }
 
     pub(crate) fn load(path: &Path) -> anyhow::Result<Option<State>> {
-        let (name, mut bytes) = (path.display(), vec![]);
+        let name = path.display();
+        let mut bytes = vec![];
         let read = File::open(path).and_then(|mut file| {
             // An agent may have been killed before it synced its last update.
             file.sync_data()?;
@@ -184,7 +189,8 @@ impl State {
         changes: Changes,
         pending: Option<Batch>,
     ) -> anyhow::Result<()> {
-        let (files, mut update) = (self.cursors.len(), vec![b'\n']);
+        let files = self.cursors.len();
+        let mut update = vec![b'\n'];
         let entries = pending.iter().flat_map(|batch| &batch.entries);
         let data: usize = entries.map(|entry| entry.data.len()).sum();
         let has_room = |it: &usize| files > FEW_FILES && it + data < files * UPDATE_BYTES_PER_FILE;
@@ -205,13 +211,16 @@ impl State {
         }
     }
 
-    /// Notes the shard of a stored record for the next save, and returns whether it contradicts the known ones.
+    /// Notes the shard of a stored record for the next save, and returns whether it contradicts the
+    /// known ones.
     pub(crate) fn shows_restore(&mut self, number: SequenceNumber) -> bool {
-        let (shard, created) = (number.shard.0.0, number.creation_second);
+        let shard = number.shard.0.0;
+        let created = number.creation_second;
         let is_restored = self.shards.get(&shard).is_some_and(|it| *it != created)
             || self.shards.keys().any(|it| it / SHARDS_PER_ERA != shard / SHARDS_PER_ERA);
         if is_restored {
-            (self.shards, self.is_restored) = (BTreeMap::new(), true);
+            self.shards = BTreeMap::new();
+            self.is_restored = true;
         }
         if self.shards.len() < SHARDS_MAX && self.shards.insert(shard, created).is_none() {
             self.appended = None;
@@ -221,7 +230,9 @@ impl State {
 
     /// Accepts the stream as it is now, from the next save on.
     pub(crate) fn forget_restore(&mut self) {
-        (self.shards, self.is_restored, self.appended) = (BTreeMap::new(), false, None);
+        self.shards = BTreeMap::new();
+        self.is_restored = false;
+        self.appended = None;
     }
 
     /// Replaces the file by a snapshot, unless it is one.
@@ -247,7 +258,8 @@ impl State {
         Ok(())
     }
 
-    /// If this fails, the time of writing stands in for that of the search, which was shortly before.
+    /// If this fails, the time of writing stands in for that of the search, which was shortly
+    /// before.
     fn date(&self, path: &Path) {
         let time = UNIX_EPOCH + Duration::from_millis(self.searched);
         let _ = File::open(path).and_then(|file| file.set_modified(time));

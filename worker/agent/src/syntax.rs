@@ -1,4 +1,5 @@
-//! What `agent.json` may contain beyond JSON and glob patterns: comments, and alternatives in braces.
+//! What `agent.json` may contain beyond JSON and glob patterns: comments, and alternatives in
+//! braces.
 
 use anyhow::ensure;
 use regex_lite::{Captures, Regex};
@@ -15,15 +16,18 @@ pub(crate) fn without_comments(text: &str) -> anyhow::Result<String> {
     Ok(tokens.replace_all(text, replace).into())
 }
 
-/// The patterns that one with `{a,b}` stands for. The first is the pattern itself, because a name may contain braces.
+/// The patterns that one with `{a,b}` stands for. The first is the pattern itself, because a name
+/// may contain braces.
 pub(crate) fn alternatives(pattern: &str) -> anyhow::Result<Vec<String>> {
     // Braces and commas within a character class are literal.
     let tokens = Regex::new(r"(?s)\[!?.[^\]]*\]|[{,}]")?;
-    let (mut done, mut open) = (vec![pattern.to_owned()], vec![pattern.to_owned()]);
+    let mut done = vec![pattern.to_owned()];
+    let mut open = vec![pattern.to_owned()];
     let mut count = 1;
     while let Some(text) = open.pop() {
         // The positions of the first group's braces and commas.
-        let (mut marks, mut depth) = (Vec::<usize>::new(), 0_usize);
+        let mut marks = Vec::<usize>::new();
+        let mut depth = 0_usize;
         let is_closed = tokens.find_iter(&text).any(|token| {
             depth += usize::from(token.as_str() == "{");
             marks.extend((depth == 1 && token.len() == 1).then_some(token.start()));
@@ -31,7 +35,8 @@ pub(crate) fn alternatives(pattern: &str) -> anyhow::Result<Vec<String>> {
             depth == 0 && !marks.is_empty()
         });
         if is_closed {
-            let (before, after) = (&text[..marks[0]], &text[marks[marks.len() - 1] + 1..]);
+            let before = &text[..marks[0]];
+            let after = &text[marks[marks.len() - 1] + 1..];
             let parts = marks.windows(2).rev().map(|it| &text[it[0] + 1..it[1]]);
             open.extend(parts.map(|part| format!("{before}{part}{after}")));
             count += marks.len() - 2;
@@ -70,7 +75,8 @@ mod tests {
         fn groups_multiply(
             groups in prop::collection::vec(prop::collection::vec(r"([aé*]|\[[{,}\]]\]){0,2}", 1..4), 1..4),
         ) {
-            let (mut pattern, mut expected) = (String::new(), vec![String::new()]);
+            let mut pattern = String::new();
+            let mut expected = vec![String::new()];
             for group in groups {
                 pattern += &format!("{{{}}},", group.join(","));
                 let longer = expected.iter().flat_map(|a| group.iter().map(move |b| format!("{a}{b},")));

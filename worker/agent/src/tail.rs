@@ -1,8 +1,8 @@
 //! One followed file: what identifies it, how far it has been read, and reading on from there.
 //!
-//! Invariant: bytes are used only if the file, after they were read, still has the same beginning and the same bytes
-//! before the cursor and before its known end. That reveals truncation and a reused inode. Must not
-//! know the other files.
+//! Invariant: bytes are used only if the file, after they were read, still has the same beginning
+//! and the same bytes before the cursor and before its known end. That reveals truncation and a
+//! reused inode. Must not know the other files.
 
 mod holes;
 mod truncation;
@@ -28,7 +28,8 @@ pub(crate) const HEAD_BYTES: u64 = 256;
 const BEFORE_BYTES: u64 = 1024;
 const DETECT_BYTES: u64 = 4096;
 const WINDOW_BYTES_MIN: u64 = 64 << 10;
-/// A last record without an end is sent when its file has no writer and has not grown for this time.
+/// A last record without an end is sent when its file has no writer and has not grown for this
+/// time.
 pub(crate) const QUIET_MILLIS: u64 = 5_000;
 /// The same for a file that was rotated.
 pub(crate) const ROTATED_QUIET_MILLIS: u64 = 1_000;
@@ -45,7 +46,8 @@ pub(crate) type Stamp = (u64, u64);
 /// A file, whatever its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// The time of creation in nanoseconds. Only if there is none, the device, whose number a reboot may change.
+    /// The time of creation in nanoseconds. Only if there is none, the device, whose number a
+    /// reboot may change.
     origin: u64,
     inode: u64,
 }
@@ -55,7 +57,8 @@ impl Identity {
         Identity { origin: file.created().map_or(file.dev(), nanos), inode: file.ino() }
     }
 
-    /// The time of creation in milliseconds, if the file system keeps it. No device has so high a number.
+    /// The time of creation in milliseconds, if the file system keeps it. No device has so high a
+    /// number.
     pub(crate) fn created(self) -> Option<u64> {
         (self.origin >= 1 << 48).then_some(self.origin / 1_000_000)
     }
@@ -83,7 +86,8 @@ pub(crate) struct Cursor {
     pub(crate) head: Vec<u8>,
     /// A hash of the bytes just before the place.
     before: String,
-    /// A hash of the bytes just before the length. Release 0.7.0 wrote neither this field nor those below.
+    /// A hash of the bytes just before the length. Release 0.7.0 wrote neither this field nor those
+    /// below.
     end: Option<String>,
     /// The file of which this one was found to be a copy, and its own length at that time.
     pub(crate) copied: Option<(Identity, u64)>,
@@ -97,7 +101,8 @@ pub(crate) struct Cursor {
     /// When the content that this cursor describes was truncated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) truncated: Option<u64>,
-    /// The first line that the file had before its first truncation. It is empty if that is unknown.
+    /// The first line that the file had before its first truncation. It is empty if that is
+    /// unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) header: Option<String>,
     /// The cursor from before a truncation, while the file may be getting that content again.
@@ -113,8 +118,10 @@ impl Cursor {
     }
 
     pub(crate) fn rewind(&mut self) {
-        (self.place, self.before) = (Place::default(), short_hash(&[]));
-        (self.copied, self.former) = (None, None);
+        self.place = Place::default();
+        self.before = short_hash(&[]);
+        self.copied = None;
+        self.former = None;
     }
 
     /// Whether a file begins with everything that was seen.
@@ -162,7 +169,8 @@ pub(crate) struct Tail {
     pub(crate) path: PathBuf,
     /// Keeps the file readable if it is renamed or deleted.
     pub(crate) handle: Option<Arc<File>>,
-    /// When the file last grew, when it was found, when it was rotated and when it left the pattern, in milliseconds.
+    /// When the file last grew, when it was found, when it was rotated and when it left the
+    /// pattern, in milliseconds.
     pub(crate) changed: u64,
     pub(crate) found: u64,
     pub(crate) rotated: Option<u64>,
@@ -213,7 +221,8 @@ impl Tail {
         }
     }
 
-    /// A new file, to be read from its start or only after its end. `NotFound` if the listing is out of date.
+    /// A new file, to be read from its start or only after its end. `NotFound` if the listing is
+    /// out of date.
     pub(crate) fn new(
         (identity, path, seen): (Identity, &Path, Stamp),
         at_end: bool,
@@ -246,7 +255,8 @@ impl Tail {
         if file.metadata()?.len() < length {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let (changed, checked) = ((seen.1 / 1_000_000).clamp(1, now), Some(seen));
+        let changed = (seen.1 / 1_000_000).clamp(1, now);
+        let checked = Some(seen);
         Ok(Tail { path: path.into(), changed, checked, ..Tail::resume(cursor, now) })
     }
 
@@ -270,14 +280,16 @@ impl Tail {
         self.has_lines_within(2, bytes)
     }
 
-    /// Whether the first bytes of the file hold this many whole lines, or are too many to count them.
+    /// Whether the first bytes of the file hold this many whole lines, or are too many to count
+    /// them.
     pub(crate) fn has_lines_within(&self, lines: usize, bytes: u64) -> bool {
         let has_all = |text: Vec<u8>| text.split(|it| *it == b'\n').nth(lines).is_some();
         bytes > WINDOW_BYTES_MIN
             || self.file().and_then(|it| read(&it, 0..bytes)).is_ok_and(has_all)
     }
 
-    /// Whether this is the file of an earlier cursor. Without a time of creation, its inode may have been reused.
+    /// Whether this is the file of an earlier cursor. Without a time of creation, its inode may
+    /// have been reused.
     pub(crate) fn continues(&self, earlier: &Cursor) -> bool {
         self.file().is_ok_and(|file| {
             let is_dated = file.metadata().and_then(|it| it.created()).is_ok();
@@ -293,7 +305,8 @@ impl Tail {
             {
                 self.rotate(now);
             }
-            (self.path, self.cursor.name) = (path.into(), path.to_string_lossy().into());
+            self.path = path.into();
+            self.cursor.name = path.to_string_lossy().into();
         }
     }
 
@@ -313,38 +326,49 @@ impl Tail {
         }
         let file = self.file()?;
         let length = written(&file, known..seen.0.max(known))?;
-        let (head, end) = (read(&file, 0..length.min(HEAD_BYTES))?, before(&file, length)?);
+        let head = read(&file, 0..length.min(HEAD_BYTES))?;
+        let end = before(&file, length)?;
         if !self.cursor.is_in(&file)? || file.metadata()?.len() < length {
             self.is_truncated = true;
             return Ok(true);
         }
-        let (has_grown, cursor) = (length > self.cursor.length, &mut self.cursor);
+        let has_grown = length > self.cursor.length;
+        let cursor = &mut self.cursor;
         if self.changed == 0 {
             self.changed = (seen.1 / 1_000_000).clamp(1, now);
         } else if has_grown {
             self.changed = now;
         }
         if has_grown && cursor.place.offset > 0 && cursor.copied.take().is_some() {
-            // A copy does not grow after its original was truncated, so this file only began like one.
+            // A copy does not grow after its original was truncated, so this file only began like
+            // one.
             cursor.rewind();
         }
-        (cursor.head, cursor.end, cursor.length) = (head, Some(end), length);
+        cursor.head = head;
+        cursor.end = Some(end);
+        cursor.length = length;
         cursor.has_grown |= has_grown;
-        (self.checked, self.is_unfinished, self.is_closed) = (Some(seen), false, false);
+        self.checked = Some(seen);
+        self.is_unfinished = false;
+        self.is_closed = false;
         Ok(true)
     }
 
     /// Continues where the reading of the original ended. The files have `shared` bytes in common.
     pub(crate) fn inherit(&mut self, original: &Tail, shared: u64, now: u64) -> io::Result<()> {
-        let (file, mut place) = (self.file()?, original.cursor.place);
+        let file = self.file()?;
+        let mut place = original.cursor.place;
         self.observe(stamp(&file.metadata()?), now)?;
         self.cursor.copied.take_if(|_| shared >= place.offset);
         place.offset = place.offset.min(shared);
-        (self.cursor.before, self.cursor.place) = (before(&file, place.offset)?, place);
+        self.cursor.before = before(&file, place.offset)?;
+        self.cursor.place = place;
         self.cursor.header.clone_from(&original.cursor.header);
         self.cursor.former.clone_from(&original.cursor.former);
         if self.path == original.path {
-            (self.rotated, self.cursor.is_rotated, self.cursor.has_grown) = (None, false, true);
+            self.rotated = None;
+            self.cursor.is_rotated = false;
+            self.cursor.has_grown = true;
         } else {
             self.rotate(now);
         }
@@ -381,20 +405,23 @@ impl Tail {
             && (is_last || self.writer.is_some() || !seems_written || quiet >= UNSEEN_QUIET_MILLIS)
     }
 
-    /// Offers the records of one window to `take`, up to the observed length. `time` also says whether the run is ending.
+    /// Offers the records of one window to `take`, up to the observed length. `time` also says
+    /// whether the run is ending.
     pub(crate) fn read(
         &mut self,
         (splitter, patience): (&Splitter, &mut Patience),
         time: (u64, bool),
         take: Take,
     ) -> io::Result<Read> {
-        let (length, from) = (self.cursor.length, self.cursor.place.offset);
+        let length = self.cursor.length;
+        let from = self.cursor.place.offset;
         if self.is_truncated {
             return Ok(Read::Truncated);
         } else if self.is_unfinished && !self.is_finished(patience, time) {
             return Ok(Read::Incomplete);
         }
-        let (file, mut size) = (self.file()?, WINDOW_BYTES_MIN);
+        let file = self.file()?;
+        let mut size = WINDOW_BYTES_MIN;
         let offset = data_start(&file, from..length);
         self.is_unfinished = false;
         loop {
@@ -414,7 +441,8 @@ impl Tail {
                 Err(why) => return Ok(Read::Skipped(why)),
             };
             self.cursor.former = None;
-            (self.cursor.is_skipped, self.cursor.opening) = (false, opening);
+            self.cursor.is_skipped = false;
+            self.cursor.opening = opening;
             let is_all = offset + size >= length;
             let is_ended = offset == length || bytes.ends_with(encoding.newline());
             // A writer may have added its last bytes and closed the file since it was observed.
@@ -445,7 +473,8 @@ impl Tail {
                 place = next;
             }
             let hashed = at(place.offset.saturating_sub(BEFORE_BYTES))..at(place.offset);
-            (self.cursor.before, self.cursor.place) = (short_hash(&bytes[hashed]), place);
+            self.cursor.before = short_hash(&bytes[hashed]);
+            self.cursor.place = place;
             if is_refused {
                 return Ok(Read::Refused);
             } else if place.offset > offset && place.is_unended() && is_final {
@@ -463,7 +492,8 @@ impl Tail {
     }
 }
 
-/// A file with an odd beginning is text all the same if it was before, or if its first or last bytes look like it.
+/// A file with an odd beginning is text all the same if it was before, or if its first or last
+/// bytes look like it.
 fn detect(file: &File, length: u64, was_text: bool) -> io::Result<split::Detected> {
     // After a hole, the data may begin at the very end of its first block.
     let start = data_start(file, 0..length);
@@ -493,7 +523,8 @@ fn before(file: &File, offset: u64) -> io::Result<String> {
 
 /// The bytes of a range, or fewer if the file ends earlier.
 fn read(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
-    let (mut bytes, mut filled) = (vec![0; range.end.saturating_sub(range.start) as usize], 0);
+    let mut bytes = vec![0; range.end.saturating_sub(range.start) as usize];
+    let mut filled = 0;
     while filled < bytes.len() {
         match file.read_at(&mut bytes[filled..], range.start + filled as u64)? {
             0 => bytes.truncate(filled),

@@ -1,6 +1,7 @@
 //! Finds the paths that a glob pattern matches.
 //!
-//! Invariant: `**` enters each directory once, however many links lead to it, and what cannot be read is an error.
+//! Invariant: `**` enters each directory once, however many links lead to it, and what cannot be
+//! read is an error.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};

@@ -1,7 +1,8 @@
 //! Finds a process that has a file open for writing, by way of `/proc`.
 //!
-//! Only a positive result is certain: the processes of other users, containers and machines may be invisible. Only files
-//! with the name in question are examined, so an unrelated file system that hangs does not stop the agent.
+//! Only a positive result is certain: the processes of other users, containers and machines may be
+//! invisible. Only files with the name in question are examined, so an unrelated file system that
+//! hangs does not stop the agent.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -42,7 +43,8 @@ impl Writers {
     }
 }
 
-/// Whether a descriptor in `/proc` is open for writing this file. The link's mode shows how it was opened.
+/// Whether a descriptor in `/proc` is open for writing this file. The link's mode shows how it was
+/// opened.
 pub(crate) fn writes(descriptor: &Path, identity: Identity) -> bool {
     descriptor.symlink_metadata().is_ok_and(|it| it.mode() & 0o200 != 0)
         && identity.is_at(descriptor)

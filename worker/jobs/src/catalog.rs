@@ -1,5 +1,5 @@
-//! The names that a worker's operator allows. A worker publishes them, nodes refuse a job that names anything else, and the
-//! worker checks again before it runs one.
+//! The names that a worker's operator allows. A worker publishes them, nodes refuse a job that
+//! names anything else, and the worker checks again before it runs one.
 //!
 //! Invariant: a catalog has no secret.
 
@@ -23,7 +23,8 @@ pub struct Catalog {
     pub buckets: BTreeSet<String>,
     /// Functions, with their roles.
     pub functions: BTreeMap<String, Option<String>>,
-    /// URLs by their names. Every path below one is allowed. A queue or topic is named by its ARN, and has an empty URL.
+    /// URLs by their names. Every path below one is allowed. A queue or topic is named by its ARN,
+    /// and has an empty URL.
     pub urls: BTreeMap<String, String>,
     /// Databases, with their tables.
     pub databases: BTreeMap<String, BTreeSet<String>>,
@@ -160,7 +161,8 @@ pub fn is_bucket(name: &str) -> bool {
         && !name.contains("..")
 }
 
-/// Whether this is the ARN of a standard SQS queue or SNS topic. The name of a FIFO queue or topic has a dot.
+/// Whether this is the ARN of a standard SQS queue or SNS topic. The name of a FIFO queue or topic
+/// has a dot.
 pub fn is_queue(arn: &str) -> bool {
     let parts = Vec::from_iter(arn.split(':'));
     matches!(parts[..], ["arn", _, "sqs" | "sns", _, _, _])

@@ -1,7 +1,7 @@
 //! Channels, the deliveries to S3 that the Kinesis API defines.
 //!
-//! A channel is stored as a delivery with a destination of its own, whose configuration is the input of CreateChannel
-//! with its defaults. Invariant: release 0.7.0 finds no plan in that.
+//! A channel is stored as a delivery with a destination of its own, whose configuration is the
+//! input of CreateChannel with its defaults. Invariant: release 0.7.0 finds no plan in that.
 
 mod template;
 
@@ -83,13 +83,15 @@ pub fn check_input(input: &Value, has_quotas: bool) -> Result<(), Invalid> {
     fields.at(S3).at(FRESHNESS).number(seconds_min..=900, 300).map(drop)
 }
 
-/// A new channel, from an input that conforms to the model, and the ARN, incarnation and creation time of its stream.
+/// A new channel, from an input that conforms to the model, and the ARN, incarnation and creation
+/// time of its stream.
 pub fn define(
     input: &Value,
     id: &str,
     (arn, incarnation, created): (&str, Incarnation, Timestamp),
 ) -> Result<Kind, Invalid> {
-    let (fields, storage) = (Fields::new(input), &input[S3][STORAGE]);
+    let fields = Fields::new(input);
+    let storage = &input[S3][STORAGE];
     if !fields.at(S3).is_set() {
         return Err(fields.at(S3).invalid("is required"));
     }
@@ -117,7 +119,8 @@ pub fn define(
         "StreamCreationTimestamp": created.0,
         "RecordConfiguration": input[STREAMS][0]["RecordConfiguration"],
     }]);
-    let (source, destination) = (json!({"Incarnation": incarnation.0}), DESTINATION.to_owned());
+    let source = json!({"Incarnation": incarnation.0});
+    let destination = DESTINATION.to_owned();
     Ok(Kind::Delivery { source, destination, configuration, encryption: Value::Null })
 }
 
@@ -160,7 +163,8 @@ pub fn summarize(job: &Job, status: &str) -> Value {
     summary
 }
 
-/// Whether a channel passes a `StreamFilter`, which may be null. Some SDKs send only the whole seconds of a time.
+/// Whether a channel passes a `StreamFilter`, which may be null. Some SDKs send only the whole
+/// seconds of a time.
 pub fn passes(job: &Job, filter: &Value) -> bool {
     fn identity(stream: &Value) -> (Option<&str>, Option<u64>) {
         let arn = stream["StreamARN"].as_str().and_then(|it| it.splitn(3, ':').last());
@@ -175,12 +179,14 @@ pub fn passes(job: &Job, filter: &Value) -> bool {
 
 /// What a stored configuration means.
 pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid> {
-    let (fields, stream) = (Fields::new(configuration), Fields::new(&configuration[STREAMS][0]));
-    let (storage, errors) = (fields.at(S3).at(STORAGE), fields.at(S3).at(DEAD_LETTERS));
+    let fields = Fields::new(configuration);
+    let stream = Fields::new(&configuration[STREAMS][0]);
+    let storage = fields.at(S3).at(STORAGE);
+    let errors = fields.at(S3).at(DEAD_LETTERS);
     let last = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
     let source = stream.at("StreamARN").required()?;
-    let (role, stream_name) =
-        (last(fields.at("ServiceExecutionRoleARN").required()?), last(source));
+    let role = last(fields.at("ServiceExecutionRoleARN").required()?);
+    let stream_name = last(source);
     let names = [
         ("channel-name", fields.at("ChannelName").required()?),
         ("channel-id", fields.at("ChannelId").required()?),

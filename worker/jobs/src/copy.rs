@@ -1,6 +1,7 @@
 //! Redshift's `CopyCommand`, as far as it says how records become rows.
 //!
-//! Invariant: the result holds only plain identifiers and values, so none of a caller's SQL reaches a database.
+//! Invariant: the result holds only plain identifiers and values, so none of a caller's SQL reaches
+//! a database.
 
 use crate::{Fields, Invalid, unsupported};
 
@@ -36,7 +37,8 @@ pub enum Format {
 impl Command {
     /// Reads a `CopyCommand`.
     pub fn new(fields: &Fields<'_>) -> Result<Command, Invalid> {
-        let (table, columns) = (fields.at("DataTableName"), fields.at("DataTableColumns"));
+        let table = fields.at("DataTableName");
+        let columns = fields.at("DataTableColumns");
         let rule = "letters, digits and underscores";
         let name = table.required()?.to_ascii_lowercase();
         if !name.splitn(2, '.').all(is_identifier) {
@@ -62,7 +64,9 @@ impl Command {
         let tokens = tokens(options)?;
         let mut tokens =
             tokens.iter().filter(|it| !matches!(it, Token::Word(word) if word == "AS"));
-        let (mut delimiter, mut is_csv, mut json) = (None, false, None);
+        let mut delimiter = None;
+        let mut is_csv = false;
+        let mut json = None;
         while let Some(token) = tokens.next() {
             let (Token::Word(option) | Token::Quoted(option)) = token;
             let mut value = || match tokens.next() {

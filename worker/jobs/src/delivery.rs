@@ -104,7 +104,8 @@ pub struct Search {
     pub server: Name,
     /// The name of the index.
     pub index: String,
-    /// The `strftime` format that follows it. [`Search::index_at`] replaces its ISO weeks by US weeks.
+    /// The `strftime` format that follows it. [`Search::index_at`] replaces its ISO weeks by US
+    /// weeks.
     pub rotation: &'static str,
     /// The type of its error objects.
     pub error_type: &'static str,
@@ -140,7 +141,8 @@ impl Delivery {
     pub(crate) fn new(source: &Value, kind: &str, given: &Value) -> Result<Delivery, Invalid> {
         let mut configuration = description::defaults(kind);
         description::update(&mut configuration, given.clone());
-        let (source, fields) = (Fields::new(source), Fields::new(&configuration));
+        let source = Fields::new(source);
+        let fields = Fields::new(&configuration);
         refuse_unsupported(&fields)?;
         let own_bucket =
             if kind == "ExtendedS3" { fields.clone() } else { fields.at("S3Configuration") };
@@ -183,7 +185,8 @@ impl Delivery {
     }
 
     pub(crate) fn names(&self) -> Vec<Name> {
-        let (mut names, mut schema) = (Vec::new(), None);
+        let mut names = Vec::new();
+        let mut schema = None;
         match &self.target {
             Target::Bucket(parquet) => schema = parquet.as_ref().map(|it| it.schema.clone()),
             Target::Search(search) => names.push(search.server.clone()),
@@ -230,9 +233,11 @@ impl Bucket {
 }
 
 impl Search {
-    /// The index of a record that arrived at `time`. As at AWS, a week begins on Sunday, and week 1 contains January 1.
+    /// The index of a record that arrived at `time`. As at AWS, a week begins on Sunday, and week 1
+    /// contains January 1.
     pub fn index_at(&self, time: Timestamp) -> String {
-        let (index, time) = (&self.index, utc(time));
+        let index = &self.index;
+        let time = utc(time);
         if self.rotation != WEEKLY {
             return format!("{index}{}", time.format(self.rotation));
         }
@@ -327,8 +332,10 @@ fn parquet(fields: &Fields<'_>) -> Result<Option<Parquet>, Invalid> {
             "TimestampFormats: use ISO 8601, or seconds or milliseconds since 1970",
         );
     }
-    let (schema, json) = (fields.at("SchemaConfiguration"), deserializer.at("OpenXJsonSerDe"));
-    let (database, table) = (schema.at("DatabaseName"), schema.at("TableName"));
+    let schema = fields.at("SchemaConfiguration");
+    let json = deserializer.at("OpenXJsonSerDe");
+    let database = schema.at("DatabaseName");
+    let table = schema.at("TableName");
     let compression = serializer.at("ParquetSerDe").at("Compression");
     Ok(Some(Parquet {
         schema: format!("{}.{}", database.required()?, table.required()?),
@@ -369,7 +376,8 @@ impl<'a> Processor<'a> {
 
 /// The transformation and the delimiter.
 fn processors(fields: &Fields<'_>) -> Result<(Option<Transform>, Vec<u8>), Invalid> {
-    let (mut transform, mut delimiter) = (None, Vec::new());
+    let mut transform = None;
+    let mut delimiter = Vec::new();
     for processor in Processor::all(fields)? {
         let parameter = |name| processor.parameter(name);
         match processor.kind {

@@ -6,7 +6,8 @@ use serde_json::{Map, Value, json};
 
 use crate::{Invalid, unsupported};
 
-/// The supported destinations. The API has the members `…DestinationConfiguration`, `…Update` and `…Description`.
+/// The supported destinations. The API has the members `…DestinationConfiguration`, `…Update` and
+/// `…Description`.
 pub const DESTINATIONS: [&str; 7] = [
     "ExtendedS3",
     "S3",
@@ -24,7 +25,8 @@ const BUCKETS: [[&str; 3]; 2] = [
     ["S3Configuration", "S3Update", "S3DestinationDescription"],
     ["S3BackupConfiguration", "S3BackupUpdate", "S3BackupDescription"],
 ];
-/// The structures that an update changes member by member. Lists, maps and the structures of mappings are replaced.
+/// The structures that an update changes member by member. Lists, maps and the structures of
+/// mappings are replaced.
 const MERGED: [&str; 19] = [
     "BufferingHints",
     "CloudWatchLoggingOptions",
@@ -104,7 +106,8 @@ pub fn describe(kind: &str, configuration: &Value) -> Value {
     let mut description = json!({"DestinationId": DESTINATION_ID});
     if kind == "ExtendedS3" {
         let plain = ["RoleARN", "BucketARN", "Prefix", "ErrorOutputPrefix"];
-        let (mut subset, defaults) = (members.clone(), defaults("S3"));
+        let mut subset = members.clone();
+        let defaults = defaults("S3");
         subset.retain(|name, _| plain.contains(&name.as_str()) || defaults.get(name).is_some());
         description["S3DestinationDescription"] = subset.into();
     }

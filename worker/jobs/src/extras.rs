@@ -1,6 +1,8 @@
-//! The settings of a job that are not in its `Plan`, whose types cannot grow. Whoever runs a job must obey both.
+//! The settings of a job that are not in its `Plan`, whose types cannot grow. Whoever runs a job
+//! must obey both.
 //!
-//! Invariant: release 0.7.0 refuses every configuration with such a setting, so its workers never ignore one.
+//! Invariant: release 0.7.0 refuses every configuration with such a setting, so its workers never
+//! ignore one.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -34,7 +36,8 @@ pub struct Extras {
     pub lanes: Option<usize>,
     /// The ARN of the SQS queue or SNS topic that is a mapping's failure destination.
     pub failure_queue: Option<String>,
-    /// The settings of a channel, which replace the keys, compression and error output of its delivery.
+    /// The settings of a channel, which replace the keys, compression and error output of its
+    /// delivery.
     pub channel: Option<Channel>,
 }
 
@@ -74,7 +77,8 @@ impl Extras {
                 kind if seen.contains(&kind) => {
                     return unsupported(format!("more than one {kind} processor"));
                 }
-                // A database recognizes only whole batches, and these processors deliver a batch in parts.
+                // A database recognizes only whole batches, and these processors deliver a batch in
+                // parts.
                 other if kind == "Redshift" => {
                     return unsupported(format!("the processor {other} for Redshift"));
                 }
@@ -126,7 +130,8 @@ impl Extras {
         let is_on =
             fields.at("DynamicPartitioningConfiguration").at("Enabled").flag()? == Some(true);
         let uses = |source| delivery.bucket.prefix.keys().any(|key| key.0 == source);
-        let (of_query, of_function) = (uses(KeySource::Query), uses(KeySource::Function));
+        let of_query = uses(KeySource::Query);
+        let of_function = uses(KeySource::Function);
         let why = if self.extracts_messages && !self.decompresses {
             "The CloudWatchLogProcessing processor requires the Decompression processor."
         } else if is_on && !matches!(delivery.target, Target::Bucket(_)) {

@@ -1,6 +1,7 @@
 //! Reads the members of a JSON configuration, with errors that name the member.
 //!
-//! Invariant: a member that is null or an empty string counts as absent, because Terraform sends those.
+//! Invariant: a member that is null or an empty string counts as absent, because Terraform sends
+//! those.
 
 use std::ops::RangeInclusive;
 

@@ -1,7 +1,7 @@
 //! Event filters: EventBridge's patterns, as Lambda applies them to the records of a stream.
 //!
-//! Invariant: a pattern is checked completely when it is parsed, so matching cannot fail. As in AWS's event-ruler, a
-//! dot in a name means the same as nesting, both in a pattern and in an event.
+//! Invariant: a pattern is checked completely when it is parsed, so matching cannot fail. As in
+//! AWS's event-ruler, a dot in a name means the same as nesting, both in a pattern and in an event.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -42,10 +42,11 @@ enum Test {
 type Comparison = fn(&Number, &Number) -> bool;
 type Member<'a> = (Cow<'a, str>, Json<'a>);
 
-/// Whether one of the filters matches a record. Its event has the members of `metadata`, and `data` as JSON or else in
-/// Base64.
+/// Whether one of the filters matches a record. Its event has the members of `metadata`, and `data`
+/// as JSON or else in Base64.
 pub fn passes(filters: &[Filter], metadata: &Value, data: &[u8]) -> bool {
-    let (metadata, text) = (metadata.to_string(), String::from_utf8_lossy(data));
+    let metadata = metadata.to_string();
+    let text = String::from_utf8_lossy(data);
     let json = Json::parse(&text).ok();
     let encoded = json.is_none().then(|| quote(&STANDARD.encode(data)));
     let data = json.or_else(|| Json::parse(encoded.as_ref()?).ok());
@@ -83,7 +84,8 @@ impl Filter {
                 let mut inner = Vec::from_iter(members.iter().filter_map(|(key, value)| {
                     Some((Cow::from(key.strip_prefix(name)?.strip_prefix('.')?), *value))
                 }));
-                let (values, dotted) = (values(name), inner.len());
+                let values = values(name);
+                let dotted = inner.len();
                 values.is_empty() && filter.holds(&inner)
                     || values.into_iter().any(|value| {
                         inner.truncate(dotted);
@@ -110,7 +112,8 @@ impl Filter {
     }
 
     fn new(pattern: Vec<Member<'_>>, depth: usize) -> Result<Filter, Invalid> {
-        let (mut terms, mut nested) = (Vec::new(), BTreeMap::<String, Vec<Member<'_>>>::new());
+        let mut terms = Vec::new();
+        let mut nested = BTreeMap::<String, Vec<Member<'_>>>::new();
         for (name, value) in pattern {
             let items = value.items().into_iter();
             let path = name.split_once('.').filter(|it| depth < DEPTH_MAX && it.1 != "$or");
@@ -212,7 +215,8 @@ fn string(value: Json<'_>) -> Option<Cow<'_, str>> {
     (value.kind() == Kind::String).then(|| value.lossy_text())
 }
 
-/// The exact number. The ways to print one double, such as 19.99 and 19.989999999999998, give the same.
+/// The exact number. The ways to print one double, such as 19.99 and 19.989999999999998, give the
+/// same.
 fn number(value: Json<'_>) -> Option<Number> {
     match real::<f64>(value.raw()) {
         Ok(double) if double.fract() != 0.0 => Number::parse(&format!("{double:e}")),

@@ -12,8 +12,8 @@ use crate::extras::Extras;
 use crate::mapping::{Mapping, OnFailure};
 use crate::{Fields, Invalid, channel};
 
-/// Follows the ID in `call` once the roles of the buckets have been checked for `iam:PassRole`. No caller chooses that field,
-/// and a release that skips the check overwrites it.
+/// Follows the ID in `call` once the roles of the buckets have been checked for `iam:PassRole`. No
+/// caller chooses that field, and a release that skips the check overwrites it.
 const ROLES_PASSED: &str = " with roles";
 
 /// A delivery, a channel or a mapping.
@@ -101,13 +101,15 @@ impl Job {
 
     /// All that its plan and its extras name.
     pub fn names(&self) -> Result<Vec<Name>, Invalid> {
-        let (mut names, extras) = (self.plan()?.names(), self.extras()?);
+        let mut names = self.plan()?.names();
+        let extras = self.extras()?;
         names.extend(extras.failure_queue.map(Name::Domain));
         names.extend(extras.channel.map(|it| Name::Bucket(it.error_bucket)));
         Ok(names)
     }
 
-    /// Whether it has a setting that release 0.7.0 refuses. A node of that release does not check the role of such a job.
+    /// Whether it has a setting that release 0.7.0 refuses. A node of that release does not check
+    /// the role of such a job.
     pub fn is_extended(&self) -> Result<bool, Invalid> {
         let mut is_extended = self.extras()? != Extras::default();
         if let (Plan::Delivery(it), Kind::Delivery { configuration, .. }) =
@@ -121,7 +123,8 @@ impl Job {
         Ok(is_extended)
     }
 
-    /// The roles that a delivery names for its bucket and for its backup, where they are not its main role.
+    /// The roles that a delivery names for its bucket and for its backup, where they are not its
+    /// main role.
     #[doc(hidden)]
     pub fn bucket_roles(&self) -> [Option<String>; 2] {
         let (Kind::Delivery { destination, configuration, .. }, Ok(Plan::Delivery(plan))) =
@@ -137,7 +140,8 @@ impl Job {
         [bucket, backup]
     }
 
-    /// Records that its writer may pass the [roles of its buckets](Job::bucket_roles), which apply from then on.
+    /// Records that its writer may pass the [roles of its buckets](Job::bucket_roles), which apply
+    /// from then on.
     #[doc(hidden)]
     pub fn pass_roles(&mut self) {
         if self.bucket_roles() != [None, None] {
@@ -197,7 +201,8 @@ impl Job {
         }
     }
 
-    /// The JSON that workers get. A channel has a kind of its own in it, so workers of release 0.7.0 skip it.
+    /// The JSON that workers get. A channel has a kind of its own in it, so workers of release
+    /// 0.7.0 skip it.
     pub fn to_order(&self) -> String {
         let mut order = serde_json::to_value(self).unwrap_or_default();
         order["kind"] = self.kind_name().into();
@@ -249,7 +254,8 @@ impl Plan {
         }
     }
 
-    /// The role that reads its stream, and the one that does everything else. A mapping has that of its function.
+    /// The role that reads its stream, and the one that does everything else. A mapping has that of
+    /// its function.
     pub fn roles<'a>(&'a self, catalog: &'a Catalog) -> Option<(&'a str, &'a str)> {
         match self {
             Plan::Delivery(it) => Some((it.source.as_ref().map_or(&it.role, |it| &it.1), &it.role)),

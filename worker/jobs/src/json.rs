@@ -1,6 +1,8 @@
-//! Reads the JSON of records without converting it, so a number keeps its text until its target type is known.
+//! Reads the JSON of records without converting it, so a number keeps its text until its target
+//! type is known.
 //!
-//! Invariant: whatever JSON's grammar allows can be read, including `1e400` and half a surrogate pair.
+//! Invariant: whatever JSON's grammar allows can be read, including `1e400` and half a surrogate
+//! pair.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -94,7 +96,8 @@ impl<'a> Json<'a> {
         items.into_iter().map(Json::of).collect()
     }
 
-    /// The content of a string, or any other value as compact JSON. `None` for a string with half a surrogate pair.
+    /// The content of a string, or any other value as compact JSON. `None` for a string with half a
+    /// surrogate pair.
     pub fn text(self) -> Option<Cow<'a, str>> {
         let compact = |token: &'a str| match token.contains('\\').then(|| Json(token).text()) {
             Some(Some(text)) => Cow::Owned(quote(&text)),
@@ -140,7 +143,8 @@ impl<'a> Json<'a> {
     fn tokens(self) -> impl Iterator<Item = &'a str> {
         let mut rest = self.0;
         std::iter::from_fn(move || {
-            let (bytes, mut end) = (rest.as_bytes(), 1);
+            let bytes = rest.as_bytes();
+            let mut end = 1;
             match *bytes.first()? {
                 b'{' | b'}' | b'[' | b']' | b',' | b':' => {}
                 b'"' => {
@@ -171,9 +175,11 @@ pub fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// JSON with U+FFFD in place of invalid UTF-8 and of half a surrogate pair, which `serde_json` refuses.
+/// JSON with U+FFFD in place of invalid UTF-8 and of half a surrogate pair, which `serde_json`
+/// refuses.
 pub fn repaired(json: &[u8]) -> String {
-    let (mut text, mut at) = (String::from_utf8_lossy(json).into_owned(), 0);
+    let mut text = String::from_utf8_lossy(json).into_owned();
+    let mut at = 0;
     while let Some(skipped) = text.as_bytes().iter().skip(at).position(|byte| *byte == b'\\') {
         at += skipped;
         let unit =

@@ -1,7 +1,8 @@
-//! The definitions of jobs: Firehose deliveries, Kinesis channels and Lambda event source mappings. This crate does no I/O.
+//! The definitions of jobs: Firehose deliveries, Kinesis channels and Lambda event source mappings.
+//! This crate does no I/O.
 //!
-//! A job keeps its configuration as the API received it, without secrets. Nodes and workers derive the same plan from it:
-//! a node to refuse a bad configuration, and a worker to run it.
+//! A job keeps its configuration as the API received it, without secrets. Nodes and workers derive
+//! the same plan from it: a node to refuse a bad configuration, and a worker to run it.
 //!
 //! ```text
 //!  job          what the tables store

@@ -1,4 +1,5 @@
-//! The keys that a job can give its objects, so that a policy that denies some of them stops the job.
+//! The keys that a job can give its objects, so that a policy that denies some of them stops the
+//! job.
 //!
 //! Invariant: every key that a worker writes has one of these shapes.
 

@@ -1,7 +1,8 @@
-//! The keys of a delivery's objects: prefixes with Firehose's expressions, and the names after them.
+//! The keys of a delivery's objects: prefixes with Firehose's expressions, and the names after
+//! them.
 //!
-//! Invariants: a key depends only on its batch and the configuration, so a repeated batch gets the same key. No key leaves
-//! its bucket, and no partition value leaves its place in the prefix.
+//! Invariants: a key depends only on its batch and the configuration, so a repeated batch gets the
+//! same key. No key leaves its bucket, and no partition value leaves its place in the prefix.
 
 mod time;
 
@@ -13,7 +14,8 @@ use crate::objects::{DIGITS, ID, SEGMENT, Shape};
 use crate::{Invalid, unsupported};
 
 const PREFIX_BYTES_MAX: usize = 512;
-/// The longest name of a file, less that of a delivery and what follows it in the name of an object.
+/// The longest name of a file, less that of a delivery and what follows it in the name of an
+/// object.
 const LAST_SEGMENT_BYTES_MAX: usize = 255 - 64 - 70 - EXTENSION_BYTES_MAX;
 /// The longest `FileExtension`.
 pub const EXTENSION_BYTES_MAX: usize = 32;
@@ -66,7 +68,8 @@ impl Prefix {
         prefix: &str,
         error_prefix: &str,
     ) -> Result<(Prefix, Prefix), Invalid> {
-        let (data, mut errors) = (pieces(prefix)?, pieces(error_prefix)?);
+        let data = pieces(prefix)?;
+        let mut errors = pieces(error_prefix)?;
         let is_plain = |pieces: &[Piece]| pieces.iter().all(|it| matches!(it, Piece::Text(_)));
         let refuse = |why: &str| Err(Invalid(why.to_owned()));
         if data.contains(&Piece::ErrorType) {
@@ -112,7 +115,8 @@ impl Prefix {
         check(&self.render(time, 0, "", values), "With these partition values, Prefix")
     }
 
-    /// The key of an object, without its extension. `values` have passed [`check_partition`](Self::check_partition).
+    /// The key of an object, without its extension. `values` have passed
+    /// [`check_partition`](Self::check_partition).
     pub fn key(
         &self,
         delivery: &str,
@@ -133,7 +137,8 @@ impl Prefix {
 
     /// All that [`key`](Self::key) can return, followed by `extension`.
     pub(crate) fn shape(&self, delivery: &str, error_type: &str, extension: &str) -> Shape {
-        let (mut shape, mut is_named) = (Shape::new(), false);
+        let mut shape = Shape::new();
+        let mut is_named = false;
         for piece in &self.pieces {
             match piece {
                 Piece::Text(text) => {
@@ -183,7 +188,9 @@ impl Prefix {
     }
 
     fn render(&self, time: Timestamp, id: u128, error_type: &str, values: &[String]) -> String {
-        let (mut out, mut random, mut values) = (String::new(), id, values.iter());
+        let mut out = String::new();
+        let mut random = id;
+        let mut values = values.iter();
         let time = utc(time).with_timezone(&self.zone);
         for piece in &self.pieces {
             match piece {
@@ -204,12 +211,14 @@ impl Prefix {
         if !pieces.iter().any(|piece| matches!(piece, Piece::Time(_) | Piece::Key(..))) {
             pieces.push(Piece::Time(HOURLY.to_owned()));
         }
-        let (mut is_extended, sample) = (zone != Tz::UTC, utc(SAMPLE_TIME).with_timezone(&zone));
+        let mut is_extended = zone != Tz::UTC;
+        let sample = utc(SAMPLE_TIME).with_timezone(&zone);
         for (at, piece) in pieces.iter_mut().enumerate() {
             match piece {
                 // Neither a directory nor the S3 client can represent an empty segment.
                 Piece::Text(text) => {
-                    let (length, mut previous) = (text.len(), (at == 0).then_some('/'));
+                    let length = text.len();
+                    let mut previous = (at == 0).then_some('/');
                     text.retain(|c| previous.replace(c) != Some('/') || c != '/');
                     is_extended |= text.len() < length;
                 }
@@ -224,8 +233,8 @@ impl Prefix {
     }
 }
 
-/// Appends a partition value with Hive's `%XX` escapes, which query engines decode. Only a date such as `2026/03/04`
-/// keeps its slashes, and only outside a segment of the form `NAME=VALUE`.
+/// Appends a partition value with Hive's `%XX` escapes, which query engines decode. Only a date
+/// such as `2026/03/04` keeps its slashes, and only outside a segment of the form `NAME=VALUE`.
 fn push_value(out: &mut String, value: &str) {
     let is_named = out.rsplit('/').next().is_some_and(|segment| segment.contains('='));
     let is_date =
@@ -239,9 +248,10 @@ fn push_value(out: &mut String, value: &str) {
             '_' => &value[at..] == "__XLDIR__",
             _ => c.is_control() || c == '%' || c == '\\',
         };
-        match is_escaped {
-            true => out.extend(c.to_string().bytes().map(|byte| format!("%{byte:02X}"))),
-            false => out.push(c),
+        if is_escaped {
+            out.extend(c.to_string().bytes().map(|byte| format!("%{byte:02X}")))
+        } else {
+            out.push(c)
         }
     }
 }
@@ -269,8 +279,9 @@ pub fn is_key(key: &str) -> bool {
     key.split('/').all(is_segment) && !key.contains(|c: char| c.is_control() || c == '\\')
 }
 
-/// The name of an object, without its prefix and extension. AWS has the version of the configuration in place of the
-/// 1, by which a batch that is repeated after an update would get a second name.
+/// The name of an object, without its prefix and extension. AWS has the version of the
+/// configuration in place of the 1, by which a batch that is repeated after an update would get a
+/// second name.
 pub fn object_name(delivery: &str, time: Timestamp, id: u128) -> String {
     format!("{delivery}-1-{}-{}", utc(time).format("%Y-%m-%d-%H-%M-%S"), uuid(id))
 }

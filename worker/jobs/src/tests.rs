@@ -236,16 +236,20 @@ proptest! {
         if let Ok((prefix, _)) = Prefix::pair(&prefix, "e/") {
             let time = Timestamp(time);
             let key = prefix.expand(time, id, "") + &object_name("..", time, id);
-            prop_assert!(is_key(&key) && !key.contains("/../") && !key.starts_with('/'), "{}", key);
+            prop_assert!(is_key(&key), "{}", key);
+            prop_assert!(!key.contains("/../"), "{}", key);
+            prop_assert!(!key.starts_with('/'), "{}", key);
         }
     }
 
     #[test]
     fn a_partition_value_stays_in_its_segment(value in "(a|1|\\.|/|\\\\|%2F|=|\n|é){1,5}") {
         let text = "t/k=!{partitionKeyFromQuery:k}/!{partitionKeyFromLambda:k}/";
-        let (prefix, values) = (Prefix::pair(text, "e/").unwrap().0, [value.clone(), value.clone()]);
+        let prefix = Prefix::pair(text, "e/").unwrap().0;
+        let values = [value.clone(), value.clone()];
         let key = prefix.key("d", TIME, 0, "", &values);
-        prop_assert!(is_key(&key) && !key.contains("/."), "{}", key);
+        prop_assert!(is_key(&key), "{}", key);
+        prop_assert!(!key.contains("/."), "{}", key);
         let mut named = key.split('/').nth(1).unwrap().to_owned();
         for c in ["/", ".", "\\", "=", "\n", "%"] {
             named = named.replace(&format!("%{:02X}", c.as_bytes()[0]), c);
@@ -271,7 +275,8 @@ proptest! {
         if catalog("http://h/in").url_for(&url).is_some() {
             let url: http::Uri = url.parse().unwrap();
             prop_assert_eq!(url.host(), Some("h"));
-            prop_assert!(url.path().starts_with("/in") && !url.path().contains("/../"));
+            prop_assert!(url.path().starts_with("/in"));
+            prop_assert!(!url.path().contains("/../"));
         }
     }
 

@@ -1,8 +1,9 @@
-//! The rule for the values of records in Parquet, PostgreSQL and SQL: a value arrives exactly, or it is refused with
-//! the reason. Filters compare the same numbers.
+//! The rule for the values of records in Parquet, PostgreSQL and SQL: a value arrives exactly, or
+//! it is refused with the reason. Filters compare the same numbers.
 //!
-//! Invariant: nothing is rounded, cut or moved in time, either here or by the database that reads the result,
-//! unless the user asks for it. A database gets a time, date or interval only in our own canonical form.
+//! Invariant: nothing is rounded, cut or moved in time, either here or by the database that reads
+//! the result, unless the user asks for it. A database gets a time, date or interval only in our
+//! own canonical form.
 
 mod calendar;
 mod interval;
@@ -66,7 +67,8 @@ pub enum Type {
     Map(Box<(Type, Type)>),
     /// A type that the database itself reads exactly or refuses.
     Other,
-    /// An interval with only these fields, such as `day to hour`, and this many digits after the second.
+    /// An interval with only these fields, such as `day to hour`, and this many digits after the
+    /// second.
     #[doc(hidden)]
     RestrictedInterval(&'static str, u8),
 }
@@ -89,7 +91,8 @@ pub enum Cell {
     Null,
     /// Text.
     Text(String),
-    /// An integer, a decimal without its point, a boolean as 0 or 1, or the days or fractions of a second since 1970.
+    /// An integer, a decimal without its point, a boolean as 0 or 1, or the days or fractions of a
+    /// second since 1970.
     Whole(i128),
     /// A floating-point number.
     Real(f64),
@@ -165,7 +168,8 @@ impl Type {
         })
     }
 
-    /// The value as JSON that a database either reads exactly or refuses. Numbers and times become strings.
+    /// The value as JSON that a database either reads exactly or refuses. Numbers and times become
+    /// strings.
     pub fn for_database(&self, value: Json<'_>) -> Result<String, Misfit> {
         self.for_database_with(value, Reading::default())
     }
@@ -313,13 +317,15 @@ impl Type {
     }
 }
 
-/// Converts the times and decimals within the brackets of a composite value or an array, such as `7,"Feb 7, 2017"`.
+/// Converts the times and decimals within the brackets of a composite value or an array, such as
+/// `7,"Feb 7, 2017"`.
 fn items<'a>(
     inner: &str,
     mut kinds: impl Iterator<Item = &'a Type>,
     reading: Reading,
 ) -> Result<String, Misfit> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let parts = inner.split(|it: char| {
         let is_plain = !is_escaped;
         is_escaped = is_plain && it == '\\';
@@ -342,7 +348,9 @@ fn items<'a>(
 
 /// Removes one level of PostgreSQL's quotes and escapes.
 fn unquote(item: &str) -> String {
-    let (mut rest, mut text, mut is_quoted) = (item.chars().peekable(), String::new(), false);
+    let mut rest = item.chars().peekable();
+    let mut text = String::new();
+    let mut is_quoted = false;
     while let Some(next) = rest.next() {
         match next {
             '\\' => text.extend(rest.next()),

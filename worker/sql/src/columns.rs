@@ -1,8 +1,8 @@
 //! Derives the columns of the table `records` from the fields of JSON records. Pure.
 //!
-//! Invariant: no value can make the table fail, and none changes or vanishes. A column has the type of most of its
-//! values; a record with a value that fits no column is whole in `_data`. Earlier windows supply only what the query cannot
-//! run without. Must not know where the records are.
+//! Invariant: no value can make the table fail, and none changes or vanishes. A column has the type
+//! of most of its values; a record with a value that fits no column is whole in `_data`. Earlier
+//! windows supply only what the query cannot run without. Must not know where the records are.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +28,12 @@ const COLUMNS_MAX: usize = 500;
 const FIELD_BYTES_MAX: usize = 256;
 /// The numeric types, from narrow to wide.
 const NUMBERS: [&str; 3] = ["BIGINT", "HUGEINT", "DOUBLE"];
-/// The types for strings, nested values, booleans and numbers. Of two with as many values, the later one wins.
+/// The types for strings, nested values, booleans and numbers. Of two with as many values, the
+/// later one wins.
 const KINDS: [&str; 4] = ["VARCHAR", "JSON", "BOOLEAN", "BIGINT"];
 const NUMBER: usize = 3;
-/// The names for which DuckDB has values of its own, so that a query does not fail without their columns.
+/// The names for which DuckDB has values of its own, so that a query does not fail without their
+/// columns.
 const KEYWORDS: &str = "user session_user current_user current_role current_catalog current_schema \
                         current_date current_time current_timestamp localtime localtimestamp";
 
@@ -187,11 +189,13 @@ pub(crate) struct Columns {
 }
 
 impl Columns {
-    /// Begins with the declared columns among the known ones. Of two for the same field, the first counts.
+    /// Begins with the declared columns among the known ones. Of two for the same field, the first
+    /// counts.
     pub(crate) fn new<'a>(query: &str, known: impl IntoIterator<Item = &'a Column>) -> Columns {
         let words = query.split(|it: char| !it.is_alphanumeric() && it != '_');
         let words = words.chain(query.split('"')).map(str::to_owned).collect();
-        let (names, query) = (METADATA.map(str::to_owned).into(), query.to_ascii_lowercase());
+        let names = METADATA.map(str::to_owned).into();
+        let query = query.to_ascii_lowercase();
         let (columns, by_field, earlier) = Default::default();
         let mut columns = Columns { columns, by_field, names, query, words, earlier };
         for column in known {
@@ -223,7 +227,8 @@ impl Columns {
         is_whole
     }
 
-    /// Gives a name in the query to the field that is spelled like it, or else to the spelling with most values.
+    /// Gives a name in the query to the field that is spelled like it, or else to the spelling with
+    /// most values.
     pub(crate) fn assign_names(&mut self) {
         for at in 0..self.columns.len() {
             let Column { field, name, .. } = self.columns[at].clone();
@@ -256,8 +261,8 @@ impl Columns {
         self.columns.len() > count
     }
 
-    /// Returns to the types of the previous window. For each column that this changes, lists the kinds that suit its
-    /// values better: that of most values, and then by how many they can hold.
+    /// Returns to the types of the previous window. For each column that this changes, lists the
+    /// kinds that suit its values better: that of most values, and then by how many they can hold.
     pub(crate) fn keep_types(&mut self) -> Vec<(usize, Vec<usize>)> {
         let changed = self.columns.iter_mut().enumerate().filter_map(|(at, column)| {
             let most = column.most().filter(|_| !column.is_declared)?;
@@ -282,10 +287,11 @@ impl Columns {
         self.columns.iter().map(Column::rule).collect()
     }
 
-    /// The members that an observed object adds to its line: `cN` for the column N, and the object itself as `data` if
-    /// a value does not fit, or as `spare` if only DuckDB can tell.
+    /// The members that an observed object adds to its line: `cN` for the column N, and the object
+    /// itself as `data` if a value does not fit, or as `spare` if only DuckDB can tell.
     pub(crate) fn convert(&mut self, rules: &[Type], object: Json<'_>) -> String {
-        let (mut members, mut copy) = (String::new(), None);
+        let mut members = String::new();
+        let mut copy = None;
         for (field, value) in BTreeMap::from_iter(object.members()) {
             match self.by_field.get(&*field) {
                 None => copy = Some("data"),
@@ -316,7 +322,8 @@ impl Columns {
 
     /// The select list over the columns of the spool file.
     pub(crate) fn select_list(&self) -> String {
-        let (mut list, mut misfits) = (String::new(), String::new());
+        let mut list = String::new();
+        let mut misfits = String::new();
         for (at, column) in self.columns.iter().enumerate() {
             let value = match column.current_type() {
                 None => "NULL".to_owned(),

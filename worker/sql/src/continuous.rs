@@ -1,6 +1,7 @@
 //! Connects a job to a cluster and to DuckDB: its cursor, its spool file and its output stream.
 //!
-//! Invariant: `publish` returns only after every result is stored. Must not know in which order a window's steps run.
+//! Invariant: `publish` returns only after every result is stored. Must not know in which order a
+//! window's steps run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use crate::{Args, notice};
 
 /// How many different notices about records are printed.
 const NOTICES_MAX: usize = 100;
-/// A timer does not count the time for which the machine is suspended, so the clock is read again this often.
+/// A timer does not count the time for which the machine is suspended, so the clock is read again
+/// this often.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(
@@ -53,7 +55,9 @@ pub(crate) async fn run(
     };
     let every = when::lasting(length.as_secs());
     notice(format!("querying {} in windows of {every} into {into}; stop with Ctrl-C", args.stream));
-    let (known, spool, said) = (vec![], None, BTreeSet::new());
+    let known = vec![];
+    let spool = None;
+    let said = BTreeSet::new();
     let mut live =
         Live { args, into, client, cursor, patience, duckdb, results, known, spool, said };
     Box::pin(job::run(&mut source, &mut live, stored, length)).await
@@ -76,7 +80,8 @@ struct Live<'a> {
 
 impl Live<'_> {
     async fn query_and_put(&mut self, spool: &mut Spool, window: Window) -> anyhow::Result<()> {
-        let (mut batch, mut bytes) = (vec![], 0);
+        let mut batch = vec![];
+        let mut bytes = 0;
         for (row, number) in self.duckdb.rows(spool, &self.args.query, true).await?.zip(0..) {
             let record = self.results.record(window, number, &row?)?;
             bytes += record.bytes();

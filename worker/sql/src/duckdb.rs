@@ -1,7 +1,8 @@
 //! Runs the user's DuckDB binary on a spool file.
 //!
-//! Invariant: DuckDB reads no `~/.duckdbrc`, downloads no extension by itself, and spills only into the spool's
-//! directory. Paths and field names reach it only as quoted text. Must not know streams.
+//! Invariant: DuckDB reads no `~/.duckdbrc`, downloads no extension by itself, and spills only into
+//! the spool's directory. Paths and field names reach it only as quoted text. Must not know
+//! streams.
 
 #[cfg(test)]
 mod tests;
@@ -43,8 +44,9 @@ impl DuckDb {
         self.run(spool, &format!("{style}.maxrows -1\n{query}\n;"), Stdio::inherit()).await
     }
 
-    /// The rows of the result as JSON objects. With `is_repeatable`, the same records give the same rows in the same
-    /// order: one thread fixes the order of sums and lists, and the rows are sorted.
+    /// The rows of the result as JSON objects. With `is_repeatable`, the same records give the same
+    /// rows in the same order: one thread fixes the order of sums and lists, and the rows are
+    /// sorted.
     pub(crate) async fn rows(
         &self,
         spool: &mut Spool,
@@ -78,7 +80,8 @@ impl DuckDb {
         Ok(BufReader::new(file).lines().map(move |line| line.map(finite).map(&shorten)))
     }
 
-    /// Runs on the records alone, and only after a failure with the columns of the previous window and then other types.
+    /// Runs on the records alone, and only after a failure with the columns of the previous window
+    /// and then other types.
     async fn run_window(&self, spool: &mut Spool, statements: &str) -> anyhow::Result<()> {
         let mut outcome = self.run(spool, statements, Stdio::null()).await;
         if outcome.is_err() && spool.columns.add_absent() {
@@ -92,8 +95,8 @@ impl DuckDb {
         ensure!(is_of_types(&error), error);
         let changed = spool.columns.keep_types();
         ensure!(!changed.is_empty(), error);
-        // The previous types only let the query run while each column finds the first kind that works for it. The first
-        // kind of a single column has already failed.
+        // The previous types only let the query run while each column finds the first kind that
+        // works for it. The first kind of a single column has already failed.
         for (at, kinds) in &changed {
             for kind in &kinds[usize::from(changed.len() == 1)..] {
                 let earlier = spool.columns.choose(*at, Some(*kind));
@@ -106,7 +109,8 @@ impl DuckDb {
     }
 
     async fn run(&self, spool: &mut Spool, statements: &str, out: Stdio) -> anyhow::Result<()> {
-        let (path, spill) = (spool.path("query.sql"), literal(&spool.path("spill")));
+        let path = spool.path("query.sql");
+        let spill = literal(&spool.path("spill"));
         let view = spool.view().await?;
         let script = format!(
             "SET autoinstall_known_extensions = false;\nSET temp_directory = {spill};\n{view}\n\
@@ -142,8 +146,10 @@ fn finite(row: String) -> String {
     if !row.contains("NaN") && !row.contains("Infinity") {
         return row;
     }
-    let (mut result, mut rest) = (String::new(), row.as_str());
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut result = String::new();
+    let mut rest = row.as_str();
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     while let Some(next) = rest.chars().next() {
         let word = ["NaN", "Infinity", "-Infinity"].iter().find_map(|it| rest.strip_prefix(it));
         if let Some(after) = word.filter(|_| !is_quoted) {

@@ -1,7 +1,9 @@
-//! The order of a window's steps: read it, store its bounds, publish its results, and store that it is done.
+//! The order of a window's steps: read it, store its bounds, publish its results, and store that it
+//! is done.
 //!
-//! Invariant: each record is in exactly one window, and a window that is repeated after a crash has the same records
-//! in the same order. Does no I/O of its own, so the tests run it on a simulated stream. Must not know DuckDB.
+//! Invariant: each record is in exactly one window, and a window that is repeated after a crash has
+//! the same records in the same order. Does no I/O of its own, so the tests run it on a simulated
+//! stream. Must not know DuckDB.
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +21,8 @@ use crate::notice;
 use crate::shards::{Bound, Limit, Shards};
 use crate::source::{Sink, Source, read_all, read_shard};
 
-/// How long a window stays open after its end, for records that have their timestamps but are not committed yet.
+/// How long a window stays open after its end, for records that have their timestamps but are not
+/// committed yet.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// What a job stores beside its positions.
@@ -57,8 +60,8 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// The first window after this one that can have a record, if none is expected before `due`. Windows end at
-    /// multiples of their length, so one is shorter after the length has changed.
+    /// The first window after this one that can have a record, if none is expected before `due`.
+    /// Windows end at multiples of their length, so one is shorter after the length has changed.
     fn next(self, due: Timestamp, length: Duration) -> Window {
         let length = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
         let start = self.end.max(due.0 - due.0 % length);
@@ -70,9 +73,11 @@ impl Window {
 pub(crate) trait Effects: Sink {
     /// Waits until the time has passed, and returns the current time.
     async fn wait(&mut self, until: Timestamp) -> Timestamp;
-    /// Stores positions and then the note. A failure may leave some of the new positions with the old note.
+    /// Stores positions and then the note. A failure may leave some of the new positions with the
+    /// old note.
     async fn store(&mut self, moves: &[Position], note: &Note) -> anyhow::Result<()>;
-    /// Queries the records taken since the last call, and puts the results. Returns the columns to remember.
+    /// Queries the records taken since the last call, and puts the results. Returns the columns to
+    /// remember.
     async fn publish(&mut self, window: Window) -> anyhow::Result<Vec<Column>>;
     /// Sets the columns of earlier windows.
     fn remember(&mut self, columns: &[Column]);
@@ -106,7 +111,8 @@ pub(crate) async fn run(
         let end = Timestamp(note.window.end);
         let asked = effects.wait(end.after(GRACE)).await.before(GRACE);
         let count = read_all(source, &mut shards, (end, asked), effects).await?;
-        (note.bounds, note.records) = (shards.bounds(), count);
+        note.bounds = shards.bounds();
+        note.records = count;
         note.map_version = shards.map_version;
         if !note.bounds.is_empty() {
             effects.store(&[], &note).await?;

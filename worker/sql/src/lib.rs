@@ -1,4 +1,5 @@
-//! `tristream sql`: queries a stream with the user's DuckDB, once over a range or continuously over tumbling windows.
+//! `tristream sql`: queries a stream with the user's DuckDB, once over a range or continuously over
+//! tumbling windows.
 //!
 //! ```text
 //!  range   one query        continuous   the job's cursor, DuckDB and the output stream  (results)
@@ -10,7 +11,8 @@
 //!       duckdb                runs the query on that file
 //! ```
 //!
-//! Invariant: a window's bounds are stored before its query runs. Must not parse SQL: DuckDB does that.
+//! Invariant: a window's bounds are stored before its query runs. Must not parse SQL: DuckDB does
+//! that.
 
 mod columns;
 mod continuous;
@@ -66,8 +68,9 @@ pub struct Args {
     stream: StreamName,
     /// A query in DuckDB's SQL on the table `records`.
     query: String,
-    /// Where to begin: `trim-horizon` (the oldest record; the default), or a time such as `2026-11-21T10:00:00Z` or
-    /// `1h` (an hour ago). With --window it applies only if the group is new, and the default is `latest`.
+    /// Where to begin: `trim-horizon` (the oldest record; the default), or a time such as
+    /// `2026-11-21T10:00:00Z` or `1h` (an hour ago). With --window it applies only if the group is
+    /// new, and the default is `latest`.
     #[arg(long, value_parser = start)]
     from: Option<Start>,
     /// Leave out the records that arrived at or after this time.
@@ -82,17 +85,19 @@ pub struct Args {
     /// The stream that receives the results of the windows.
     #[arg(long, value_name = "STREAM", requires = "window")]
     into: Option<StreamName>,
-    /// The consumer group that stores the progress. A second command with this name takes over from the first.
+    /// The consumer group that stores the progress. A second command with this name takes over from
+    /// the first.
     #[arg(long, value_name = "NAME", requires = "window")]
     group: Option<String>,
     /// The result column that is the partition key. By default it is the window's ID.
     #[arg(long, value_name = "COLUMN", requires = "window")]
     key: Option<String>,
-    /// Declare a field and its DuckDB type, such as `amount DOUBLE`, so that the column exists even if no record has
-    /// it. Repeat the flag for several fields.
+    /// Declare a field and its DuckDB type, such as `amount DOUBLE`, so that the column exists even
+    /// if no record has it. Repeat the flag for several fields.
     #[arg(long, value_name = "'NAME TYPE'", value_parser = Column::declared)]
     column: Vec<Column>,
-    /// Cut the digits after the second that a declared column does not keep, instead of making the value NULL.
+    /// Cut the digits after the second that a declared column does not keep, instead of making the
+    /// value NULL.
     #[arg(long)]
     truncate_times: bool,
     /// The DuckDB binary.
@@ -117,7 +122,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
             _ => range::run(&args, duckdb).await,
         }
     });
-    // Dropping the work kills DuckDB and removes the temporary files. A window that it interrupts is repeated.
+    // Dropping the work kills DuckDB and removes the temporary files. A window that it interrupts
+    // is repeated.
     tokio::select! {
         biased;
         () = signals.next() => Ok(ExitCode::from(if args.window.is_some() { 0 } else { 130 })),

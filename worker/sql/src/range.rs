@@ -18,8 +18,8 @@ use crate::source::{Patience, Remote, Sink, read_all};
 use crate::spool::Spool;
 use crate::{Args, notice};
 
-/// A range without an end stops at each shard's tip. If producers outpace the reader, it stops this long after now,
-/// which allows for a clock that is behind those of the nodes.
+/// A range without an end stops at each shard's tip. If producers outpace the reader, it stops this
+/// long after now, which allows for a clock that is behind those of the nodes.
 const OVERRUN: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
@@ -63,7 +63,8 @@ impl Sink for Progress<'_> {
     fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()> {
         let Progress(spool, bar) = self;
         spool.take(records, range)?;
-        let (records, bytes) = (HumanCount(spool.records), HumanBytes(spool.bytes));
+        let records = HumanCount(spool.records);
+        let bytes = HumanBytes(spool.bytes);
         bar.set_message(format!("read {records} records ({bytes} on disk)"));
         bar.tick();
         Ok(())

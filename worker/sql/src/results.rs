@@ -1,7 +1,7 @@
 //! Turns the rows of a window's result into records. Pure.
 //!
-//! Invariant: a record's origin depends only on the group, its generation, the window and the row's number, so a
-//! shard recognizes a repeat. Must not know how records are put.
+//! Invariant: a record's origin depends only on the group, its generation, the window and the row's
+//! number, so a shard recognizes a repeat. Must not know how records are put.
 
 use anyhow::{Context, bail};
 use serde_json::Value;

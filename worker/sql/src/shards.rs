@@ -1,7 +1,8 @@
 //! Decides which records of which shard lie before a limit, such as the end of a window. Pure.
 //!
-//! Invariant: each record is handed out once, in the order of its shard, and after those of the shard's parents. What
-//! was read beyond a limit is held for the next one. Must not know how a shard is read, nor what a window is.
+//! Invariant: each record is handed out once, in the order of its shard, and after those of the
+//! shard's parents. What was read beyond a limit is held for the next one. Must not know how a
+//! shard is read, nor what a window is.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -42,7 +43,8 @@ struct Lane {
 /// Where reading stops.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Limit {
-    /// Before the first record that arrived at or after this time, or at a tip that was seen after it.
+    /// Before the first record that arrived at or after this time, or at a tip that was seen after
+    /// it.
     Time(Timestamp),
     /// Before this counter.
     Counter(u64),
@@ -58,8 +60,8 @@ pub(crate) enum Step {
     Done,
 }
 
-/// A shard's part of a window: its index, its counters from the first (inclusive) to the second (exclusive), and
-/// whether it ends there. It is a tuple so that a note has room for thousands.
+/// A shard's part of a window: its index, its counters from the first (inclusive) to the second
+/// (exclusive), and whether it ends there. It is a tuple so that a note has room for thousands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bound(pub(crate) u32, pub(crate) u64, pub(crate) u64, pub(crate) bool);
 
@@ -151,7 +153,8 @@ impl Shards {
     /// Returns to the beginning of a bound, whatever position is stored.
     pub(crate) fn rewind(&mut self, Bound(shard, from, ..): Bound) {
         if let Some(lane) = self.lanes.get_mut(&shard.into()) {
-            (lane.next, lane.is_ended) = (from, false);
+            lane.next = from;
+            lane.is_ended = false;
         }
     }
 
@@ -159,7 +162,8 @@ impl Shards {
     pub(crate) fn finish(&mut self, bounds: &[Bound]) -> Vec<Position> {
         let finish = |&Bound(shard, _, to, is_ended): &Bound| {
             let lane = self.lanes.get_mut(&shard.into())?;
-            (lane.next, lane.is_ended) = (to, lane.is_ended || is_ended);
+            lane.next = to;
+            lane.is_ended = lane.is_ended || is_ended;
             if lane.is_ended {
                 lane.held = None;
             }
@@ -174,7 +178,8 @@ impl Shards {
         self.map_version = self.map_version.max(map_version);
         for shard in shards {
             let (next, is_ended) = counter_of(self.stored.get(&shard.id));
-            let (is_closed, due) = (!shard.is_open(), Timestamp(0));
+            let is_closed = !shard.is_open();
+            let due = Timestamp(0);
             let lane = Lane { shard: shard.clone(), next, is_ended, is_closed, due, held: None };
             self.lanes.entry(shard.id).or_insert(lane);
             for parent in &shard.parents {
@@ -183,7 +188,8 @@ impl Shards {
         }
     }
 
-    /// A child need not be read before its parents have ended, because its records are not older than theirs.
+    /// A child need not be read before its parents have ended, because its records are not older
+    /// than theirs.
     fn is_readable(&self, lane: &Lane) -> bool {
         let is_done = |parent| self.lanes.get(parent).is_none_or(|lane| lane.is_ended);
         !lane.is_ended && lane.shard.parents.iter().all(is_done)

@@ -1,8 +1,9 @@
-//! Reads the shards of a stream up to a limit, one after the other, so that a repeat has the same order.
+//! Reads the shards of a stream up to a limit, one after the other, so that a repeat has the same
+//! order.
 //!
-//! Invariant: no subscription outlives a call of `read_shard`. A heartbeat that waited in a buffer can therefore never
-//! pass for news about the tip, and the first event of a new subscription reports the tip without a wait. Must not
-//! know what happens to the records.
+//! Invariant: no subscription outlives a call of `read_shard`. A heartbeat that waited in a buffer
+//! can therefore never pass for news about the tip, and the first event of a new subscription
+//! reports the tip without a wait. Must not know what happens to the records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,8 @@ const REFUSALS_MAX: u32 = 5;
 /// A stream, real or simulated.
 pub(crate) trait Source {
     async fn map(&mut self) -> anyhow::Result<ShardMap>;
-    /// The next event of the open subscription, or the first of a new one at `start`. `None` if the shard has expired.
+    /// The next event of the open subscription, or the first of a new one at `start`. `None` if the
+    /// shard has expired.
     async fn read(&mut self, shard: ShardId, start: Start) -> anyhow::Result<Option<Event>>;
     /// Closes the subscription.
     fn close(&mut self);
@@ -36,15 +38,16 @@ pub(crate) trait Sink {
     fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()>;
 }
 
-/// Reads all records that arrived before `end`. The time `asked` is not before `end`, and counts as having passed.
-/// Returns their number.
+/// Reads all records that arrived before `end`. The time `asked` is not before `end`, and counts as
+/// having passed. Returns their number.
 pub(crate) async fn read_all(
     source: &mut impl Source,
     shards: &mut Shards,
     (end, asked): (Timestamp, Timestamp),
     sink: &mut impl Sink,
 ) -> anyhow::Result<usize> {
-    let (mut last, mut count) = (None, 0);
+    let mut last = None;
+    let mut count = 0;
     while let Some(shard) = shards.after(last) {
         count += read_shard(source, shards, shard, (Limit::Time(end), asked), sink).await?;
         last = Some(shard);
@@ -158,7 +161,8 @@ impl<'a> Remote<'a> {
         event.ok_or_else(|| Error::Protocol(format!("{shard} was read beyond its end")))
     }
 
-    /// A range query accepts the tip of a node without a quorum, with a warning. A window waits for a leader.
+    /// A range query accepts the tip of a node without a quorum, with a warning. A window waits for
+    /// a leader.
     async fn judge(&mut self, mut event: Event) -> anyhow::Result<Event> {
         let is_stale = event.stale && event.millis_behind == 0 && event.end.is_none();
         let is_news = !std::mem::replace(&mut self.is_stale, is_stale);
@@ -192,7 +196,8 @@ impl Source for Remote<'_> {
             match self.attempt(shard, start).await {
                 Err(error @ Error::Invalid(_)) if !error.is_denied() && refusals < REFUSALS_MAX => {
                     let map = self.map().await?;
-                    // A map that is merely too old for the shard has an open ancestor of it, with a lower ID.
+                    // A map that is merely too old for the shard has an open ancestor of it, with a
+                    // lower ID.
                     let is_known = self.stream.map.get(shard).is_some();
                     let is_newer = map.version() > self.stream.map.version();
                     let is_past = (is_known && is_newer) || map.open().all(|it| it.id > shard);

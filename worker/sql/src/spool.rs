@@ -1,8 +1,9 @@
-//! Keeps records in a private temporary directory, and defines the table on them. The types depend on all records, so
-//! the records are first stored as they are, and then converted into the file that DuckDB reads.
+//! Keeps records in a private temporary directory, and defines the table on them. The types depend
+//! on all records, so the records are first stored as they are, and then converted into the file
+//! that DuckDB reads.
 //!
-//! Invariant: every user record becomes at least one row, whatever its data, and the files leave a reserve on the disk.
-//! Must not know where the records come from.
+//! Invariant: every user record becomes at least one row, whatever its data, and the files leave a
+//! reserve on the disk. Must not know where the records come from.
 
 use std::fs::{File, Permissions};
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -48,7 +49,10 @@ impl Spool {
         let root = directory.path().to_str().context("TMPDIR is not UTF-8")?.to_owned();
         let file = File::create(directory.path().join(RAW_FILE)).context("cannot create a file")?;
         let file = BufWriter::with_capacity(1 << 16, file);
-        let (records, bytes, line_bytes_max, has_misfits) = (0, 0, 0, false);
+        let records = 0;
+        let bytes = 0;
+        let line_bytes_max = 0;
+        let has_misfits = false;
         Ok(Spool { columns, records, bytes, root, file, directory, line_bytes_max, has_misfits })
     }
 
@@ -57,10 +61,12 @@ impl Spool {
         format!("{}/{name}", self.root)
     }
 
-    /// Converts the records, and returns the statement that defines `records`. No record may follow.
+    /// Converts the records, and returns the statement that defines `records`. No record may
+    /// follow.
     pub(crate) async fn view(&mut self) -> anyhow::Result<String> {
         self.columns.assign_names();
-        let (rules, failure) = (self.columns.rules(), format!("cannot write to {}", self.root));
+        let rules = self.columns.rules();
+        let failure = format!("cannot write to {}", self.root);
         self.file.flush().context(failure.clone())?;
         *self.file.get_mut() = File::create(self.path(FILE)).context(failure.clone())?;
         for line in BufReader::new(File::open(self.path(RAW_FILE))?).lines() {
@@ -145,7 +151,8 @@ impl Spool {
 }
 
 impl Sink for Spool {
-    /// Unpacks aggregated records as the KCL does: it skips one with a key of another shard, which the KPL puts again.
+    /// Unpacks aggregated records as the KCL does: it skips one with a key of another shard, which
+    /// the KPL puts again.
     fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()> {
         records.iter().try_for_each(|record| match Aggregate::parse(record) {
             Ok(Some(aggregate)) if !aggregate.belongs_to(range) => Ok(()),
@@ -155,7 +162,8 @@ impl Sink for Spool {
     }
 }
 
-/// The objects of a record. Among JSON lines, a malformed one is a row of its own. Any other record is one row.
+/// The objects of a record. Among JSON lines, a malformed one is a row of its own. Any other record
+/// is one row.
 fn rows(data: &[u8]) -> Vec<Result<Json<'_>, &[u8]>> {
     let objects = |data| Json::objects(data).map(|all| Vec::from_iter(all.into_iter().map(Ok)));
     objects(data).unwrap_or_else(|_| {

@@ -7,7 +7,8 @@ use tristream_jobs::value::Type;
 
 /// The rule for a type such as `DECIMAL(9, 2)[]`.
 pub(crate) fn rule(sql: &str) -> Type {
-    let (sql, upper) = (sql.trim(), sql.trim().to_ascii_uppercase());
+    let sql = sql.trim();
+    let upper = sql.to_ascii_uppercase();
     let item = upper.strip_suffix(']').and_then(|it| it.rsplit_once('[')).map(|it| it.0);
     if let Some(item) = item.unwrap_or(&upper).strip_suffix(" ARRAY").or(item) {
         return Type::List(rule(&sql[..item.len()]).into());
@@ -53,7 +54,8 @@ pub(crate) fn rule(sql: &str) -> Type {
     }
 }
 
-/// A value of a result, with each `FLOAT` in its shortest form. DuckDB writes the digits of the equal double.
+/// A value of a result, with each `FLOAT` in its shortest form. DuckDB writes the digits of the
+/// equal double.
 pub(crate) fn with_short_floats(value: Json<'_>, kind: &Type) -> String {
     let object = |kinds: &mut dyn Iterator<Item = &Type>| {
         let members = value.members().into_iter().map(|(name, it)| {
@@ -92,7 +94,8 @@ pub(crate) fn declaration(text: &str) -> Option<(&str, &str)> {
 
 /// Splits at the commas outside parentheses and quotes.
 fn arguments(text: &str) -> Vec<&str> {
-    let (mut depth, mut quote) = (0, None);
+    let mut depth = 0;
+    let mut quote = None;
     let is_boundary = |it: char| {
         match (it, quote) {
             (_, Some(open)) if it == open => quote = None,
@@ -118,7 +121,8 @@ mod tests {
 
         #[test]
         fn nested_types_are_read(layers in prop::collection::vec((0..3, "[é ,()'\\[\\]]{1,4}"), 0..5)) {
-            let (mut sql, mut kind) = ("numeric (9, 2)".to_owned(), Type::Decimal(9, 2));
+            let mut sql = "numeric (9, 2)".to_owned();
+            let mut kind = Type::Decimal(9, 2);
             for (layer, name) in layers {
                 (sql, kind) = match layer {
                     0 => (format!("{sql}[]"), Type::List(kind.into())),

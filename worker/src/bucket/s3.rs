@@ -41,8 +41,8 @@ impl S3 {
     pub(crate) fn new(name: &str, endpoint: &str, entry: &BucketEntry) -> anyhow::Result<S3> {
         let url = parse_url(endpoint).map_err(|why| anyhow!("endpoint {why}"))?;
         let source = entry.source(endpoint)?;
-        let (mut endpoint, host) =
-            (endpoint.trim_end_matches('/').to_owned(), url.host().unwrap_or_default());
+        let mut endpoint = endpoint.trim_end_matches('/').to_owned();
+        let host = url.host().unwrap_or_default();
         if entry.virtual_host {
             let is_name = !host.starts_with('[') && host.parse::<std::net::IpAddr>().is_err();
             ensure!(is_name, "virtual_host needs an endpoint with a host name");
@@ -68,7 +68,8 @@ impl S3 {
         })
     }
 
-    /// The same bucket, whose server checks its owner and gives new objects this class. A KMS key is set afterward.
+    /// The same bucket, whose server checks its owner and gives new objects this class. A KMS key
+    /// is set afterward.
     pub(super) fn with_owner_and_class(
         self,
         owner: &str,
@@ -114,7 +115,8 @@ impl S3 {
         written.map_err(trouble)
     }
 
-    /// Whether the put of `key` has failed with `trouble` because of the way in which it differs from `plain`.
+    /// Whether the put of `key` has failed with `trouble` because of the way in which it differs
+    /// from `plain`.
     pub(super) async fn refuses(&self, key: &str, plain: &str, trouble: &Trouble) -> bool {
         if trouble.code != "S3.Refused" {
             return trouble.code == "S3.InvalidKey" && Path::parse(plain).is_ok();
@@ -137,7 +139,9 @@ impl S3 {
     }
 
     async fn upload(&self, path: &Path, body: Bytes, mode: PutMode) -> Result<(), Failure> {
-        let (store, path, bytes) = (self.store.clone(), path.clone(), body.len());
+        let store = self.store.clone();
+        let path = path.clone();
+        let bytes = body.len();
         let mut options = PutOptions::from(mode);
         if let Some(class) = self.storage_class {
             options.attributes.insert(Attribute::StorageClass, class.into());

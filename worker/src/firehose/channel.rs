@@ -1,6 +1,8 @@
-//! Delivers a batch of a channel: its valid records as one object, and the others as an error object.
+//! Delivers a batch of a channel: its valid records as one object, and the others as an error
+//! object.
 //!
-//! Invariant: both keys derive from the batch and from settings that cannot change, so a repeat stores nothing twice.
+//! Invariant: both keys derive from the batch and from settings that cannot change, so a repeat
+//! stores nothing twice.
 
 use std::sync::Arc;
 
@@ -47,18 +49,21 @@ impl ChannelWork {
         };
         let bucket = settings.bucket(&form.name).ok_or_else(unlisted)?;
         let bucket = prepare(bucket, &channel.owner, channel.storage_class)?;
-        let (name, error_prefix) = (channel.error_bucket.clone(), channel.error_prefix.clone());
+        let name = channel.error_bucket.clone();
+        let error_prefix = channel.error_prefix.clone();
         let form = delivery::Bucket { name, error_prefix, ..form };
         let mut errors = Objects::new(job, form, settings).ok_or_else(unlisted)?;
         errors.bucket = prepare(errors.bucket, &channel.error_owner, None)?;
-        let (arn, turns) = (job.arn.clone(), Semaphore::new(BATCHES_MAX));
+        let arn = job.arn.clone();
+        let turns = Semaphore::new(BATCHES_MAX);
         Ok(ChannelWork { arn, channel: channel.into(), delimiter, bucket, errors, turns })
     }
 
     async fn deliver(&self, batch: &Batch, turn: &mut Turn) -> Counts {
         let _turn = self.turns.acquire().await;
         let (mut records, strays) = crate::unpack(batch, true);
-        let (channel, delimiter) = (self.channel.clone(), self.delimiter.clone());
+        let channel = self.channel.clone();
+        let delimiter = self.delimiter.clone();
         let (delivered, body, rejected) = compute(move || {
             let mut rejected =
                 Vec::from_iter(strays.iter().map(|it| Rejected::new(it, crate::stray())));
@@ -70,7 +75,8 @@ impl ChannelWork {
             (records.len(), encode(&records, &delimiter, channel.compression), rejected)
         })
         .await;
-        let (at, time) = (batch.records[0].sequence_number, batch.records[0].arrival);
+        let at = batch.records[0].sequence_number;
+        let time = batch.records[0].arrival;
         if !rejected.is_empty() {
             turn.persist(at, || self.errors.put_errors(batch, "validation-failed", &rejected))
                 .await;

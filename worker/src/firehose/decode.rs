@@ -1,4 +1,5 @@
-//! The processors that precede the function: decompression, the extraction of log messages, and de-aggregation. Pure.
+//! The processors that precede the function: decompression, the extraction of log messages, and
+//! de-aggregation. Pure.
 //!
 //! Invariant: a batch is decoded in parts of bounded size, whose bounds depend only on its records.
 
@@ -18,7 +19,8 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 const PIECES_MAX: usize = 10_000;
 /// A part ends when it takes this much memory.
 const PART_BYTES: usize = 64 << 20;
-/// What a record counts as beside its data. It is fixed, because all workers must form the same parts.
+/// What a record counts as beside its data. It is fixed, because all workers must form the same
+/// parts.
 const OVERHEAD_BYTES: usize = 200;
 
 /// What has become of some consecutive records.
@@ -36,7 +38,8 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
     if !extras.decompresses && extras.split.is_none() {
         return Part { records: rest.collect(), ..Part::default() };
     }
-    let (mut part, mut bytes) = (Part::default(), 0);
+    let mut part = Part::default();
+    let mut bytes = 0;
     while bytes < PART_BYTES
         && let Some(record) = rest.next()
     {

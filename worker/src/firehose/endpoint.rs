@@ -1,6 +1,7 @@
 //! Posts records to an HTTP endpoint or to Splunk, at least once.
 //!
-//! Invariant: an outage never uses up `RetryOptions`, and a record that the server refuses is set aside alone.
+//! Invariant: an outage never uses up `RetryOptions`, and a record that the server refuses is set
+//! aside alone.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ pub(super) enum Refusal {
     /// The server refuses the request, perhaps because of one record.
     Refused(Trouble),
     TooLarge(Trouble),
-    /// The records before this index are delivered, the one at it is invalid, and the rest were ignored.
+    /// The records before this index are delivered, the one at it is invalid, and the rest were
+    /// ignored.
     Invalid(usize, Trouble),
     /// The records before this index are delivered, and the one at it must be sent alone.
     Suspect(usize),
@@ -47,7 +49,8 @@ pub(super) enum Refusal {
 pub(super) trait Post: Sync {
     /// How long failures are retried.
     fn retry_time(&self) -> Duration;
-    /// Makes one attempt. `is_part` says that the records were split from a larger request. A probe has no records.
+    /// Makes one attempt. `is_part` says that the records were split from a larger request. A probe
+    /// has no records.
     fn post(
         &self,
         records: &[UserRecord],
@@ -68,7 +71,8 @@ pub(super) async fn write(
     };
     for run in crate::runs(records, REQUEST_BYTES_MAX, size) {
         // The next one is last.
-        let (mut parts, mut retry_time) = (vec![run], protocol.retry_time());
+        let mut parts = vec![run];
+        let mut retry_time = protocol.retry_time();
         while let Some(part) = parts.pop() {
             let (outcome, attempts) =
                 persist(protocol, part, part.len() < run.len(), retry_time, turn).await;
@@ -105,7 +109,8 @@ pub(super) async fn write(
     rejected
 }
 
-/// Repeats a request while the state of the destination prevents it. Also returns the number of attempts.
+/// Repeats a request while the state of the destination prevents it. Also returns the number of
+/// attempts.
 async fn persist(
     protocol: &impl Post,
     records: &[UserRecord],
@@ -113,7 +118,9 @@ async fn persist(
     retry_time: Duration,
     turn: &mut Turn,
 ) -> (Result<(), Refusal>, u32) {
-    let (mut first_failure, mut attempts, mut doubt) = (None, 0, Doubt::default());
+    let mut first_failure = None;
+    let mut attempts = 0;
+    let mut doubt = Doubt::default();
     loop {
         attempts += 1;
         let send = || protocol.post(records, is_part, &turn.progress);
@@ -193,7 +200,8 @@ impl Post for Http<'_> {
         const CODES: [&str; 2] = ["HttpEndpoint.Unreachable", "HttpEndpoint.InvalidResponse"];
         let first =
             records.first().map(|it| format!("{} {}", it.sequence_number, it.subsequence_number));
-        // A receiver that has stored a part must not take the whole, or another part, for its repeat.
+        // A receiver that has stored a part must not take the whole, or another part, for its
+        // repeat.
         let part = if is_part { format!(" {}", records.len()) } else { String::new() };
         let id =
             uuid(crate::digest(&format!("{} {}{part}", self.batch.id, first.unwrap_or_default())));
@@ -211,7 +219,9 @@ impl Post for Http<'_> {
             let attributes = json!({"commonAttributes": Map::from_iter(attributes)});
             head = head.header("x-amz-firehose-common-attributes", attributes.to_string());
         }
-        let (is_gzip, records, request_id) = (self.http.is_gzip, records.to_vec(), id.clone());
+        let is_gzip = self.http.is_gzip;
+        let records = records.to_vec();
+        let request_id = id.clone();
         if is_gzip {
             head = head.header("content-encoding", "gzip");
         }

@@ -1,7 +1,9 @@
-//! Delivers a batch: backs it up, decodes, transforms and partitions it, writes it, and sets aside what is rejected.
+//! Delivers a batch: backs it up, decodes, transforms and partitions it, writes it, and sets aside
+//! what is rejected.
 //!
-//! Invariant: rejected records are in the error output before the destination can recognize the batch as done. If a repeat
-//! of a transformation responds differently, a record may therefore be in both places, but never in neither.
+//! Invariant: rejected records are in the error output before the destination can recognize the
+//! batch as done. If a repeat of a transformation responds differently, a record may therefore be
+//! in both places, but never in neither.
 
 mod channel;
 mod decode;
@@ -159,17 +161,20 @@ impl Firehose {
 
     async fn deliver(&self, batch: &Batch, turn: &mut Turn) -> Counts {
         let _turn = self.turns.acquire().await;
-        // The partition keys of a DirectPut delivery are its own, and say nothing about the keys in an aggregate.
+        // The partition keys of a DirectPut delivery are its own, and say nothing about the keys in
+        // an aggregate.
         let (records, strays) = crate::unpack(batch, !self.job.is_direct_put());
         let strays: Vec<_> = strays.iter().map(|it| Rejected::new(it, crate::stray())).collect();
-        let (at, mut counts) = (batch.records[0].sequence_number, Counts::default());
+        let at = batch.records[0].sequence_number;
+        let mut counts = Counts::default();
         counts.set_aside = self.set_aside(batch, "processing-failed", &strays, turn).await;
         if let Some(backup) = &self.backup {
             let (key, body) =
                 backup.joined(batch, &Place::backup(), records.clone(), &self.delimiter).await;
             turn.persist(at, || backup.bucket.put(&key, body.clone())).await;
         }
-        let (mut rest, mut number) = (records.into_iter(), 0);
+        let mut rest = records.into_iter();
+        let mut number = 0;
         while !rest.as_slice().is_empty() {
             let extras = self.extras.clone();
             let part;
@@ -194,14 +199,16 @@ impl Firehose {
             self.set_aside(batch, "decompression-failed", &part.not_decompressed, turn).await;
         counts.set_aside +=
             self.set_aside(batch, "deaggregation-failed", &part.not_split, turn).await;
-        let (mut records, mut values) = (part.records, Vec::new());
+        let mut records = part.records;
+        let mut values = Vec::new();
         if let Some(transformer) = &self.transformer {
             let (kept, rejected) = transformer.transform(batch, &records, turn).await;
             counts.filtered += records.len() - kept.len() - rejected.len();
             counts.set_aside += self.set_aside(batch, "processing-failed", &rejected, turn).await;
             (records, values) = kept.into_iter().unzip();
         }
-        let (count, is_partitioned) = (records.len(), self.objects.form.prefix.keys().count() > 0);
+        let count = records.len();
+        let is_partitioned = self.objects.form.prefix.keys().count() > 0;
         let rejected = match count {
             0 => 0,
             _ if is_partitioned => self.write_partitions(batch, records, values, turn).await,
@@ -225,7 +232,8 @@ impl Firehose {
             }
             None => Vec::new(),
         };
-        let (prefix, time) = (self.objects.form.prefix.clone(), batch.records[0].arrival);
+        let prefix = self.objects.form.prefix.clone();
+        let time = batch.records[0].arrival;
         let (partitions, rejected) =
             compute(move || partitions::divide(&prefix, time, records, of_query, of_function))
                 .await;
@@ -252,7 +260,8 @@ impl Firehose {
         records: Vec<UserRecord>,
         turn: &mut Turn,
     ) -> usize {
-        let (at, objects) = (records[0].sequence_number, &self.objects);
+        let at = records[0].sequence_number;
+        let objects = &self.objects;
         match (&self.target, &self.server) {
             (Target::Bucket(Some(form)), Server::Schema(columns)) => {
                 let convert = || parquet::convert(form.clone(), columns.clone(), records.clone());
@@ -297,7 +306,8 @@ impl Firehose {
         }
     }
 
-    /// Writes the object that holds `records`, if there are any, and returns how many of them are set aside instead.
+    /// Writes the object that holds `records`, if there are any, and returns how many of them are
+    /// set aside instead.
     async fn put(
         &self,
         batch: &Batch,
@@ -333,7 +343,8 @@ impl Firehose {
 /// Reports the first of the records that are set aside, and returns their number.
 fn report(rejected: &[Rejected], turn: &Turn) -> usize {
     if let Some(Rejected { record, trouble, .. }) = rejected.first() {
-        let (count, number) = (rejected.len(), record.sequence_number);
+        let count = rejected.len();
+        let number = record.sequence_number;
         let why = format!("set aside {count} records; the first is {number}: {}", trouble.message);
         turn.progress.note(&Trouble::new(trouble.code, why));
     }

@@ -45,7 +45,8 @@ impl Place {
         Place { purpose, values: Vec::new() }
     }
 
-    /// The key names the records. If a function partitions a repeat differently, an existing object hides none of them.
+    /// The key names the records. If a function partitions a repeat differently, an existing object
+    /// hides none of them.
     pub(super) fn of_partition(values: Vec<String>, records: &[UserRecord]) -> Place {
         Place { purpose: records.iter().map(identify).collect(), values }
     }
@@ -63,8 +64,8 @@ impl Objects {
 
     /// The key of a batch's object.
     pub(super) fn key(&self, batch: &Batch, place: &Place, extension: &str) -> String {
-        let (time, id) =
-            (batch.records[0].arrival, crate::digest(&format!("{}{}", batch.id, place.purpose)));
+        let time = batch.records[0].arrival;
+        let id = crate::digest(&format!("{}{}", batch.id, place.purpose));
         let extension = self.form.extension.as_deref().unwrap_or(extension);
         self.form.prefix.key(&self.name, time, id, "", &place.values) + extension
     }
@@ -77,7 +78,8 @@ impl Objects {
         records: Vec<UserRecord>,
         delimiter: &[u8],
     ) -> (String, Bytes) {
-        let (is_gzip, delimiter) = (self.form.is_gzip, delimiter.to_owned());
+        let is_gzip = self.form.is_gzip;
+        let delimiter = delimiter.to_owned();
         let body = compute(move || {
             let body = join(&records, &delimiter);
             if is_gzip { gzip(&body) } else { body }
@@ -114,8 +116,9 @@ impl Objects {
         kind: &str,
         rejected: &[Rejected],
     ) -> Result<(), Trouble> {
-        let (mut identity, mut body, now) =
-            (format!("{} {kind}", batch.id), String::new(), when::now());
+        let mut identity = format!("{} {kind}", batch.id);
+        let mut body = String::new();
+        let now = when::now();
         for Rejected { record, trouble, attempts } in rejected {
             identity += &identify(record);
             let mut line = json!({
@@ -135,7 +138,8 @@ impl Objects {
             body += &format!("{line}\n");
             tokio::task::coop::consume_budget().await;
         }
-        let (time, id) = (batch.records[0].arrival, crate::digest(&identity));
+        let time = batch.records[0].arrival;
+        let id = crate::digest(&identity);
         let key = self.form.error_prefix.key(&self.name, time, id, kind, &[]);
         self.bucket.put(&key, body.into()).await
     }

@@ -1,6 +1,7 @@
 //! Converts JSON records to a Parquet file.
 //!
-//! Invariant: a value that its column cannot hold rejects its record. The rule is in `tristream_jobs::value`.
+//! Invariant: a value that its column cannot hold rejects its record. The rule is in
+//! `tristream_jobs::value`.
 
 mod schema;
 mod shred;
@@ -51,7 +52,9 @@ fn write(
         _ => Compression::UNCOMPRESSED,
     });
     let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), properties.build().into())?;
-    let (mut group, mut cells, mut rejected) = (Shredder::new(form, columns), 0, Vec::new());
+    let mut group = Shredder::new(form, columns);
+    let mut cells = 0;
+    let mut rejected = Vec::new();
     for (at, record) in records.iter().enumerate() {
         match group.add(&record.data) {
             Ok(count) => cells += count,

@@ -41,7 +41,8 @@ pub(super) fn of_result(keys: &[String], result: &Value) -> Values {
     keys.iter().map(|key| value(key, Json::parse(&given[key].to_string()).ok())).collect()
 }
 
-/// The records by the values of the prefix's keys. Each list of values is empty, or has one item for each record.
+/// The records by the values of the prefix's keys. Each list of values is empty, or has one item
+/// for each record.
 pub(super) fn divide(
     prefix: &Prefix,
     time: Timestamp,
@@ -49,7 +50,8 @@ pub(super) fn divide(
     of_query: Vec<Values>,
     of_function: Vec<Values>,
 ) -> (BTreeMap<Vec<String>, Vec<UserRecord>>, Vec<Rejected>) {
-    let (mut partitions, mut rejected) = (BTreeMap::<Vec<String>, Vec<_>>::new(), Vec::new());
+    let mut partitions = BTreeMap::<Vec<String>, Vec<_>>::new();
+    let mut rejected = Vec::new();
     let mut sources = [of_query.into_iter(), of_function.into_iter()];
     for record in records {
         let [query, function] = sources.each_mut().map(|it| it.next().unwrap_or(Ok(Vec::new())));

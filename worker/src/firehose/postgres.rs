@@ -1,8 +1,9 @@
 //! Loads a batch into PostgreSQL, which stands in for Redshift.
 //!
-//! One transaction enters the batch's ID in a ledger and inserts its rows, so a repeat inserts nothing. Invariant: records
-//! reach the server only as a parameter, and names only as quoted identifiers. No setting or prepared statement outlives
-//! a transaction, because a pooler may give the session to another client.
+//! One transaction enters the batch's ID in a ledger and inserts its rows, so a repeat inserts
+//! nothing. Invariant: records reach the server only as a parameter, and names only as quoted
+//! identifiers. No setting or prepared statement outlives a transaction, because a pooler may give
+//! the session to another client.
 
 mod skips;
 mod slow;
@@ -57,7 +58,8 @@ const DROPPED: &str = "a trigger or rule of the table dropped it";
 const PARTLY_DROPPED: &str =
     "a trigger or rule of the table dropped some of its rows; the others are loaded";
 
-/// A database, whether the digits of a time that its column does not keep are cut, and the number of its loads.
+/// A database, whether the digits of a time that its column does not keep are cut, and the number
+/// of its loads.
 #[derive(Clone)]
 pub(crate) struct Database(Config, Option<tls::Tls>, bool, Arc<AtomicU64>);
 
@@ -74,17 +76,20 @@ impl Database {
             return Ok((client, connection.boxed()));
         };
         let connected = self.0.connect(tls.connector()?).await.map_err(anyhow::Error::from);
-        let (client, connection) =
-            connected.map_err(|error| match tls::is_unknown_issuer(&error) {
-                true => anyhow!(
+        let (client, connection) = connected.map_err(|error| {
+            if tls::is_unknown_issuer(&error) {
+                anyhow!(
                     "{error:#}: set sslrootcert to the certificate of the server or its authority"
-                ),
-                false => error,
-            })?;
+                )
+            } else {
+                error
+            }
+        })?;
         Ok((client, connection.boxed()))
     }
 
-    /// Returns the records that it has written to the error output, and a warning about rows that it cannot account for.
+    /// Returns the records that it has written to the error output, and a warning about rows that
+    /// it cannot account for.
     pub(super) async fn load(
         &self,
         job: &Job,
@@ -145,14 +150,17 @@ async fn insert(
     if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
         return Ok((Vec::new(), None));
     }
-    let (mut table, mut rejected) =
-        (Table::read(client, command, truncates_times).await?, Vec::new());
+    let mut table = Table::read(client, command, truncates_times).await?;
+    let mut rejected = Vec::new();
     table.choose_layout(client, job, records).await?;
-    let (is_countable, mut unexplained) = (skips::is_countable(client, &table.name).await?, 0);
+    let is_countable = skips::is_countable(client, &table.name).await?;
+    let mut unexplained = 0;
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
     let all = crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100);
-    let (mut runs, mut witnesses, mut slow) = (all.iter(), Vec::from_iter(records), Vec::new());
+    let mut runs = all.iter();
+    let mut witnesses = Vec::from_iter(records);
+    let mut slow = Vec::new();
     // Each attempt at the batch tries other witnesses first.
     witnesses.sort_by_cached_key(|_| rand::random::<u32>());
     client.batch_execute("SAVEPOINT batch").await?;
@@ -211,7 +219,8 @@ async fn insert(
                     );
                     slow.push(*record);
                     rejected = slow.iter().map(|it| reject(it, error.message().into())).collect();
-                    (runs, unexplained) = (all.iter(), 0);
+                    runs = all.iter();
+                    unexplained = 0;
                     break;
                 }
                 _ => return Err(error.into()),
@@ -241,8 +250,8 @@ fn statements(part: &Part<'_>, sql: impl Fn(&[usize]) -> String) -> Vec<Statemen
     rows.chunk_by(|a, b| a.omitted == b.omitted).map(statement).collect()
 }
 
-/// Runs statements in a savepoint, and then `end`. Returns the number of rows. If the server refuses a statement, it
-/// undoes all and returns the reason.
+/// Runs statements in a savepoint, and then `end`. Returns the number of rows. If the server
+/// refuses a statement, it undoes all and returns the reason.
 async fn attempt(
     client: &Client,
     statements: &[Statement],
@@ -293,10 +302,12 @@ async fn fault(
     if is_in(&OF_DESTINATION) {
         return Ok(Fault::Destination);
     }
-    // A trigger may raise any code, and a row security policy shares its code with a missing privilege.
+    // A trigger may raise any code, and a row security policy shares its code with a missing
+    // privilege.
     let is_of_row = matches!(error.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions"));
     if !is_in(&OF_RECORD) && !is_of_row {
-        // Types such as tsvector report a bad value as a syntax error. Then the conversion alone fails too.
+        // Types such as tsvector report a bad value as a syntax error. Then the conversion alone
+        // fails too.
         let selects = statements(part, |omitted| table.select(omitted));
         if attempt(client, &selects, Some(UNDO))
             .await?

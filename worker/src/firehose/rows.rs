@@ -36,9 +36,11 @@ impl Keys {
         keys
     }
 
-    /// The value of each column. The column's own spelling wins, and of a repeated key the last value counts.
+    /// The value of each column. The column's own spelling wins, and of a repeated key the last
+    /// value counts.
     pub(super) fn pick<'a>(&self, object: Json<'a>) -> Result<Vec<Option<Json<'a>>>, String> {
-        let (mut exact, mut others) = (vec![None; self.count], BTreeMap::new());
+        let mut exact = vec![None; self.count];
+        let mut others = BTreeMap::new();
         for (key, value) in object.members() {
             if let Some(columns) = self.exact.get(&*key) {
                 columns.iter().for_each(|at| exact[*at] = Some(value));
@@ -98,10 +100,13 @@ pub(super) fn delimited(text: &str, delimiter: char) -> Vec<Vec<Field<'_>>> {
     text.lines().map(|line| line.split(delimiter).map(Field::plain).collect()).collect()
 }
 
-/// The lines of CSV. The crate `csv` would drop misplaced quotes, and does not tell `\N` from `"\N"`.
+/// The lines of CSV. The crate `csv` would drop misplaced quotes, and does not tell `\N` from
+/// `"\N"`.
 pub(super) fn csv(text: &str, delimiter: char) -> Result<Vec<Vec<Field<'_>>>, &'static str> {
     const BREAKS: [char; 2] = ['\r', '\n'];
-    let (mut lines, mut line, mut rest) = (Vec::new(), Vec::new(), text.trim_start_matches(BREAKS));
+    let mut lines = Vec::new();
+    let mut line = Vec::new();
+    let mut rest = text.trim_start_matches(BREAKS);
     while !rest.is_empty() || !line.is_empty() {
         let mut end = 0;
         while rest[end..].starts_with('"') {

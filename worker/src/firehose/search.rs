@@ -1,7 +1,8 @@
 //! Writes documents to OpenSearch or Elasticsearch.
 //!
-//! Invariant: the index and the ID of a document derive from its record, and `create` refuses an ID that exists.
-//! Only the documents that have failed are sent again, because an alias may have rolled over to an index without their IDs.
+//! Invariant: the index and the ID of a document derive from its record, and `create` refuses an ID
+//! that exists. Only the documents that have failed are sent again, because an alias may have
+//! rolled over to an index without their IDs.
 
 use std::time::Duration;
 
@@ -72,7 +73,8 @@ enum Fault {
     Unclear(Trouble),
 }
 
-/// Returns the records that are rejected. `may_repeat` says that another worker may have begun the batch.
+/// Returns the records that are rejected. `may_repeat` says that another worker may have begun the
+/// batch.
 pub(super) async fn write(
     search: &Search,
     server: &Url,
@@ -83,7 +85,8 @@ pub(super) async fn write(
 ) -> Vec<Rejected> {
     // Several deliveries may write the same sequence numbers to one index.
     let delivery = crate::digest(&format!("{} {}", job.arn, job.created)) as u64;
-    let (mut rejected, mut is_iso) = (Vec::new(), false);
+    let mut rejected = Vec::new();
+    let mut is_iso = false;
     for run in crate::runs(records, BULK_BYTES_MAX, |it| it.data.len() + DOCUMENT_OVERHEAD_BYTES) {
         let mut documents = Vec::new();
         for record in run {
@@ -119,9 +122,11 @@ async fn store(
     rejected: &mut Vec<Rejected>,
     turn: &mut Turn,
 ) {
-    let (mut count_max, mut doubt) = (unsent.len(), Doubt::default());
+    let mut count_max = unsent.len();
+    let mut doubt = Doubt::default();
     while !unsent.is_empty() {
-        let (count, mut obstacle) = (count_max.min(unsent.len()), None);
+        let count = count_max.min(unsent.len());
+        let mut obstacle = None;
         match attempt(server, &unsent[..count], &mut doubt).await {
             Ok(faults) => {
                 let mut faults = faults.into_iter();
@@ -147,7 +152,8 @@ async fn store(
                 rejected.push(Rejected::new(unsent.remove(0).record, trouble));
             }
             Err(Fault::Load(trouble) | Fault::Unclear(trouble)) => {
-                (count_max, obstacle) = (count.div_ceil(2), Some(trouble))
+                count_max = count.div_ceil(2);
+                obstacle = Some(trouble);
             }
             Err(Fault::State(trouble)) => obstacle = Some(trouble),
         }
@@ -159,7 +165,8 @@ async fn store(
 
 /// Like `bulk`, but finds out whether the documents have caused an unclear failure.
 async fn attempt(server: &Url, documents: &[Document<'_>], doubt: &mut Doubt) -> Outcome {
-    // The probe needs the same permissions and the same shard as the first document, but cannot be stored.
+    // The probe needs the same permissions and the same shard as the first document, but cannot be
+    // stored.
     let probe = || async {
         let Document { record, index, id } = &documents[0];
         let mut record = UserRecord::clone(record);
@@ -197,8 +204,8 @@ async fn bulk(server: &Url, documents: &[Document<'_>]) -> Outcome {
         body.extend(data.map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte }));
         body.push(b'\n');
     }
-    let (path, is_large) =
-        ("_bulk?filter_path=items.*.status,items.*.error", body.len() > SMALL_BYTES);
+    let path = "_bulk?filter_path=items.*.status,items.*.error";
+    let is_large = body.len() > SMALL_BYTES;
     let response = post(server, path, "application/x-ndjson", body).await.map_err(|error| {
         let is_cut_off = matches!(error.downcast_ref(), Some(FetchError::Interrupted(..)));
         let trouble = Trouble::new("OS.Unreachable", error);
@@ -230,9 +237,10 @@ fn fault(item: &Value) -> Option<Fault> {
         _ => false,
     };
     let trouble = |code| Trouble::new(code, format!("{kind}: {reason}"));
-    Some(match is_of_record {
-        true => Fault::Record(trouble("OS.DocumentRejected")),
-        false => Fault::State(trouble("OS.Refused")),
+    Some(if is_of_record {
+        Fault::Record(trouble("OS.DocumentRejected"))
+    } else {
+        Fault::State(trouble("OS.Refused"))
     })
 }
 
@@ -241,7 +249,8 @@ fn iso_index(search: &Search, record: &UserRecord) -> String {
     format!("{}{}", search.index, utc(record.arrival).format(search.rotation))
 }
 
-/// Whether such a version has stored one of the documents in another index. The batch must then be finished there.
+/// Whether such a version has stored one of the documents in another index. The batch must then be
+/// finished there.
 async fn has_iso_weeks(
     search: &Search,
     server: &Url,
@@ -303,8 +312,9 @@ mod tests {
     fn weeks_begin_on_sunday_and_the_first_contains_january_1() {
         let server = Name::Domain(String::new());
         let search = Search { server, index: "i".into(), rotation: "-%G-w%V", error_type: "" };
-        let (noon, mut year, mut week) =
-            (|day: u64| Timestamp((day * 24 + 12) * 3_600_000), 1970, 1);
+        let noon = |day: u64| Timestamp((day * 24 + 12) * 3_600_000);
+        let mut year = 1970;
+        let mut week = 1;
         for day in 0..30_000 {
             if utc(noon(day)).weekday() == Weekday::Sun {
                 let is_first = (day..day + 7).any(|day| utc(noon(day)).ordinal() == 1);

@@ -1,7 +1,7 @@
 //! Splunk's HTTP event collector, with acknowledgments if its token has them.
 //!
-//! Invariant: events that Splunk has accepted are sent again only after the acknowledgment timeout, or if its error does
-//! not identify the invalid record.
+//! Invariant: events that Splunk has accepted are sent again only after the acknowledgment timeout,
+//! or if its error does not identify the invalid record.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,8 @@ const INCORRECT_INDEX: u64 = 7;
 const ACCEPTED: [u64; 3] = [0, 24, 25];
 const COOKIES_MAX: usize = 50;
 
-/// The `NAME=VALUE` pairs, by name, with which a load balancer routes the polls of one request to its indexer.
+/// The `NAME=VALUE` pairs, by name, with which a load balancer routes the polls of one request to
+/// its indexer.
 type Cookies = BTreeMap<String, String>;
 
 pub(super) struct Splunk<'a> {
@@ -50,12 +51,13 @@ impl Post for Splunk<'_> {
         _: bool,
         progress: &Progress,
     ) -> Result<(), Refusal> {
-        let (path, mut cookies) =
-            (if self.splunk.is_raw { "raw" } else { "event" }, Cookies::new());
+        let path = if self.splunk.is_raw { "raw" } else { "event" };
+        let mut cookies = Cookies::new();
         let response =
             self.send(path, objects::join(records, self.delimiter), &mut cookies).await?;
         let reply = crate::response::parse(response.body()).unwrap_or_default();
-        let (ack, invalid) = (reply["ackId"].as_u64(), reply["invalid-event-number"].as_u64());
+        let ack = reply["ackId"].as_u64();
+        let invalid = reply["invalid-event-number"].as_u64();
         let is_taken =
             |reply: Value| ack.is_some() || ACCEPTED.iter().any(|it| reply["code"] == *it);
         let outcome = match invalid.filter(|_| response.status() == 400 && !self.splunk.is_raw) {
@@ -83,7 +85,8 @@ impl Splunk<'_> {
         mut cookies: Cookies,
         progress: &Progress,
     ) -> Result<(), Refusal> {
-        let (until, mut outage) = (Instant::now() + self.splunk.ack_time, None);
+        let until = Instant::now() + self.splunk.ack_time;
+        let mut outage = None;
         loop {
             let response =
                 self.send("ack", json!({"acks": [ack]}).to_string().into(), &mut cookies).await;
@@ -134,7 +137,8 @@ impl Splunk<'_> {
                 cookies.insert(name.trim().to_owned(), pair.trim().to_owned());
             }
         }
-        // These codes describe the token, the channel or the server, even with the status 400 or 500.
+        // These codes describe the token, the channel or the server, even with the status 400
+        // or 500.
         let reply = crate::response::parse(response.body()).unwrap_or_default();
         match (reply["code"].as_u64(), path) {
             (Some(1..=4 | 8 | 9 | 14 | 16..=23 | 26 | 27), _)
@@ -147,7 +151,8 @@ impl Splunk<'_> {
     }
 }
 
-/// Finds the record with the event `number`, at which Splunk has stopped. A record can hold any number of events.
+/// Finds the record with the event `number`, at which Splunk has stopped. A record can hold any
+/// number of events.
 fn blame(records: &[&[u8]], number: usize, is_of_index: bool, trouble: Trouble) -> Refusal {
     if records.len() == 1 {
         return Refusal::Invalid(0, trouble);

@@ -1,7 +1,7 @@
 //! Passes the records of a batch through a Lambda function.
 //!
-//! Invariant: a record is dropped only if the function says so. An invocation that keeps failing is halved, so that a
-//! record which crashes the function is set aside alone.
+//! Invariant: a record is dropped only if the function says so. An invocation that keeps failing is
+//! halved, so that a record which crashes the function is set aside alone.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::function::{Failure, Function};
 use crate::progress::{Trouble, Turn};
 use crate::query::Values;
 
-/// After this many halvings of one invocation, retries no longer pause, so that many bad records do not hold up a shard.
+/// After this many halvings of one invocation, retries no longer pause, so that many bad records do
+/// not hold up a shard.
 const PATIENT_HALVINGS: usize = 16;
 /// What a record adds to an event beside its data.
 const RECORD_OVERHEAD_BYTES: usize = 300;
@@ -59,16 +60,19 @@ impl Transformer {
         records: &[UserRecord],
         turn: &mut Turn,
     ) -> (Vec<(UserRecord, Values)>, Vec<Rejected>) {
-        let (mut kept, mut rejected) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut rejected = Vec::new();
         for run in
             crate::runs(records, self.transform.bytes, |it| it.data.len() + RECORD_OVERHEAD_BYTES)
         {
-            let (mut parts, mut halvings) = (vec![run], 0);
+            let mut parts = vec![run];
+            let mut halvings = 0;
             while let Some(part) = parts.pop() {
                 let retries =
                     if halvings == 0 || part.len() == 1 { self.transform.retries } else { 0 };
                 match self.invoke(batch, part, retries, halvings < PATIENT_HALVINGS, turn).await {
-                    // A handler that catches the exception of one record may return nothing for all of them.
+                    // A handler that catches the exception of one record may return nothing for all
+                    // of them.
                     Ok(response) if part.len() > 1 && !response["records"].is_array() => {
                         parts.extend(crate::halves(part))
                     }
@@ -125,8 +129,8 @@ impl Transformer {
         let mut event = self.event.clone();
         let id =
             crate::digest(&format!("{} {} {}", batch.id, record_id(&records[0]), records.len()));
-        (event["invocationId"], event["records"]) =
-            (uuid(id).into(), records.iter().map(record).collect());
+        event["invocationId"] = uuid(id).into();
+        event["records"] = records.iter().map(record).collect();
         let event = Bytes::from(event.to_string());
         let mut doubt = Doubt::default();
         loop {

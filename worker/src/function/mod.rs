@@ -51,7 +51,8 @@ pub(crate) struct Program {
     pub(crate) directory: PathBuf,
     /// Replaces the environment of this process.
     pub(crate) environment: Option<BTreeMap<String, String>>,
-    /// Whether its standard output is the result of the command, which is never dropped, instead of a log.
+    /// Whether its standard output is the result of the command, which is never dropped, instead of
+    /// a log.
     pub(crate) prints_results: bool,
 }
 
@@ -68,7 +69,8 @@ pub(crate) enum Failure {
 
 impl Function {
     pub(crate) fn new(name: &str, reach: Reach, timeout: Duration, concurrency: usize) -> Function {
-        let (turns, idle) = (Semaphore::new(concurrency), Mutex::default());
+        let turns = Semaphore::new(concurrency);
+        let idle = Mutex::default();
         let (trials, failed) = Default::default();
         Function { name: name.to_owned(), reach, timeout, concurrency, turns, idle, trials, failed }
     }

@@ -1,7 +1,7 @@
 //! Passes the output of a function's process on to the log.
 //!
-//! Invariant: the process never waits for the reader of the log. Its invocations would time out, and the retries of
-//! their records would be used up.
+//! Invariant: the process never waits for the reader of the log. Its invocations would time out,
+//! and the retries of their records would be used up.
 
 use std::io::{self, ErrorKind, PipeWriter, Write};
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use tristream_cli::screen::log::Stream;
 /// The capacity of a pipe. One read thus empties it, and splits no write that was atomic.
 const READ_BYTES: usize = 64 << 10;
 
-/// Relays one stream of a process. When it is dropped, it relays what is left, such as the reason for a crash.
+/// Relays one stream of a process. When it is dropped, it relays what is left, such as the reason
+/// for a crash.
 pub(super) struct Relay {
     pipe: Arc<Pipe>,
     _task: JoinSet<()>,
@@ -56,7 +57,8 @@ impl Pipe {
 
     /// Relays what the pipe holds now, and returns its length.
     fn pass(&self) -> io::Result<usize> {
-        let (mut buffer, mut to) = (self.buffer.lock(), self.to);
+        let mut buffer = self.buffer.lock();
+        let mut to = self.to;
         let bytes = rustix::io::read(&self.from, &mut buffer[..])?;
         to.write_all(&buffer[..bytes]).map(|()| bytes)
     }

@@ -32,7 +32,8 @@ use crate::progress::Trouble;
 
 /// How long a process may take to ask for an event.
 const READY_TIME: Duration = Duration::from_secs(60);
-/// A failure does not replace a younger process, nor one that has spent over a tenth of its life on starting.
+/// A failure does not replace a younger process, nor one that has spent over a tenth of its life on
+/// starting.
 const AGE_MIN: Duration = Duration::from_secs(10);
 const CONNECTIONS_MAX: usize = 16;
 /// The variables of the worker that a function sees.
@@ -84,7 +85,8 @@ impl Process {
                 .env("AWS_REGION", region)
                 .env("AWS_DEFAULT_REGION", region);
         }
-        let (began, day) = (Instant::now(), utc(when::now()).format("%Y/%m/%d").to_string());
+        let began = Instant::now();
+        let day = utc(when::now()).format("%Y/%m/%d").to_string();
         let id: u128 = rand::random();
         let defaults = [
             ("AWS_LAMBDA_INITIALIZATION_TYPE", "on-demand".to_owned()),
@@ -123,7 +125,8 @@ impl Process {
             .spawn()
             .with_context(|| format!("cannot run {name} in {}", directory.display()))?;
         let _guard = group(&child).and_then(guard);
-        let (mut server, (sender, calls)) = (JoinSet::new(), mpsc::channel(1));
+        let mut server = JoinSet::new();
+        let (sender, calls) = mpsc::channel(1);
         server.spawn(serve(listener, Arc::new(Api { address, calls: sender })));
         let old_from = began;
         let mut process = Process {
@@ -144,16 +147,16 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None)).then_some(self)
     }
 
-    /// The response, or the error that the function has reported. After a `Failure` the process is useless.
+    /// The response, or the error that the function has reported. After a `Failure` the process is
+    /// useless.
     pub(super) async fn invoke(
         &mut self,
         arn: &str,
         event: Bytes,
         time: Duration,
     ) -> Result<Result<Bytes, Bytes>, Failure> {
-        let (id, unavailable) = (uuid(rand::random()), |error| {
-            Failure::Unavailable(Trouble::new("Lambda.NotReady", error))
-        });
+        let id = uuid(rand::random());
+        let unavailable = |error| Failure::Unavailable(Trouble::new("Lambda.NotReady", error));
         loop {
             let next = self.ready().await.map_err(unavailable)?;
             let response = Response::builder()
@@ -221,12 +224,14 @@ impl Drop for Process {
     }
 }
 
-/// The group that a process leads. Once the process has been waited for, its ID may belong to another.
+/// The group that a process leads. Once the process has been waited for, its ID may belong to
+/// another.
 fn group(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.try_into().ok()?)
 }
 
-/// Starts a shell in the group, which kills the group when its pipe from the worker closes. Without one, the handler still runs.
+/// Starts a shell in the group, which kills the group when its pipe from the worker closes. Without
+/// one, the handler still runs.
 fn guard(group: Pid) -> Option<Child> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", "read line; kill -s KILL 0"]).process_group(group.as_raw_nonzero().get());

@@ -1,6 +1,7 @@
 //! Invokes a function at a URL, and decides whose failure a response reports.
 //!
-//! Invariant: a handler that cannot start, or a gateway without a handler, is never the fault of the records.
+//! Invariant: a handler that cannot start, or a gateway without a handler, is never the fault of
+//! the records.
 
 use std::time::Duration;
 
@@ -62,7 +63,8 @@ impl Remote {
 
     async fn post(&self, event: Bytes, time: Duration) -> Reply {
         let (mut parts, ()) = Request::new(()).into_parts();
-        (parts.method, parts.uri) = (Method::POST, self.url.clone());
+        parts.method = Method::POST;
+        parts.uri = self.url.clone();
         self.web.fetch(parts, event, Limits::while_moving(time, PAYLOAD_BYTES_MAX)).await
     }
 }
@@ -89,8 +91,8 @@ fn outcome(reply: Reply) -> Result<Result<Bytes, Failure>, Trouble> {
         }
         _ if is_outage(response.status()) => Failure::Unavailable(trouble("Lambda.Refused")),
         413 => Failure::TooLarge(trouble(FUNCTION_ERROR)),
-        // Amazon's Runtime Interface Emulator returns the same 502 whether the process exits while it starts or
-        // because of a record.
+        // Amazon's Runtime Interface Emulator returns the same 502 whether the process exits while
+        // it starts or because of a record.
         502 if is_error => return Err(Trouble::new(FUNCTION_ERROR, describe(body))),
         status if is_error && status != 403 => function_error(body),
         200..300 => return Ok(Ok(body.clone())),

@@ -65,7 +65,8 @@ impl Source {
         id: u128,
         has_payload: bool,
     ) -> Bytes {
-        let (first, last) = (&chunk.records[0], &chunk.records[chunk.records.len() - 1]);
+        let first = &chunk.records[0];
+        let last = &chunk.records[chunk.records.len() - 1];
         let time = |time: Timestamp| utc(time).to_rfc3339_opts(SecondsFormat::Millis, true);
         let mut document = json!({
             "requestContext": {
@@ -99,7 +100,8 @@ impl Source {
         if has_payload {
             document["payload"] = Value::from(String::from_utf8_lossy(&self.event(chunk.records)));
         }
-        // An error can quote a record. Of the characters that JSON leaves unescaped, SQS refuses these two.
+        // An error can quote a record. Of the characters that JSON leaves unescaped, SQS refuses
+        // these two.
         document.to_string().replace('\u{fffe}', r"\ufffe").replace('\u{ffff}', r"\uffff").into()
     }
 }

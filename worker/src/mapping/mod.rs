@@ -1,7 +1,9 @@
-//! Invokes a handler on the records of a batch, with the filters, retries and failure destination of a mapping.
+//! Invokes a handler on the records of a batch, with the filters, retries and failure destination
+//! of a mapping.
 //!
-//! Invariant: a record is passed to the handler only when all earlier ones of its lane have succeeded, are in the same
-//! invocation, or were given up on. A lane has all records of a key, and all lanes of a batch end before the next begins.
+//! Invariant: a record is passed to the handler only when all earlier ones of its lane have
+//! succeeded, are in the same invocation, or were given up on. A lane has all records of a key, and
+//! all lanes of a batch end before the next begins.
 
 mod event;
 mod queue;
@@ -34,7 +36,8 @@ pub(crate) struct Handler {
     pub(crate) source: Source,
     pub(crate) rules: Rules,
     pub(crate) sink: Option<Sink>,
-    /// The concurrent invocations of a shard, and the most records in each. A stored batch may have more.
+    /// The concurrent invocations of a shard, and the most records in each. A stored batch may have
+    /// more.
     pub(crate) lanes: (usize, usize),
 }
 
@@ -53,9 +56,10 @@ impl Work for Handler {
 
 impl Handler {
     async fn handle(&self, batch: &Batch, turn: &mut Turn) -> Counts {
-        let (mut records, strays) = match self.rules.unpacks {
-            true => crate::unpack(batch, true),
-            false => (batch.records.iter().map(UserRecord::from).collect(), Vec::new()),
+        let (mut records, strays) = if self.rules.unpacks {
+            crate::unpack(batch, true)
+        } else {
+            (batch.records.iter().map(UserRecord::from).collect(), Vec::new())
         };
         if !strays.is_empty() {
             turn.progress.note(&crate::stray());
@@ -89,7 +93,8 @@ impl Handler {
         size: usize,
         mut turn: Turn,
     ) -> Counts {
-        let (turn, mut counts) = (&mut turn, Counts::default());
+        let turn = &mut turn;
+        let mut counts = Counts::default();
         let events: Vec<_> = (records.chunks(size))
             .flat_map(|part| crate::runs(part, PAYLOAD_BYTES_MAX, |it| self.source.bytes(it)))
             .collect();
@@ -147,8 +152,10 @@ impl Handler {
         turn: &mut Turn,
         counts: &mut Counts,
     ) {
-        let (first, count) = (&chunk.records[0], chunk.records.len());
-        let (shard, number) = (batch.shard, first.sequence_number);
+        let first = &chunk.records[0];
+        let count = chunk.records.len();
+        let shard = batch.shard;
+        let number = first.sequence_number;
         let id =
             crate::digest(&format!("{} {number} {} {count}", batch.id, first.subsequence_number));
         let document = |has_payload| self.source.failure(chunk, condition, id, has_payload);

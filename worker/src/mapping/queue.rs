@@ -1,4 +1,5 @@
-//! Sends a failure record to an SQS queue or an SNS topic, with the Query protocol that both accept.
+//! Sends a failure record to an SQS queue or an SNS topic, with the Query protocol that both
+//! accept.
 //!
 //! Invariant: the server and the key come from `worker.toml`, never from a mapping.
 

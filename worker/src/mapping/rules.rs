@@ -46,8 +46,8 @@ impl<'a> Chunk<'a> {
 
     /// The first `done` records have succeeded, and the next one has not.
     pub(super) fn after_failure(self, rules: &Rules, done: usize, trouble: Trouble) -> Verdict<'a> {
-        let (records, failures) =
-            (&self.records[done..], if done == 0 { self.failures + 1 } else { 1 });
+        let records = &self.records[done..];
+        let failures = if done == 0 { self.failures + 1 } else { 1 };
         if rules.bisects && records.len() > 1 {
             let (first, second) = records.split_at(records.len().div_ceil(2));
             return Verdict::Halve(Chunk::new(first), Chunk::new(second));
@@ -60,12 +60,14 @@ impl<'a> Chunk<'a> {
     }
 }
 
-/// Divides records among `count` lanes. A key stays in the lane that was shortest when it first appeared.
+/// Divides records among `count` lanes. A key stays in the lane that was shortest when it first
+/// appeared.
 pub(super) fn lanes(records: Vec<UserRecord>, count: usize) -> Vec<Vec<UserRecord>> {
     if count == 1 {
         return vec![records];
     }
-    let (mut lanes, mut chosen) = (vec![Vec::new(); count], BTreeMap::new());
+    let mut lanes = vec![Vec::new(); count];
+    let mut chosen = BTreeMap::new();
     for record in &records {
         let shortest = (0..count).min_by_key(|lane| lanes[*lane].len()).unwrap_or_default();
         let lane = match record.partition_key.as_str() {
@@ -77,7 +79,8 @@ pub(super) fn lanes(records: Vec<UserRecord>, count: usize) -> Vec<Vec<UserRecor
     lanes
 }
 
-/// Whether a record passes the filters. One that holds several JSON objects passes if any of them does.
+/// Whether a record passes the filters. One that holds several JSON objects passes if any of them
+/// does.
 pub(super) fn passes(rules: &Rules, record: &UserRecord) -> bool {
     if rules.filters.is_empty() {
         return true;
@@ -100,7 +103,8 @@ fn parts(data: &[u8]) -> Vec<Json<'_>> {
     Json::objects(data).unwrap_or_else(|_| lines.flat_map(Json::objects).flatten().collect())
 }
 
-/// The index of the first record that a response reports as failed. A malformed report fails all of them.
+/// The index of the first record that a response reports as failed. A malformed report fails all of
+/// them.
 pub(super) fn first_failure(
     rules: &Rules,
     records: &[UserRecord],
@@ -161,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_response_names_the_first_failure_or_fails_everything() {
-        let (rules, records) = (Rules { reports_items: true, ..Rules::default() }, records(4));
+        let rules = Rules { reports_items: true, ..Rules::default() };
+        let records = records(4);
         let item = |at: usize| json!({"itemIdentifier": records[at].sequence_number.to_string()});
         for (items, first) in [
             (json!(null), None),
@@ -179,8 +184,8 @@ mod tests {
 
     #[test]
     fn only_old_records_are_given_up_for_their_age() {
-        let (rules, records) =
-            (Rules { age_max: Some(Duration::from_secs(60)), ..Rules::default() }, records(5));
+        let rules = Rules { age_max: Some(Duration::from_secs(60)), ..Rules::default() };
+        let records = records(5);
         let (old, rest) = Chunk::new(&records).without_old(&rules, Timestamp(62_000));
         assert_eq!((old.records.len(), rest.records.len()), (2, 3));
     }
@@ -196,7 +201,8 @@ mod tests {
         ) {
             let rules = Rules { bisects: true, retries: Some(retries), ..Rules::default() };
             let records = records(poison.len() as u64);
-            let (mut chunks, mut fates) = (vec![Chunk::new(&records)], Vec::new());
+            let mut chunks = vec![Chunk::new(&records)];
+            let mut fates = Vec::new();
             while let Some(chunk) = chunks.pop() {
                 prop_assert_eq!(chunk.records[0].sequence_number.counter as usize, fates.len());
                 let bad = chunk.records.iter().position(|it| poison[it.sequence_number.counter as usize]);

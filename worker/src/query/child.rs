@@ -1,6 +1,7 @@
 //! The process that evaluates a jq query. The kernel ends it when it exceeds a limit.
 //!
-//! Invariant: a result depends only on the query and the record, so a repeated batch gets the same partitions.
+//! Invariant: a result depends only on the query and the record, so a repeated batch gets the same
+//! partitions.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -26,7 +27,8 @@ pub(crate) fn serve() -> anyhow::Result<()> {
         limit(Resource::Data, MEMORY_BYTES_MAX)?;
         limit(Resource::Stack, 8 << 20)?;
     }
-    let (mut input, mut line) = (io::stdin().lock(), String::new());
+    let mut input = io::stdin().lock();
+    let mut line = String::new();
     input.read_line(&mut line)?;
     let Task { query, keys } = serde_json::from_str(&line)?;
     grant_time()?;

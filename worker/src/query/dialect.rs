@@ -1,4 +1,5 @@
-//! Makes jaq evaluate a query as jq 1.6 does. Operators are rewritten as calls of the definitions in `dialect.jq`. Pure.
+//! Makes jaq evaluate a query as jq 1.6 does. Operators are rewritten as calls of the definitions
+//! in `dialect.jq`. Pure.
 //!
 //! Invariant: a number is a double wherever it is calculated with or becomes text.
 
@@ -35,7 +36,8 @@ pub(super) fn compile(query: &str) -> Result<Filter, String> {
     })?;
     rewrite(&mut body);
 
-    let (arena, broken) = (Arena::default(), "the built-in definitions are invalid");
+    let arena = Arena::default();
+    let broken = "the built-in definitions are invalid";
     let mut all: Vec<Def<&str>> =
         Vec::from_iter(jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()));
     all.extend(load::parse(include_str!("dialect.jq"), |it| it.defs()).ok_or(broken)?);
@@ -81,7 +83,8 @@ fn strptime(text: &Val, format: &Val) -> Option<Val> {
     Some(time.into_iter().map(|it| Val::from(it as isize)).chain(rest).collect())
 }
 
-/// Corrects the precedence of `%`, and refuses the other operators that jq and jaq group differently.
+/// Corrects the precedence of `%`, and refuses the other operators that jq and jaq group
+/// differently.
 fn regroup(tokens: &mut Vec<Token<&str>>) -> Result<(), String> {
     let assigns = |it: &str| it.ends_with('=') && !["==", "!=", "<=", ">="].contains(&it);
     let mut operators = Vec::new();
@@ -126,7 +129,8 @@ fn rewrite(term: &mut Term<&str>) {
         && let Term::BinOp(dividend, _, marker) = &mut **left
         && matches!(**marker, Term::Call(REMAINDER, _))
     {
-        (*left, *operator) = (take(dividend), BinaryOp::Math(Math::Rem));
+        *left = take(dividend);
+        *operator = BinaryOp::Math(Math::Rem);
     }
     children(term).into_iter().for_each(rewrite);
     *term = match take(term) {

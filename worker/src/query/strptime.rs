@@ -1,4 +1,5 @@
-//! The `strptime` of jq 1.6, which is that of glibc in the C locale. It reads a zone, but does not apply it. Pure.
+//! The `strptime` of jq 1.6, which is that of glibc in the C locale. It reads a zone, but does not
+//! apply it. Pure.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +21,12 @@ pub(super) fn parse<'a>(text: &'a str, format: &str) -> Option<([i32; 8], &'a st
     let get = |letter| fields.get(&letter).copied();
     let century = get('C').or(get('y').map(|it| if it < 69 { 20 } else { 19 }));
     let year = century.map_or(get('Y').unwrap_or(1900), |it| it * 100 + get('y').unwrap_or(0));
-    let (mut month, mut day) = (get('m').unwrap_or(1), get('d').unwrap_or(0));
+    let mut month = get('m').unwrap_or(1);
+    let mut day = get('d').unwrap_or(0);
     if let Some(ordinal) = get('j').filter(|_| get('m').and(get('d')).is_none()) {
         let date = NaiveDate::from_yo_opt(year, ordinal as u32)?;
-        (month, day) = (date.month() as i32, date.day() as i32);
+        month = date.month() as i32;
+        day = date.day() as i32;
     }
     let first = NaiveDate::from_ymd_opt(year, month as u32, 1)?;
     let weekday = (first + TimeDelta::days((day - 1).into())).weekday().num_days_from_sunday();
@@ -102,10 +105,12 @@ fn name<'a>(text: &'a str, names: &str, first: i32) -> Option<(i32, &'a str)> {
 
 /// Reads as many digits as can belong to a number up to `max`.
 fn number(text: &str, min: i32, max: i32) -> Option<(i32, &str)> {
-    let (mut value, mut length) = (0, 0);
+    let mut value = 0;
+    let mut length = 0;
     for digit in text.bytes().take_while(u8::is_ascii_digit).take(max.ilog10() as usize + 1) {
         if value * 10 <= max {
-            (value, length) = (value * 10 + i32::from(digit - b'0'), length + 1);
+            value = value * 10 + i32::from(digit - b'0');
+            length = length + 1;
         }
     }
     (length > 0 && (min..=max).contains(&value)).then(|| (value, &text[length..]))

@@ -65,7 +65,8 @@ impl Control<'_> {
     }
 }
 
-/// The packages of the libraries that a program names, with the oldest C library that has all it uses.
+/// The packages of the libraries that a program names, with the oldest C library that has all it
+/// uses.
 fn dependencies(program: &[u8]) -> String {
     // `useradd`, for the script that runs after the installation.
     let mut packages = vec!["passwd".to_owned()];

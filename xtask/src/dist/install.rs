@@ -1,7 +1,8 @@
-//! Whether what is in a package works: unpacked outside the checkout, its program runs a cluster by itself, stores
-//! records and reads them back.
+//! Whether what is in a package works: unpacked outside the checkout, its program runs a cluster by
+//! itself, stores records and reads them back.
 //!
-//! Invariant: all that is started is ended, and every wait has a limit. Talks to loopback addresses only.
+//! Invariant: all that is started is ended, and every wait has a limit. Talks to loopback addresses
+//! only.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -196,7 +197,8 @@ impl Drop for Running {
     }
 }
 
-/// Two times three neighbouring ports on which nobody listens, below those that the system hands out by itself.
+/// Two times three neighbouring ports on which nobody listens, below those that the system hands
+/// out by itself.
 fn free_ports() -> anyhow::Result<(u16, u16)> {
     let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
     // Two checks at a time begin at different ports.

@@ -1,7 +1,9 @@
-//! Describes an item as facts: short texts that a program may rely on, such as a field with its type or a signature.
+//! Describes an item as facts: short texts that a program may rely on, such as a field with its
+//! type or a signature.
 //!
-//! Invariant: a change that breaks a program removes a fact. A list that must not grow has its length as a fact. Types are
-//! named by the last segment of their paths and parameters are unnamed, so that moving an item changes no fact.
+//! Invariant: a change that breaks a program removes a fact. A list that must not grow has its
+//! length as a fact. Types are named by the last segment of their paths and parameters are unnamed,
+//! so that moving an item changes no fact.
 
 use quote::ToTokens;
 use syn::punctuated::Punctuated;
@@ -60,19 +62,24 @@ fn function(signature: &Signature) -> Vec<String> {
     };
     let inputs = inputs.iter().map(input).collect::<Vec<_>>().join(",");
     let kind = if signature.asyncness.is_some() { "async fn" } else { "fn" };
-    let (bounds, generics, output) = (text(&generics.where_clause), text(generics), text(output));
+    let bounds = text(&generics.where_clause);
+    let generics = text(generics);
+    let output = text(output);
     let fact = format!("{kind} {ident}{generics}({inputs}){output} {bounds}");
     let constant = signature.constness.map(|_| format!("const {ident}"));
     [fact.trim_end().to_owned()].into_iter().chain(constant).collect()
 }
 
-/// The public fields, and their number if a literal can list them all. `variant` is empty for a struct.
+/// The public fields, and their number if a literal can list them all. `variant` is empty for a
+/// struct.
 fn fields(variant: &str, fields: &Fields, may_grow: bool) -> Vec<String> {
-    let (mut facts, mut is_literal) = (Vec::new(), !may_grow);
+    let mut facts = Vec::new();
+    let mut is_literal = !may_grow;
     for (field, name) in fields.iter().zip(fields.members()).filter(|it| is_built(&it.0.attrs)) {
-        match !variant.is_empty() || is_public(&field.vis, &field.attrs) {
-            true => facts.push(format!("{variant}.{}:{}", text(&name), text(&field.ty))),
-            false => is_literal = false,
+        if !variant.is_empty() || is_public(&field.vis, &field.attrs) {
+            facts.push(format!("{variant}.{}:{}", text(&name), text(&field.ty)))
+        } else {
+            is_literal = false
         }
     }
     match fields {
@@ -126,7 +133,8 @@ fn of_trait(item: &syn::ItemTrait) -> Vec<String> {
     facts
 }
 
-/// The facts of an item. Those of an `impl` block belong to its type. A Raft command may gain members.
+/// The facts of an item. Those of an `impl` block belong to its type. A Raft command may gain
+/// members.
 pub(crate) fn of(item: &Item, is_command: bool) -> Vec<String> {
     let mut item = item.clone();
     Unqualify.visit_item_mut(&mut item);

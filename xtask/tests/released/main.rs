@@ -1,8 +1,9 @@
-//! Our crates still have every public path, signature, field and variant of the last release, and no released struct, enum
-//! or trait has gained a member that would break a literal, a `match` or an implementation.
+//! Our crates still have every public path, signature, field and variant of the last release, and
+//! no released struct, enum or trait has gained a member that would break a literal, a `match` or
+//! an implementation.
 //!
-//! `released.txt` has one line for each path. The test reads the sources, and so links none of the crates. At a release,
-//! run it with `TRISTREAM_RECORD_RELEASE=1`, which adds what is new.
+//! `released.txt` has one line for each path. The test reads the sources, and so links none of the
+//! crates. At a release, run it with `TRISTREAM_RECORD_RELEASE=1`, which adds what is new.
 
 mod facts;
 mod paths;
@@ -47,7 +48,8 @@ fn breaks(released: &str, now: &str) -> Vec<String> {
     let now = expand(now);
     let check = |(path, released): (String, BTreeSet<&str>)| {
         let Some(now) = now.get(&path) else { return Some(format!("{path} is gone")) };
-        let (lost, gained) = (&released - now, now - &released);
+        let lost = &released - now;
+        let gained = now - &released;
         (!lost.is_empty()).then(|| format!("{path} had {lost:?}, and now has {gained:?}"))
     };
     expand(released).into_iter().filter_map(check).collect()

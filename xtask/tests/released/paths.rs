@@ -1,6 +1,8 @@
-//! Finds the public paths of crates in their sources, and follows re-exports to the items that they name.
+//! Finds the public paths of crates in their sources, and follows re-exports to the items that they
+//! name.
 //!
-//! An item is identified by the path of its definition. Macros are not expanded, and glob imports are not followed.
+//! An item is identified by the path of its definition. Macros are not expanded, and glob imports
+//! are not followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -40,7 +42,8 @@ struct Crates {
 
 /// Lists the public paths of the crates, which are given by name and root file.
 ///
-/// A line is `PATH | FACT | FACT`, or `PATH = EARLIER_PATH` for a further path of the same item or module.
+/// A line is `PATH | FACT | FACT`, or `PATH = EARLIER_PATH` for a further path of the same item or
+/// module.
 pub(crate) fn list(roots: &[(String, PathBuf)], read: &dyn Fn(&Path) -> Option<String>) -> String {
     let mut crates = Crates::default();
     for (name, root) in roots {
@@ -48,7 +51,8 @@ pub(crate) fn list(roots: &[(String, PathBuf)], read: &dyn Fn(&Path) -> Option<S
         crates.add_module(name, items, root, &root.with_file_name(""), read);
     }
     crates.add_blocks();
-    let (mut listed, mut lines) = (BTreeMap::new(), String::new());
+    let mut listed = BTreeMap::new();
+    let mut lines = String::new();
     for (name, _) in roots {
         crates.list(name, Items::from([name.clone()]), &mut listed, &mut lines);
     }
@@ -113,8 +117,8 @@ impl Crates {
         for item in items {
             self.add_item(module, &item);
             let Item::Mod(child) = item else { continue };
-            let (path, dir) =
-                (format!("{module}::{}", child.ident), dir.join(child.ident.to_string()));
+            let path = format!("{module}::{}", child.ident);
+            let dir = dir.join(child.ident.to_string());
             if !is_built(&child.attrs) || path == WIRE {
                 continue;
             }
@@ -134,7 +138,8 @@ impl Crates {
 
     fn add_item(&mut self, module: &str, item: &Item) {
         let public = syn::Visibility::Public(Default::default());
-        let (mut module, mut suffix) = (module, "");
+        let mut module = module;
+        let mut suffix = "";
         let (name, visibility, attributes) = match item {
             Item::Const(it) => (&it.ident, &it.vis, &it.attrs),
             Item::Enum(it) => (&it.ident, &it.vis, &it.attrs),
@@ -150,7 +155,8 @@ impl Crates {
             Item::Macro(syn::ItemMacro { ident: Some(name), attrs, .. })
                 if has(attrs, "macro_export") =>
             {
-                (module, suffix) = (crate_of(module), "!");
+                module = crate_of(module);
+                suffix = "!";
                 (name, &public, attrs)
             }
             Item::Use(it) if is_built(&it.attrs) => {
@@ -167,8 +173,8 @@ impl Crates {
         if !is_built(attributes) {
             return;
         }
-        let (id, is_public) =
-            (format!("{module}::{name}{suffix}"), is_public(visibility, attributes));
+        let id = format!("{module}::{name}{suffix}");
+        let is_public = is_public(visibility, attributes);
         if is_public {
             let facts = facts::of(item, RAFT_COMMANDS.contains(&id.as_str()));
             self.facts.entry(id.clone()).or_default().extend(facts);
@@ -186,14 +192,16 @@ impl Crates {
             if block.trait_.as_ref().is_some_and(|it| !resolve(&it.1).is_disjoint(&self.private)) {
                 continue;
             }
-            let (ids, facts) = (resolve(&own.path), facts::of(&Item::Impl(block.clone()), false));
+            let ids = resolve(&own.path);
+            let facts = facts::of(&Item::Impl(block.clone()), false);
             for id in ids {
                 self.facts.entry(id).or_default().extend(facts.clone());
             }
         }
     }
 
-    /// The items that a path names in a module. An unknown name is taken for an item that a macro defines there.
+    /// The items that a path names in a module. An unknown name is taken for an item that a macro
+    /// defines there.
     fn resolve(&self, module: &str, path: &[String], imports_left: usize) -> Items {
         let Some((name, prefix)) = path.split_last() else {
             return Items::from([module.to_owned()]);

@@ -84,8 +84,10 @@ fn compatible_changes_to_released_items_pass() {
 
 #[test]
 fn a_released_module_is_followed_into_another_crate() {
-    let (module, export) = ("pub mod when { pub struct Span { pub a: u8 } }", "pub use b::when;");
-    let (before, moved) = (list(&[("a", module)]), list(&[("b", module), ("a", export)]));
+    let module = "pub mod when { pub struct Span { pub a: u8 } }";
+    let export = "pub use b::when;";
+    let before = list(&[("a", module)]);
+    let moved = list(&[("b", module), ("a", export)]);
     assert_eq!(breaks(&before, &moved), [""; 0]);
     assert_eq!(breaks(&moved, &list(&[("b", module), ("a", "")])).len(), 2);
     let grown = list(&[("b", &module.replace("u8", "u8, pub b: u8")), ("a", export)]);
@@ -98,7 +100,8 @@ fn a_released_raft_command_may_grow_but_not_shrink() {
         let module = format!("pub mod command {{ pub enum Command {{ {variants} }} }}");
         list(&[("tristream_state", &format!("pub mod metadata {{ {module} }}"))])
     };
-    let (small, large) = (commands("A { a: u8 }"), commands("A { a: u8, b: u8 }, B"));
+    let small = commands("A { a: u8 }");
+    let large = commands("A { a: u8, b: u8 }, B");
     assert_eq!(breaks(&small, &large), [""; 0]);
     assert_eq!(breaks(&large, &small).len(), 1);
 }

@@ -51,7 +51,8 @@ pub(super) fn svg(rows: &[Row]) -> String {
             marks += &text("middle", x(ms), BOTTOM + 20.0, &ms.to_string());
         }
         for row in rows {
-            let (median, y) = (x(row.median_ms), y(row.lost()));
+            let median = x(row.median_ms);
+            let y = y(row.lost());
             marks +=
                 &path(row.durability.name(), median, y, &format!("H{:.1}m0-4v8", x(row.p99_ms)));
             marks += &point(row.durability, median, y);

@@ -1,6 +1,7 @@
 //! The three experiments on one cluster: single puts, a power loss, and an isolated leader.
 //!
-//! Invariant: a loss is counted, even as 0, only after a fault that hit and a complete reading of the stream.
+//! Invariant: a loss is counted, even as 0, only after a fault that hit and a complete reading of
+//! the stream.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ use crate::plan::script::Script;
 use crate::run::Run;
 
 const SHARDS: u32 = 9;
-/// Each shard gets one put in this time. It exceeds a round trip, so no put waits for the commit of an earlier one.
+/// Each shard gets one put in this time. It exceeds a round trip, so no put waits for the commit of
+/// an earlier one.
 const PERIOD: Duration = Duration::from_millis(135);
 /// The puts to each shard that are not timed, and those that are.
 const WARM_UP: usize = 4;
@@ -48,7 +50,8 @@ pub(super) async fn row(
         ensure!(cluster.durability == durability, "the level is still {}", cluster.durability);
         Ok(cluster)
     });
-    let (cluster, stream) = (Box::pin(cluster).await?, "durability".parse()?);
+    let cluster = Box::pin(cluster).await?;
+    let stream = "durability".parse()?;
     client.create_stream(&stream, Some(SHARDS)).await?;
     cluster.wait_active(&stream).await?;
     cluster.wait_whole(None).await?;
@@ -58,7 +61,8 @@ pub(super) async fn row(
     times.sort_unstable();
     let percentile =
         |it: usize| times[(times.len() * it).div_ceil(100) - 1].as_micros() as f64 / 1e3;
-    let (median_ms, p99_ms) = (percentile(50), percentile(99));
+    let median_ms = percentile(50);
+    let p99_ms = percentile(99);
     screen::say(format!("  {} puts: median {median_ms:.2} ms, p99 {p99_ms:.2} ms", times.len()));
 
     let power_loss = Box::pin(loss(&cluster, &stream, "power loss", POWER_LOSS)).await?;
@@ -96,7 +100,8 @@ async fn loss(
     name: &str,
     script: &str,
 ) -> anyhow::Result<Loss> {
-    let (plan, stream) = (Plan::Script(Script::parse(script)?), stream.as_str());
+    let plan = Plan::Script(Script::parse(script)?);
+    let stream = stream.as_str();
     let run = Run::new(cluster, plan, 0, Duration::ZERO, &|_| {});
     let mut clients = Vec::<(String, Box<dyn PutClient>)>::new();
     for number in 0..PRODUCERS {

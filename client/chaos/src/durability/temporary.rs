@@ -35,8 +35,11 @@ impl Temporary {
         let dir = parent.join(format!("tristream-durability-{:08x}", rand::random::<u32>()));
         let created = DirBuilder::new().mode(0o700).create(&dir);
         created.with_context(|| format!("cannot create {} (see --dir)", dir.display()))?;
-        let (dir, port) = (Directory(dir), free_ports()?);
-        let (peer, tls, log) = (port + 3, port + 6, File::create(dir.0.join(LOG))?);
+        let dir = Directory(dir);
+        let port = free_ports()?;
+        let peer = port + 3;
+        let tls = port + 6;
+        let log = File::create(dir.0.join(LOG))?;
         let flags = format!(
             "up --enable-faults --no-worker --durability {level} --zone-delay-ms {delay_ms} \
              --port {port} --peer-port {peer} --tls-port {tls} --endpoint-port 0 --data-dir data"

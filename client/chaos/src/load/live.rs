@@ -19,7 +19,8 @@ use crate::port::{Port, Response, operation};
 
 /// Between two calls for a shard.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The longest further pause after a throttle. It is random, so that readers share the quota of a shard.
+/// The longest further pause after a throttle. It is random, so that readers share the quota of a
+/// shard.
 const THROTTLE_PAUSE: Duration = Duration::from_secs(1);
 /// A reader of more shards calls less often, so that it does not saturate the nodes.
 const SHARDS_PER_PAUSE: usize = 32;
@@ -120,23 +121,27 @@ impl Poller {
         kept: &mut Option<Connection>,
         iterator: &str,
     ) -> Option<Response> {
-        let (head, request) = (operation("GetRecords"), json!({"ShardIterator": iterator}));
+        let head = operation("GetRecords");
+        let request = json!({"ShardIterator": iterator});
         match self.ports.len() {
             1 => port.kinesis_over(kept, head, &request).await.ok(),
             _ => port.kinesis(head, &request).await.ok(),
         }
     }
 
-    /// Reads a shard to its end, and returns its children. An iterator is valid at every node, so the reader moves on to
-    /// the next node whenever it gets no records.
+    /// Reads a shard to its end, and returns its children. An iterator is valid at every node, so
+    /// the reader moves on to the next node whenever it gets no records.
     async fn follow(&self, shard: String, mut turn: usize) -> anyhow::Result<Children> {
-        let (mut iterator, mut upto, mut kept) = (None, None, None);
+        let mut iterator = None;
+        let mut upto = None;
+        let mut kept = None;
         loop {
             let port = &self.ports[turn % self.ports.len()];
             if iterator.is_none() {
                 iterator = iterator_after(port, &self.stream, &shard, upto.as_ref()).await.ok();
             }
-            let (mut records, asked) = (Vec::new(), with(&self.history, |it| it.events().len()));
+            let mut records = Vec::new();
+            let asked = with(&self.history, |it| it.events().len());
             let response = match &iterator {
                 Some(iterator) => self.get_records(port, &mut kept, iterator).await,
                 None => None,

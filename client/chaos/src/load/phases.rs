@@ -26,8 +26,8 @@ pub async fn warm_up(producers: &mut Producers) -> anyhow::Result<()> {
     producers.wait_acks(ACKS_BEFORE * producers.count(), 2 * RECOVERY_LIMIT).await
 }
 
-/// Waits until puts succeed again, unless the recovery has failed, and stops the clients. Returns whether the cluster has
-/// recovered, and how the producers and the readers ended.
+/// Waits until puts succeed again, unless the recovery has failed, and stops the clients. Returns
+/// whether the cluster has recovered, and how the producers and the readers ended.
 pub async fn calm(
     recovered: anyhow::Result<()>,
     producers: &mut Producers,

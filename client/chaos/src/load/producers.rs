@@ -1,7 +1,8 @@
-//! Producers that put records without pause, each through a client of its own, and note every call in one history.
+//! Producers that put records without pause, each through a client of its own, and note every call
+//! in one history.
 //!
-//! Invariant: a producer has keys of its own and one call under way at a time; a call is in the history before it is
-//! sent. Must not judge.
+//! Invariant: a producer has keys of its own and one call under way at a time; a call is in the
+//! history before it is sent. Must not judge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +37,8 @@ pub struct Pace {
     pub batch_max: usize,
     /// Between two calls.
     pub pause: Duration,
-    /// Whether half of the records that failed are put once more, by a new call: they may then be stored twice.
+    /// Whether half of the records that failed are put once more, by a new call: they may then be
+    /// stored twice.
     pub again: bool,
 }
 
@@ -59,7 +61,8 @@ pub(crate) struct Experience {
     pub(crate) name: String,
     /// The node on which it stays, if it does.
     pub(crate) node: Option<String>,
-    /// From the beginning of a put until its keys were written, or from an acknowledgment until the record was pushed.
+    /// From the beginning of a put until its keys were written, or from an acknowledgment until the
+    /// record was pushed.
     pub(crate) waits: Vec<Span>,
     /// The calls that failed after all their attempts, with their errors.
     pub(crate) failures: Vec<(Span, String)>,
@@ -141,7 +144,8 @@ impl Producers {
         self.complaints.lock().clone()
     }
 
-    /// The producers with fewer than `count` successful calls since this time of the history, each with its last error.
+    /// The producers with fewer than `count` successful calls since this time of the history, each
+    /// with its last error.
     pub(crate) fn unserved(
         &self,
         since_ms: u64,
@@ -159,7 +163,8 @@ impl Producers {
         unserved
     }
 
-    /// The waits and the failed calls of each producer. A wait lasts through failed calls until one succeeds.
+    /// The waits and the failed calls of each producer. A wait lasts through failed calls until one
+    /// succeeds.
     pub(crate) fn experiences(&self) -> Vec<Experience> {
         let mut all = Vec::new();
         for (name, calls) in self.calls.lock().iter() {
@@ -185,7 +190,8 @@ impl Producers {
             if let Some(ended) = self.tasks.try_join_next() {
                 ended??;
             }
-            let (acks, complaints) = (self.acks(), self.complaints());
+            let acks = self.acks();
+            let complaints = self.complaints();
             anyhow::ensure!(
                 spent < limit,
                 "after {limit:?}, {acks} of {enough} records are acknowledged; {} calls failed: {}",
@@ -220,7 +226,8 @@ struct Producer {
     acks: Arc<AtomicUsize>,
     complaints: Arc<Mutex<Vec<Complaint>>>,
     calls: Calls,
-    /// The keys that the last call could not write. As an application would, the next call writes these again.
+    /// The keys that the last call could not write. As an application would, the next call writes
+    /// these again.
     failed_keys: Vec<String>,
     made: usize,
 }
@@ -260,7 +267,8 @@ impl Producer {
         let unwritten = puts.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_err());
         self.failed_keys = unwritten.map(|(put, _)| put.key.clone()).collect();
         if let Some(failure) = failed {
-            let (producer, ended) = (self.name.clone(), Instant::now());
+            let producer = self.name.clone();
+            let ended = Instant::now();
             self.complaints.lock().push(Complaint { producer, begun, ended, failure });
         }
         let nothing = outcomes.iter().all(Result::is_err);

@@ -1,6 +1,8 @@
-//! Puts over the Kinesis API. Like an SDK, it retries a call under the same invocation id, at the next of its ports.
+//! Puts over the Kinesis API. Like an SDK, it retries a call under the same invocation id, at the
+//! next of its ports.
 //!
-//! Like an application, it believes the last response of a call, whatever happened to the earlier attempts.
+//! Like an application, it believes the last response of a call, whatever happened to the earlier
+//! attempts.
 
 use std::time::Duration;
 
@@ -50,7 +52,8 @@ impl Raw {
         Raw { style: Style::Balanced, ..self }
     }
 
-    /// Also repeats a call of which only some records failed. The shards recognize those that they have stored.
+    /// Also repeats a call of which only some records failed. The shards recognize those that they
+    /// have stored.
     pub fn repeating_parts(self) -> Raw {
         Raw { repeats_parts: true, ..self }
     }
@@ -183,7 +186,8 @@ mod tests {
 
     #[test]
     fn invocations_look_like_uuids_and_differ() {
-        let (one, other) = (invocation(), invocation());
+        let one = invocation();
+        let other = invocation();
         assert_ne!(one, other);
         let lengths: Vec<usize> = one.split('-').map(str::len).collect();
         assert_eq!(lengths, [8, 4, 4, 4, 12]);

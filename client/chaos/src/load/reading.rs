@@ -1,7 +1,8 @@
 //! Reads a stream over the Kinesis API, through all generations of its shards.
 //!
-//! Invariant: the history has every record in the order in which its reader got it. Does not judge records, but fails
-//! if a response names other children than ListShards does, or if a closed shard has no end.
+//! Invariant: the history has every record in the order in which its reader got it. Does not judge
+//! records, but fails if a response names other children than ListShards does, or if a closed shard
+//! has no end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +21,8 @@ use super::position;
 use crate::cluster::unstalled;
 use crate::port::{Port, Response, operation};
 
-/// How many empty responses in a row a node may give while it says that there is more, or that it may be stale.
+/// How many empty responses in a row a node may give while it says that there is more, or that it
+/// may be stale.
 const EMPTY_PAGES_MAX: u32 = 500;
 /// Each of them takes an isolated node half a second, so their time is limited too.
 const EMPTY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -72,16 +74,18 @@ fn list<'a>(object: &'a Value, name: &str) -> &'a [Value] {
 
 /// Calls an operation, and retries as an SDK does.
 pub(crate) async fn call(port: &Port, name: &str, body: Value) -> anyhow::Result<Response> {
-    let (mut failures, mut throttles) = (0, 0);
+    let mut failures = 0;
+    let mut throttles = 0;
     loop {
         let (is_throttled, is_final, error) = match port.kinesis(operation(name), &body).await {
             Ok(response) if response.status == 200 => return Ok(response),
             Ok(it) => (it.is_throttled(), it.status < 500, it.error()),
             Err(error) => (false, false, error),
         };
-        match is_throttled {
-            true => throttles += 1,
-            false => failures += if is_final { FAILURES_MAX } else { 1 },
+        if is_throttled {
+            throttles += 1
+        } else {
+            failures += if is_final { FAILURES_MAX } else { 1 }
         }
         if failures >= FAILURES_MAX || throttles >= THROTTLES_MAX {
             return Err(error.context(format!("{name} failed")));
@@ -113,7 +117,8 @@ pub(crate) async fn iterator_after(
 
 /// All shards that the node lists, parents before children.
 pub(crate) async fn shards(port: &Port, stream: &str) -> anyhow::Result<Vec<ShardSeen>> {
-    let (mut request, mut seen) = (json!({"StreamName": stream}), Vec::new());
+    let mut request = json!({"StreamName": stream});
+    let mut seen = Vec::new();
     loop {
         let page = call(port, "ListShards", request).await?.body;
         for shard in list(&page, "Shards") {
@@ -140,8 +145,8 @@ pub fn shard_seen(shard: &Value) -> anyhow::Result<ShardSeen> {
     })
 }
 
-/// Follows the roots and their descendants. As in the KCL, a shard begins once all of its parents have ended. `follow` also
-/// gets a number that spreads the shards over the nodes.
+/// Follows the roots and their descendants. As in the KCL, a shard begins once all of its parents
+/// have ended. `follow` also gets a number that spreads the shards over the nodes.
 pub(crate) async fn follow_all<F: Future<Output = anyhow::Result<Children>>>(
     roots: Vec<String>,
     follow: impl Fn(String, usize) -> F,
@@ -162,7 +167,8 @@ pub(crate) async fn follow_all<F: Future<Output = anyhow::Result<Children>>>(
     Ok(())
 }
 
-/// Reads the whole stream from one node after the last put. The history gets the records once all are read.
+/// Reads the whole stream from one node after the last put. The history gets the records once all
+/// are read.
 pub async fn read_all(
     port: &Port,
     stream: &str,
@@ -190,7 +196,9 @@ async fn read_shard(
     children: BTreeSet<&String>,
 ) -> anyhow::Result<Vec<Stored>> {
     let mut iterator = iterator_after(port, stream, &shard.shard, None).await?;
-    let (mut records, mut empty, mut spent) = (Vec::new(), 0, Duration::ZERO);
+    let mut records = Vec::new();
+    let mut empty = 0;
+    let mut spent = Duration::ZERO;
     loop {
         let asked = Instant::now();
         let response = call(port, "GetRecords", json!({"ShardIterator": iterator})).await?;
@@ -206,7 +214,8 @@ async fn read_shard(
         iterator = next;
         if empty > 0 {
             let behind = &response.body["MillisBehindLatest"];
-            // This reading decides what is lost, so a false lag must not end it. The live readers judge the lag.
+            // This reading decides what is lost, so a false lag must not end it. The live readers
+            // judge the lag.
             if shard.open && behind == 0 && !response.is_stale {
                 return Ok(records);
             }

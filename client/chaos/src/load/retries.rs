@@ -1,4 +1,5 @@
-//! The standard retry mode of the AWS SDKs: whether a call is attempted again, and after what pause.
+//! The standard retry mode of the AWS SDKs: whether a call is attempted again, and after what
+//! pause.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ impl Retries {
         if attempt >= ATTEMPTS || self.spent + cost > TOKENS {
             return None;
         }
-        (self.spent, self.last_cost) = (self.spent + cost, cost);
+        self.spent = self.spent + cost;
+        self.last_cost = cost;
         let drawn = (first * (1 << (attempt - 1))).mul_f64(rand::random());
         let asked = response.and_then(|it| it.retry_after).unwrap_or_default();
         Some(asked.clamp(drawn, drawn + PROLONGED_MAX))

@@ -1,4 +1,5 @@
-//! A registered consumer that follows a stream with SubscribeToShard at one address, as the KCL does.
+//! A registered consumer that follows a stream with SubscribeToShard at one address, as the KCL
+//! does.
 //!
 //! Invariant: each subscription begins at the continuation of the last event.
 
@@ -21,7 +22,8 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// An idle subscription gets an event every 5 s.
 const SILENCE: Duration = Duration::from_secs(7);
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// The two lengths and their checksum before the headers of a message, and the checksum after its payload.
+/// The two lengths and their checksum before the headers of a message, and the checksum after its
+/// payload.
 const PRELUDE_BYTES: usize = 12;
 const CHECKSUM_BYTES: usize = 4;
 
@@ -60,7 +62,8 @@ impl Subscriber<'_> {
     }
 
     async fn follow(&self, shard: String, history: &Shared) -> anyhow::Result<Children> {
-        let (mut from, mut upto) = (json!({"Type": "TRIM_HORIZON"}), None);
+        let mut from = json!({"Type": "TRIM_HORIZON"});
+        let mut upto = None;
         loop {
             if let Some(children) = self.subscribe(&shard, &mut from, &mut upto, history).await? {
                 return Ok(children);
@@ -80,8 +83,10 @@ impl Subscriber<'_> {
         let input =
             json!({"ConsumerARN": self.consumer, "ShardId": shard, "StartingPosition": from});
         let Ok(mut connection) = self.port.connect().await else { return Ok(None) };
-        let (head, scope) = (operation("SubscribeToShard"), Service::Kinesis.scope());
-        let (asked, mut heard) = (with(history, |it| it.events().len()), Instant::now());
+        let head = operation("SubscribeToShard");
+        let scope = Service::Kinesis.scope();
+        let asked = with(history, |it| it.events().len());
+        let mut heard = Instant::now();
         let begun = self.port.begin(&mut connection, head, scope, input.to_string());
         let Ok(Ok(response)) = timeout(SILENCE, begun).await else { return Ok(None) };
         if !response.status().is_success() {
@@ -90,16 +95,19 @@ impl Subscriber<'_> {
                 matches!(refusal.exception(), "ResourceInUseException" | "LimitExceededException");
             return if passes || refusal.status >= 500 { Ok(None) } else { Err(refusal.error()) };
         }
-        let (mut body, mut buffer) = (response.into_body(), BytesMut::new());
+        let mut body = response.into_body();
+        let mut buffer = BytesMut::new();
         while let Ok(Some(Ok(frame))) = timeout(SILENCE, body.frame()).await {
-            // If this process was suspended, the events that have waited for it are too old to be judged.
+            // If this process was suspended, the events that have waited for it are too old to be
+            // judged.
             if std::mem::replace(&mut heard, Instant::now()).elapsed() > SILENCE {
                 break;
             }
             buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
             while let Some(payload) = next_payload(&mut buffer)? {
                 let event: Value = serde_json::from_slice(&payload).unwrap_or_default();
-                // The first message has no records, and neither has an exception, which is the last one.
+                // The first message has no records, and neither has an exception, which is the last
+                // one.
                 if event["Records"].is_null() {
                     continue;
                 }
@@ -108,7 +116,8 @@ impl Subscriber<'_> {
                 with(history, |it| {
                     records.into_iter().for_each(|read| it.push(Event::Read(NAME, read)));
                     if event["MillisBehindLatest"] == 0 {
-                        let (shard, upto) = (shard.to_owned(), upto.clone());
+                        let shard = shard.to_owned();
+                        let upto = upto.clone();
                         // A paused node can hold an event back for as long as this reader waits.
                         it.note_pushed_tip(Tip { reader: NAME, shard, asked, upto }, SILENCE);
                     }
@@ -125,10 +134,12 @@ impl Subscriber<'_> {
     }
 }
 
-/// Takes the first message of an event stream from the buffer, once it is complete, and returns its payload.
+/// Takes the first message of an event stream from the buffer, once it is complete, and returns its
+/// payload.
 fn next_payload(buffer: &mut BytesMut) -> anyhow::Result<Option<BytesMut>> {
     let Some(mut prelude) = buffer.get(..PRELUDE_BYTES) else { return Ok(None) };
-    let (length, headers) = (prelude.get_u32() as usize, prelude.get_u32() as usize);
+    let length = prelude.get_u32() as usize;
+    let headers = prelude.get_u32() as usize;
     ensure!(length <= MESSAGE_BYTES_MAX, "an event has {length} bytes");
     let payload = length.checked_sub(headers.saturating_add(PRELUDE_BYTES + CHECKSUM_BYTES));
     let payload = payload.context("an event is shorter than its headers")?;
@@ -157,7 +168,8 @@ mod tests {
                     .for_each(|it| stream.put_u32(*it as u32));
                 stream.extend([&vec![9; headers], payload, &vec![0; 4]].into_iter().flatten());
             }
-            let (mut buffer, mut read) = (BytesMut::new(), Vec::new());
+            let mut buffer = BytesMut::new();
+            let mut read = Vec::new();
             for chunk in stream.chunks(rng.random_range(1..60)) {
                 buffer.extend_from_slice(chunk);
                 read.extend(std::iter::from_fn(|| next_payload(&mut buffer).unwrap()));

@@ -1,4 +1,5 @@
-//! The files that a run leaves: its recording with the verdict, and the HTML report of that recording.
+//! The files that a run leaves: its recording with the verdict, and the HTML report of that
+//! recording.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +17,8 @@ use crate::verdict::{Report, verdict};
 const STORIES_MAX: usize = 3;
 
 impl Report {
-    /// Writes the recording and the HTML report. `is_read` says whether every zone was read to its end.
+    /// Writes the recording and the HTML report. `is_read` says whether every zone was read to its
+    /// end.
     pub(crate) fn save(&mut self, run: &Run<'_>, load: &Load, is_read: bool) {
         with(&run.history, |history| {
             let unmet = self.expectations.iter().filter(|it| !it.met);
@@ -63,7 +65,8 @@ impl Report {
         let recording = Recording::read(&files)?;
         let judged = recording.judge(&Settings { all_puts: true, ..Settings::default() })?;
         if !is_read {
-            // Records that could not be read are not known to be lost. A recording knows how far its readers came.
+            // Records that could not be read are not known to be lost. A recording knows how far
+            // its readers came.
             self.promises.splice(..0, judged.promises.iter().map(Into::into));
             for (case, finding) in judged.promises.iter().zip(&judged.findings) {
                 if case.ruling == Ruling::Broken {

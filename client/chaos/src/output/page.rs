@@ -1,7 +1,8 @@
 //! Writes the HTML page of a recording.
 //!
-//! Invariants: a page never replaces a recording; one whose name the user did not choose replaces only another page,
-//! and the command does not fail for want of it. Must not know what a page shows.
+//! Invariants: a page never replaces a recording; one whose name the user did not choose replaces
+//! only another page, and the command does not fail for want of it. Must not know what a page
+//! shows.
 
 use std::path::{Path, PathBuf};
 

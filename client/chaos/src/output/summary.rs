@@ -36,8 +36,8 @@ impl Report {
         let mut rows = Vec::new();
         for (it, window) in self.events.iter().zip(windows(&self.events)) {
             let times = [Some(it.at_ms), it.failover_ms, it.gap_ms.or(it.pause_ms), it.wait_ms];
-            let ([at, leaders, pause, wait], hit) =
-                (times.map(time), if it.hit { "yes" } else { "NO" });
+            let [at, leaders, pause, wait] = times.map(time);
+            let hit = if it.hit { "yes" } else { "NO" };
             let failed = it.failed_calls.map_or("-".to_owned(), |calls| calls.to_string());
             let mut foreign = self.foreign_faults.iter();
             let is_shared = foreign.any(|other| overlap(&other.span(), &window) > 0);
@@ -49,9 +49,10 @@ impl Report {
             let [at, leaders, pause, wait] = times.map(time);
             let failed = it.failed_calls.map_or("-".to_owned(), |calls| calls.to_string());
             let until = if it.ended { seconds(it.until_ms) } else { "the end".to_owned() };
-            let what = match self.load_only {
-                true => format!("{}, until {until}", it.what),
-                false => format!("FOREIGN, until {until}: {}", it.what),
+            let what = if self.load_only {
+                format!("{}, until {until}", it.what)
+            } else {
+                format!("FOREIGN, until {until}: {}", it.what)
             };
             let at = format!("{}{at}", if it.precision_ms.is_some() { '~' } else { '<' });
             let hit = if it.silent.is_some() { "yes" } else { "-" };
@@ -123,7 +124,8 @@ impl Report {
     }
 
     fn conclusion(&self) -> String {
-        let (lost, durability) = (self.losses.lost, self.losses.durability);
+        let lost = self.losses.lost;
+        let durability = self.losses.durability;
         let tested = self.promises.iter().filter(|it| it.checked > 0);
         let tested =
             tested.filter(|it| PROMISES.iter().any(|(name, _)| *name == it.promise)).count();
@@ -133,9 +135,10 @@ impl Report {
             None if self.promises.is_empty() => "No records were checked (see --watch).".to_owned(),
             None => format!("{tested}."),
         };
-        let (hit, all) = (self.events.iter().filter(|it| it.hit).count(), self.events.len());
-        let cause = match self.is_clean() {
-            true if self.load_only => {
+        let hit = self.events.iter().filter(|it| it.hit).count();
+        let all = self.events.len();
+        let cause = if self.is_clean() {
+            if self.load_only {
                 let outages = match self.outages().count() {
                     0 => "no outage was".to_owned(),
                     1 => "1 outage was".to_owned(),
@@ -143,30 +146,35 @@ impl Report {
                 };
                 return format!("PASSED: {outages} observed, and {tested} and held.");
             }
-            false if let Some(why) = self.why_undecided() => {
-                return format!("INCONCLUSIVE: {why}.");
+            if all == 0 {
+                return "No fault was injected.".into();
             }
-            true if all == 0 => return "No fault was injected.".into(),
-            true if self.interrupted => {
+
+            if self.interrupted {
                 format!("INTERRUPTED: {hit} of {all} faults had hit, and nothing was found wrong")
-            }
-            true if self.promises.is_empty() => {
+            } else if self.promises.is_empty() {
                 "DONE: every fault hit, and the cluster recovered".into()
+            } else {
+                return format!("PASSED: every fault hit, and {tested} and held.");
             }
-            true => return format!("PASSED: every fault hit, and {tested} and held."),
-            false if self.losses.lost > 0 && !durability.is_full() && !self.has_failed() => {
-                let others =
-                    if self.has_only_lost() { "" } else { ", and further promises were broken" };
-                format!("FAILED: {durability} lost {lost} of the acknowledged records{others}")
-            }
-            false if self.deaths.iter().any(|it| !it.allowed) && !self.has_evidence() => {
-                "FAILED: a node was lost without a fault".into()
-            }
-            false if self.has_unexplained_violation() => "FAILED: a promise was broken".into(),
-            false if self.has_failed() => "FAILED: the test could not be completed".into(),
-            false if self.has_unmet_expectation() => "FAILED: an expectation was not met".into(),
-            false => "FAILED: the run could not show a promise".into(),
+        } else if let Some(why) = self.why_undecided() {
+            return format!("INCONCLUSIVE: {why}.");
+        } else if self.losses.lost > 0 && !durability.is_full() && !self.has_failed() {
+            let others =
+                if self.has_only_lost() { "" } else { ", and further promises were broken" };
+            format!("FAILED: {durability} lost {lost} of the acknowledged records{others}")
+        } else if self.deaths.iter().any(|it| !it.allowed) && !self.has_evidence() {
+            "FAILED: a node was lost without a fault".into()
+        } else if self.has_unexplained_violation() {
+            "FAILED: a promise was broken".into()
+        } else if self.has_failed() {
+            "FAILED: the test could not be completed".into()
+        } else if self.has_unmet_expectation() {
+            "FAILED: an expectation was not met".into()
+        } else {
+            "FAILED: the run could not show a promise".into()
         };
+
         format!("{cause}. {checked}")
     }
 }
@@ -239,25 +247,23 @@ mod tests {
             Injected { hit: false, interrupted: true, ..Injected::new(Kind::Loss, "", 0..0) };
         let report =
             Report { interrupted: true, ..Report::new(1, Default::default(), vec![event]) };
-        assert!(
-            report.is_clean() && report.to_string().contains("INTERRUPTED: 0 of 1 faults had hit")
-        );
+        assert!(report.is_clean());
+        assert!(report.to_string().contains("INTERRUPTED: 0 of 1 faults had hit"));
     }
 
     #[test]
     fn a_run_is_clean_only_if_all_holds_and_every_fault_hit() {
         let clean = report([true; 2], Ruling::Held);
-        assert!(
-            clean.is_clean()
-                && clean.to_string().ends_with("1 of 17 promises were tested and held.")
-        );
+        assert!(clean.is_clean());
+        assert!(clean.to_string().ends_with("1 of 17 promises were tested and held."));
         for (wrong, words) in [
             (report([true, false], Ruling::Held), "had no effect"),
             (report([true; 2], Ruling::Broken), "BROKEN: one or more of 7 checked"),
             (report([true; 2], Ruling::NotApplicable), "NOT SHOWN: 0 checked"),
             (Report { not_healed: Some("no acks".to_owned()), ..clean }, "BROKEN: no acks"),
         ] {
-            assert!(!wrong.is_clean() && wrong.to_string().contains(words), "{wrong}");
+            assert!(!wrong.is_clean(), "{wrong}");
+            assert!(wrong.to_string().contains(words), "{wrong}");
         }
     }
 }

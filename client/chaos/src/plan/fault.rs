@@ -1,4 +1,5 @@
-//! A fault as a schedule or a script describes it: the nodes that it means, its request, and its description. Pure.
+//! A fault as a schedule or a script describes it: the nodes that it means, its request, and its
+//! description. Pure.
 
 use std::time::Duration;
 
@@ -86,7 +87,8 @@ pub(crate) enum Target {
 
 impl Target {
     fn find<'a>(&self, nodes: &'a [Node], leader: &str) -> anyhow::Result<&'a [Node]> {
-        let (zones, one) = (zones(nodes), std::slice::from_ref);
+        let zones = zones(nodes);
+        let one = std::slice::from_ref;
         let named = |name: &str| nodes.iter().find(|node| node.name == name).map(one);
         let (found, wanted) = match self {
             Target::Number(number) => {
@@ -200,7 +202,8 @@ impl Fault {
 
     pub(crate) fn describe(&self, parts: &[Part<'_>]) -> String {
         let who = names(parts.iter().map(|part| part.node));
-        let (peers, (least, most)) = (parts[0].peers.join(" and "), self.delay_ms);
+        let peers = parts[0].peers.join(" and ");
+        let (least, most) = self.delay_ms;
         match self.kind {
             Kind::Kill | Kind::KillTwo => format!("{who} killed"),
             Kind::PowerLoss => format!("power loss at {who}"),

@@ -1,6 +1,7 @@
 //! The power loss that ends a default run. Pure.
 //!
-//! Invariant: it is planned only for a cluster that promises to lose nothing by it, because it hits every stream.
+//! Invariant: it is planned only for a cluster that promises to lose nothing by it, because it hits
+//! every stream.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ pub(crate) fn fault(seed: u64) -> Fault {
 
 /// Why this cluster gets none.
 pub(crate) fn obstacle(status: &Status) -> Option<String> {
-    let (version, full) = (status.cluster_version, Durability::default().to_string());
+    let version = status.cluster_version;
+    let full = Durability::default().to_string();
     if version < VERSION {
         return Some(format!(
             "a power loss needs cluster version {VERSION}, and this is {version}: upgrade every node"
@@ -51,7 +53,8 @@ mod tests {
                 durability: levels[level].into(),
                 ..Default::default()
             });
-            let (nodes, durability) = (nodes.into(), levels[0].into());
+            let nodes = nodes.into();
+            let durability = levels[0].into();
             let status = Status { nodes, cluster_version, durability, ..Default::default() };
             assert_eq!(obstacle(&status).is_none(), case == 0 && cluster_version > 8, "{status:?}");
         }

@@ -32,8 +32,8 @@ pub(crate) const SCENARIOS: [Scenario; 15] = [
         name: "isolated-leader",
         shows: "Leaders are cut off. At leader-memory, acknowledged records are lost.",
         expect: r#"{"new_leader_within": 5000}"#,
-        // A full cut loses nothing if the leader's last entries have already left. After a one-way cut these are committed,
-        // and it acknowledges further ones.
+        // A full cut loses nothing if the leader's last entries have already left. After a one-way
+        // cut these are committed, and it acknowledges further ones.
         script: r#"[
             {"at": 1000, "fault": "one_way", "from": "leader", "lasts": 5000},
             {"at": 6000, "fault": "wait", "until": "whole"},

@@ -1,6 +1,8 @@
-//! The order, the times and the targets of a run's faults, drawn from a seed or taken from a script.
+//! The order, the times and the targets of a run's faults, drawn from a seed or taken from a
+//! script.
 //!
-//! Pure. Invariants: each round of a seed has every kind once, and no data is destroyed unless the plan says so.
+//! Pure. Invariants: each round of a seed has every kind once, and no data is destroyed unless the
+//! plan says so.
 
 use std::time::Duration;
 
@@ -14,7 +16,8 @@ use crate::plan::script::Script;
 
 const OF_MESSAGES: [Kind; 5] = [Kind::OneWay, Kind::Isolate, Kind::Bridge, Kind::Delay, Kind::Loss];
 const OF_PROCESSES: [Kind; 4] = [Kind::Kill, Kind::Pause, Kind::KillTwo, Kind::Terminate];
-/// In the first round these hit a leader for long enough to depose it, so that even a short run has failovers.
+/// In the first round these hit a leader for long enough to depose it, so that even a short run has
+/// failovers.
 const AIMED: [Kind; 4] = [Kind::Isolate, Kind::OneWay, Kind::Kill, Kind::Pause];
 
 /// One of these outlasts the time in which clients must be served again, by this margin.
@@ -43,7 +46,8 @@ impl Plan {
         is_random.then(|| vec![Fault::archive_outage(Duration::from_secs(3))])
     }
 
-    /// The step of the first round that shows whether clients are served within `limit` while a fault lasts.
+    /// The step of the first round that shows whether clients are served within `limit` while a
+    /// fault lasts.
     pub(crate) fn lasting(&self, seed: u64, nodes: &[Node], limit: Duration) -> Option<Step> {
         let rng = &mut SmallRng::seed_from_u64(seed ^ 0x1a57);
         let kind = LASTING[rng.random_range(0..LASTING.len())];
@@ -63,11 +67,15 @@ impl Plan {
             Plan::LoadOnly => return Vec::new(),
             Plan::Random => {}
         }
-        // A run begins with both cuts of a leader, before other faults slow the puts. They show what a lower durability loses.
+        // A run begins with both cuts of a leader, before other faults slow the puts. They show
+        // what a lower durability loses.
         kinds[if is_first { 2 } else { 0 }..].shuffle(rng);
-        let step = |kind| match is_first && AIMED.contains(&kind) {
-            true => aimed(rng, kind),
-            false => step(rng, nodes, kind),
+        let step = |kind| {
+            if is_first && AIMED.contains(&kind) {
+                aimed(rng, kind)
+            } else {
+                step(rng, nodes, kind)
+            }
         };
         kinds.into_iter().map(step).collect()
     }
@@ -131,7 +139,8 @@ mod tests {
     fn a_round_has_every_kind_that_destroys_nothing() {
         for round in (0..100).map(round) {
             let kinds: BTreeSet<Kind> = round.iter().flatten().map(|fault| fault.kind).collect();
-            assert!(kinds.len() == 9 && kinds.is_disjoint(&[Kind::Wipe, Kind::FlipBit].into()));
+            assert_eq!(kinds.len(), 9);
+            assert!(kinds.is_disjoint(&[Kind::Wipe, Kind::FlipBit].into()));
             for step in round {
                 assert!(step.iter().all(|fault| fault.parts(&nodes(), "az-a").is_ok()));
                 assert!(step[1..].iter().all(|second| second.targets != step[0].targets));

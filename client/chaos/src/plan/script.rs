@@ -1,6 +1,7 @@
 //! Reads the simulation's script format for a real cluster (docs/guides/chaos.md).
 //!
-//! Pure. Invariant: an event that real nodes cannot carry out is refused before the run, and never skipped.
+//! Pure. Invariant: an event that real nodes cannot carry out is refused before the run, and never
+//! skipped.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -43,7 +44,8 @@ impl Script {
                     settings.retain(|name, value| !IGNORED.contains(&&**name) && !value.is_null());
                     let mut fields = Fields(settings);
                     let seed = fields.has("seed").then(|| fields.number("seed", 0..=u64::MAX));
-                    let (events, expect) = (fields.take("events")?, fields.expect(false)?);
+                    let events = fields.take("events")?;
+                    let expect = fields.expect(false)?;
                     fields.finish()?;
                     (events, seed.transpose()?, expect)
                 }
@@ -54,7 +56,9 @@ impl Script {
         let read = |(number, it)| event(it).with_context(|| format!("event {number}"));
         let mut events = (1..).zip(events).map(read).collect::<anyhow::Result<Vec<_>>>()?;
         events.sort_by_key(|(at, _)| *at);
-        let (mut steps, mut step, mut begun) = (Vec::new(), Step::new(), Duration::ZERO);
+        let mut steps = Vec::new();
+        let mut step = Step::new();
+        let mut begun = Duration::ZERO;
         for (at, fault) in events {
             match fault {
                 Some(fault) => step.push(Fault { at: at - begun, ..fault }),
@@ -273,7 +277,8 @@ mod tests {
     use crate::plan::scenarios::SCENARIOS;
 
     fn described(text: &str) -> anyhow::Result<Vec<String>> {
-        let (script, nodes) = (Script::parse(text)?, nodes());
+        let script = Script::parse(text)?;
+        let nodes = nodes();
         script.check(&nodes, true)?;
         let line = |fault: &Fault| {
             format!("{:?} {}", fault.at, fault.describe(&fault.parts(&nodes, "az-c").unwrap()))
@@ -322,10 +327,12 @@ mod tests {
     #[test]
     fn a_mutated_scenario_is_refused_or_stays_within_the_limits() {
         let values = json!([null, -1, 0, 4, 1.5, u64::MAX, "", "wait", "stop", [], [0, 1, 2], {}]);
-        let (mut rng, mut accepted) = (SmallRng::seed_from_u64(1), 0);
+        let mut rng = SmallRng::seed_from_u64(1);
+        let mut accepted = 0;
         for scenario in SCENARIOS.iter().cycle().take(2_000) {
             let script = Script::parse(&scenario.text()).unwrap();
-            assert!(script.has_expectations() && script.length().as_secs() < 60);
+            assert!(script.has_expectations());
+            assert!(script.length().as_secs() < 60);
             described(scenario.script).unwrap();
             let mut events: Vec<Map<_, _>> = serde_json::from_str(scenario.script).unwrap();
             let mut expect: Map<_, _> = serde_json::from_str(scenario.expect).unwrap();

@@ -1,6 +1,8 @@
-//! `chaos --faults-only --history`: records the faults for the report of the user's own application.
+//! `chaos --faults-only --history`: records the faults for the report of the user's own
+//! application.
 //!
-//! Invariants: it only appends whole lines, so the application may share the file. An error never ends the faults early.
+//! Invariants: it only appends whole lines, so the application may share the file. An error never
+//! ends the faults early.
 
 use std::fs::File;
 use std::io::Write;
@@ -30,7 +32,8 @@ struct Log<'a> {
     written: usize,
 }
 
-/// Runs `faults`, and records them if there is a path. With a stream, it also records its shards and their leaders.
+/// Runs `faults`, and records them if there is a path. With a stream, it also records its shards
+/// and their leaders.
 pub(crate) async fn during(
     run: &Run<'_>,
     path: Option<&Path>,

@@ -1,4 +1,5 @@
-//! The clients of `tristream chaos` as applications: where each one connects, and whether and when it was served.
+//! The clients of `tristream chaos` as applications: where each one connects, and whether and when
+//! it was served.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,8 @@ use crate::port::Port;
 use crate::run::Run;
 use crate::span::{OPEN, Span};
 
-/// Each producer must succeed with so many calls after the last fault, and each reader must get their records.
+/// Each producer must succeed with so many calls after the last fault, and each reader must get
+/// their records.
 const CALLS_AFTER: usize = 5;
 /// Precedes the name of a node in that of a producer that stays on it.
 pub(crate) const AT: &str = "at-";
@@ -26,8 +28,8 @@ pub(crate) fn uses_endpoint(words: &str) -> bool {
 }
 
 impl Cluster {
-    /// Two native producers, three that use the endpoint, and one on a node of each zone. Without an endpoint, those three go
-    /// from node to node, so that retries still reach other nodes.
+    /// Two native producers, three that use the endpoint, and one on a node of each zone. Without
+    /// an endpoint, those three go from node to node, so that retries still reach other nodes.
     pub(crate) fn producers(&self) -> anyhow::Result<Vec<(String, Box<dyn PutClient>)>> {
         let mut clients = Vec::<(String, Box<dyn PutClient>)>::new();
         for number in 0..2 {
@@ -72,10 +74,11 @@ impl Run<'_> {
         within(self.served_again_within(), async || {
             let is_due = |wait: &Span| wait.end == OPEN && calm.contains(&wait.start);
             let lags = |reader: &&str| {
-                with(&self.history, |all| match self.cluster.durability.is_full() {
-                    true => deliveries(all, reader).iter().any(is_due),
-                    // After a loss, a reader may be ahead of its shard.
-                    false => {
+                with(&self.history, |all| {
+                    if self.cluster.durability.is_full() {
+                        deliveries(all, reader).iter().any(is_due)
+                    } else {
+                        // After a loss, a reader may be ahead of its shard.
                         !all.events().any(|it| matches!(it, Event::Read(by, _) if by == reader))
                     }
                 })
@@ -93,7 +96,8 @@ impl Run<'_> {
 
     /// What the producers and the consumers have gone through until now.
     pub(crate) fn experiences(&self, producers: &Producers) -> Vec<Experience> {
-        let (mut all, now) = (producers.experiences(), self.now_ms());
+        let mut all = producers.experiences();
+        let now = self.now_ms();
         all.iter_mut().for_each(|it| it.node = self.node_of(&it.name));
         all.extend(self.consumers().map(|name| {
             let waits = with(&self.history, |history| deliveries(history, name)).into_iter();
@@ -114,7 +118,8 @@ impl Run<'_> {
         }
     }
 
-    /// The readers whose waits count: the subscriber unless it was skipped, and the poller if there is an endpoint.
+    /// The readers whose waits count: the subscriber unless it was skipped, and the poller if there
+    /// is an endpoint.
     fn consumers(&self) -> impl Iterator<Item = &'static str> + use<> {
         let subscriber =
             Some(subscriber::NAME).filter(|name| !self.skipped.borrow().contains_key(name));

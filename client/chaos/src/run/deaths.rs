@@ -1,7 +1,8 @@
 //! Finds the nodes that died without an injected fault.
 //!
-//! A node reports a lineage: a random number that only an injected fault passes on to its next process. A new lineage
-//! therefore proves a death, however short, and a node that this command merely cannot reach for a while has none.
+//! A node reports a lineage: a random number that only an injected fault passes on to its next
+//! process. A new lineage therefore proves a death, however short, and a node that this command
+//! merely cannot reach for a while has none.
 
 use std::time::Duration;
 

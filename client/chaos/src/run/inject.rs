@@ -1,7 +1,8 @@
 //! Injects one fault through the fault API, observes whether it hits, and waits for its end.
 //!
-//! Invariants: every fault expires at its node, even if this process dies. Only faults of this run are healed. A hit is
-//! observed: the port closed, the node was silent or was replaced, or it counted something that met the fault.
+//! Invariants: every fault expires at its node, even if this process dies. Only faults of this run
+//! are healed. A hit is observed: the port closed, the node was silent or was replaced, or it
+//! counted something that met the fault.
 
 use std::time::Duration;
 
@@ -22,9 +23,11 @@ use crate::run::leaders::{Leaders, led_by};
 use crate::run::observations::{Own, Trouble, troubled_zones};
 use crate::span::OPEN;
 
-/// A fault that has not hit yet stays for up to this much longer. Its node then ends it, if nobody else has.
+/// A fault that has not hit yet stays for up to this much longer. Its node then ends it, if nobody
+/// else has.
 const GRACE: Duration = Duration::from_secs(15);
-/// A process halts this long after the request, so that all nodes of a fault have responded by then.
+/// A process halts this long after the request, so that all nodes of a fault have responded by
+/// then.
 const HALT_AFTER: Duration = Duration::from_millis(300);
 /// A fault that ends by more than this before its time gets a warning.
 const EARLY: Duration = Duration::from_secs(1);
@@ -84,10 +87,12 @@ impl Run<'_> {
             return refusal;
         }
         sleep_until(begins).await;
-        let (at_ms, what) = (self.now_ms(), what.to_owned());
+        let at_ms = self.now_ms();
+        let what = what.to_owned();
         let id = self.notes.borrow().len().to_string();
         let zones: Vec<String> = parts.iter().map(|part| part.node.name.clone()).collect();
-        let (effect, hurt) = (kind.effect(), zones.clone());
+        let effect = kind.effect();
+        let hurt = zones.clone();
         let begins = Note::FaultBegins { id: id.clone(), kind: effect, zones, what: what.clone() };
         self.note(format!("begins: {what}"), begins);
         self.say(&what);
@@ -108,7 +113,8 @@ impl Run<'_> {
             hit =
                 after.is_some_and(|after| after.iter().zip(before).all(|(now, then)| *now > then));
         }
-        let (interrupted, expect) = (self.stop.is_cancelled(), fault.expect.clone());
+        let interrupted = self.stop.is_cancelled();
+        let expect = fault.expect.clone();
         let is_everywhere = accepted.len() == self.cluster.nodes.len();
         let event = Injected::new(kind, &what, at_ms..self.now_ms());
         self.events.borrow_mut().push(Injected {
@@ -138,12 +144,14 @@ impl Run<'_> {
         join_all(counts).await.into_iter().collect()
     }
 
-    /// Tells the monitor of a part, and requests it. Returns what [`Self::request`] does, with the part's place there.
+    /// Tells the monitor of a part, and requests it. Returns what [`Self::request`] does, with the
+    /// part's place there.
     async fn begin(&self, fault: &Fault, part: &Part<'_>) -> anyhow::Result<Option<(u64, usize)>> {
         let zones = troubled_zones(part.node, &fault.order(part, None));
-        let (node, trouble) =
-            (part.node.name.clone(), Trouble { span: self.now_ms()..OPEN, zones });
-        let (place, is_wipe) = (self.monitor.borrow().own.len(), fault.kind == Kind::Wipe);
+        let node = part.node.name.clone();
+        let trouble = Trouble { span: self.now_ms()..OPEN, zones };
+        let place = self.monitor.borrow().own.len();
+        let is_wipe = fault.kind == Kind::Wipe;
         self.monitor.borrow_mut().own.push(Own { node, id: None, trouble, is_wipe });
         let id = self.request(fault, part).await;
         let own = &mut self.monitor.borrow_mut().own[place];
@@ -175,7 +183,8 @@ impl Run<'_> {
         Ok(hit)
     }
 
-    /// Returns the id of the fault, or for a wipe that of the node; `None` if the run was stopped first.
+    /// Returns the id of the fault, or for a wipe that of the node; `None` if the run was stopped
+    /// first.
     async fn request(&self, fault: &Fault, part: &Part<'_>) -> anyhow::Result<Option<u64>> {
         let mut order = fault.order(part, self.stream.as_ref().map(ToString::to_string));
         let expires = if halts(fault.kind) { part.lasts } else { part.lasts + GRACE };
@@ -189,7 +198,8 @@ impl Run<'_> {
         };
         let mut spent = Duration::ZERO;
         while !self.stop.is_cancelled() {
-            let (begun, is_patient) = (Instant::now(), spent < RECOVERY_LIMIT);
+            let begun = Instant::now();
+            let is_patient = spent < RECOVERY_LIMIT;
             let Response { status, body, .. } =
                 match self.cluster.inject(part.node, order.to_string()).await {
                     // The node may just have been killed by somebody else.
@@ -198,7 +208,8 @@ impl Run<'_> {
                 };
             match status {
                 200..300 => return wiped.or(body["id"].as_u64()).context("it has no ID").map(Some),
-                // The node is starting, or it destroys nothing until the other zones have caught up.
+                // The node is starting, or it destroys nothing until the other zones have caught
+                // up.
                 409 | 503 if is_patient => sleep(5 * POLL_PAUSE).await,
                 _ => bail!("{} refused it ({status}): {}", part.node.name, body["error"]),
             }
@@ -209,7 +220,9 @@ impl Run<'_> {
 
     /// Waits for the end of the fault at one node, and returns whether it hit.
     async fn observe(&self, kind: Kind, part: &Part<'_>, id: u64) -> anyhow::Result<bool> {
-        let (node, end, mut hit) = (part.node, Instant::now() + part.lasts, false);
+        let node = part.node;
+        let end = Instant::now() + part.lasts;
+        let mut hit = false;
         let symptom = match kind.effect() {
             FaultKind::Down => Health::Gone,
             FaultKind::Paused => Health::Silent,
@@ -232,7 +245,8 @@ impl Run<'_> {
                     let _ = timeout_at(end, gone).await;
                 };
                 self.stop.run_until_cancelled(lasting).await;
-                // A node that does not respond has lost the fault with its process, or lets it expire.
+                // A node that does not respond has lost the fault with its process, or lets it
+                // expire.
                 let _ = self.cluster.heal(node, id).await;
                 return Ok(hit);
             }
@@ -249,12 +263,13 @@ impl Run<'_> {
             }
         };
         if self.stop.run_until_cancelled(timeout_at(end, returned)).await.is_none() {
-            let (name, left) =
-                (&node.name, end.saturating_duration_since(Instant::now()).as_secs());
+            let name = &node.name;
+            let left = end.saturating_duration_since(Instant::now()).as_secs();
             self.say(&format!("  unless {name} accepts the fault token, it returns in {left} s"));
             // A killed node accepts this only once its next process runs.
             while Instant::now() < end && !self.cluster.end_halt(node).await {
-                // Its confirmation is a datagram, which may come too late, and a running node sends no other.
+                // Its confirmation is a datagram, which may come too late, and a running node sends
+                // no other.
                 if node.port.health("/healthz", EARLY).await == Health::Serving {
                     break;
                 }
@@ -289,8 +304,8 @@ impl Run<'_> {
 
     async fn split(&self, fault: &Fault, led: &[String], what: &str) -> anyhow::Result<()> {
         let (stream, shard) = self.stream.as_ref().zip(led.first()).context("there is no shard")?;
-        let (client, shard) =
-            (&self.cluster.client, ShardId::parse_lenient(shard).context("it has no ID")?);
+        let client = &self.cluster.client;
+        let shard = ShardId::parse_lenient(shard).context("it has no ID")?;
         let at_ms = self.now_ms();
         self.say(what);
         eventually(async || {
@@ -312,7 +327,8 @@ impl Run<'_> {
 
     fn note(&self, what: String, note: Note) {
         with(&self.history, |history| {
-            let (after, at) = (history.events().len(), history.age());
+            let after = history.events().len();
+            let at = history.age();
             self.notes.borrow_mut().push(FaultNote { after, at, what });
             history.note(note);
         });

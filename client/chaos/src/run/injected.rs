@@ -27,7 +27,8 @@ pub struct Injected {
     pub hit: bool,
     /// How long it took until other nodes led all shards of its nodes, if they did.
     pub failover_ms: Option<u64>,
-    /// The longest time for which puts waited and their shard acknowledged nothing; `None` in a run without load.
+    /// The longest time for which puts waited and their shard acknowledged nothing; `None` in a run
+    /// without load.
     pub pause_ms: Option<u64>,
     /// The longest wait of any client, and the calls that failed, except at unhealthy nodes.
     pub(crate) wait_ms: Option<u64>,

@@ -1,4 +1,5 @@
-//! Follows who leads which shard, to aim faults, to narrate failovers, and for the lanes of the report.
+//! Follows who leads which shard, to aim faults, to narrate failovers, and for the lanes of the
+//! report.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,7 +25,8 @@ pub(crate) fn led_by(leaders: &Leaders, node: &str) -> Vec<String> {
     led.map(|(shard, _)| shard.clone()).collect()
 }
 
-/// Follows the shards of one stream, and notes their changes and samples of their logs in the history.
+/// Follows the shards of one stream, and notes their changes and samples of their logs in the
+/// history.
 pub(crate) async fn of_stream(
     cluster: &Cluster,
     stream: &StreamName,
@@ -49,9 +51,11 @@ pub(crate) async fn of_stream(
         for note in notes {
             match &note {
                 Note::Map { opened } => {
-                    // A whole generation may pass between two looks, so the parents do not tell what has closed.
+                    // A whole generation may pass between two looks, so the parents do not tell
+                    // what has closed.
                     for shard in opened {
-                        let (first, last) = (shard.range[0].parse()?, shard.range[1].parse()?);
+                        let first = shard.range[0].parse()?;
+                        let last = shard.range[1].parse()?;
                         open.retain(|_, range| range.1 < first || last < range.0);
                         open.insert(shard.shard.clone(), (first, last));
                     }

@@ -1,7 +1,8 @@
-//! `--load-only`: gives the user time for faults, and deals with the nodes that are still out afterward.
+//! `--load-only`: gives the user time for faults, and deals with the nodes that are still out
+//! afterward.
 //!
-//! Invariant: the cluster is not blamed for what such a node prevents, and a run that could not check its records does not
-//! pass.
+//! Invariant: the cluster is not blamed for what such a node prevents, and a run that could not
+//! check its records does not pass.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ const RETURN_WAIT: Duration = Duration::from_secs(10);
 impl Run<'_> {
     /// Takes the place of the faults. A signal is a regular end.
     pub(super) async fn await_users_faults(&self) -> Outcome {
-        let (begun, length) = (self.now_ms(), self.length.as_secs());
+        let begun = self.now_ms();
+        let length = self.length.as_secs();
         self.say(&format!("cause your faults now: the load runs for {length} s, or until Ctrl-C"));
         self.stop.run_until_cancelled(sleep(self.length)).await;
         let storm_ms = (self.now_ms() - begun).into();

@@ -1,6 +1,8 @@
-//! Observes the circumstances of a run: stalls of this process, the health of each node, and the faults of other people.
+//! Observes the circumstances of a run: stalls of this process, the health of each node, and the
+//! faults of other people.
 //!
-//! Invariant: a fault of this run is in [`Monitor::own`] before it is requested. Must not change the cluster.
+//! Invariant: a fault of this run is in [`Monitor::own`] before it is requested. Must not change
+//! the cluster.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -77,7 +79,8 @@ impl Run<'_> {
         let mut leaders = self.leaders.subscribe();
         leaders.mark_changed();
         while leaders.changed().await.is_ok() {
-            let (now, log) = (leaders.borrow(), &mut self.monitor.borrow_mut().leaders);
+            let now = leaders.borrow();
+            let log = &mut self.monitor.borrow_mut().leaders;
             now.keys().for_each(|shard| _ = log.entry(shard.clone()).or_default());
             for (shard, changes) in log {
                 let leader = now.get(shard).cloned().flatten();
@@ -90,7 +93,8 @@ impl Run<'_> {
 
     async fn monitor_node(&self, node: &Node) {
         // The node's faults by ID, each with its place among the foreign ones.
-        let (mut known, mut last) = (BTreeMap::<u64, Option<usize>>::new(), None::<Probe>);
+        let mut known = BTreeMap::<u64, Option<usize>>::new();
+        let mut last = None::<Probe>;
         let (pause, patience) = if self.is_load_only() { CLOSELY } else { (PAUSE, PATIENCE) };
         loop {
             let asked_ms = self.now_ms();
@@ -100,7 +104,8 @@ impl Run<'_> {
                 // A stall that is too short to be noted can still make one connection time out.
                 health = check().await;
             }
-            let (passes, answered_ms) = (health == Health::Serving, self.now_ms());
+            let passes = health == Health::Serving;
+            let answered_ms = self.now_ms();
             self.monitor.borrow_mut().note_health(node, passes, asked_ms, answered_ms);
             // After this pause, a stall that explains a timeout has been noted.
             sleep(pause).await;
@@ -118,7 +123,8 @@ impl Run<'_> {
                     kept.map(|id| (*id, Value::Null)).collect()
                 }
             };
-            // A tool that cuts only the links between the nodes shows in nothing but their health checks.
+            // A tool that cuts only the links between the nodes shows in nothing but their health
+            // checks.
             let is_unexplained = last.is_none_or(|it| it.health == Health::Serving)
                 && !was_stalled
                 && faults.values().all(|it| troubled_zones(node, it).is_empty());
@@ -161,13 +167,16 @@ impl Run<'_> {
             Some(words) if fault["fault"] == "partition" => (FaultKind::Cut, words),
             Some(words) => (FaultKind::Other, words),
         };
-        let (what, at_ms) = (screen::harmless(&format!("{}: {words}", node.name)), probe.asked_ms);
-        self.say(&match self.is_load_only() {
-            true => format!("{what} (observed from {})", seconds(at_ms)),
-            false => format!("warning: this run did not cause this fault: {what}"),
+        let what = screen::harmless(&format!("{}: {words}", node.name));
+        let at_ms = probe.asked_ms;
+        self.say(&if self.is_load_only() {
+            format!("{what} (observed from {})", seconds(at_ms))
+        } else {
+            format!("warning: this run did not cause this fault: {what}")
         });
         let foreign = &mut self.monitor.borrow_mut().foreign;
-        let (id, zones) = (self.note_id(foreign.len()), vec![node.name.clone()]);
+        let id = self.note_id(foreign.len());
+        let zones = vec![node.name.clone()];
         let note = Note::FaultBegins { id, kind, zones, what: what.clone() };
         with(&self.history, |it| it.note_at(Duration::from_millis(at_ms), note));
         foreign.push(Foreign {

@@ -48,8 +48,8 @@ pub(crate) struct Foreign {
     pub(crate) node: String,
     /// Whether it was over before the run.
     pub(crate) ended: bool,
-    /// How long before `at_ms` it may have begun. `None` if it was there at the first probe, or if the node first had to
-    /// notice it.
+    /// How long before `at_ms` it may have begun. `None` if it was there at the first probe, or if
+    /// the node first had to notice it.
     pub(crate) precision_ms: Option<u64>,
     // These mean what they do for an injected fault.
     pub(crate) failover_ms: Option<u64>,
@@ -65,7 +65,8 @@ pub(crate) struct Foreign {
 }
 
 impl Monitor {
-    /// How long it took until other nodes led all shards of the fault's node, if they did before its end.
+    /// How long it took until other nodes led all shards of the fault's node, if they did before
+    /// its end.
     pub(super) fn failover_ms(&self, fault: &Foreign) -> Option<u64> {
         let mut latest = None;
         for changes in self.leaders.values() {
@@ -81,7 +82,8 @@ impl Monitor {
     }
 }
 
-/// For each fault, the time from its earliest beginning until the first of any kind that begins after its end.
+/// For each fault, the time from its earliest beginning until the first of any kind that begins
+/// after its end.
 pub(crate) fn foreign_windows(faults: &[Foreign], events: &[Injected]) -> Vec<Span> {
     let all = faults.iter().map(|it| (it.onset_ms(), it.span()));
     let all = all.chain(events.iter().map(|it| (it.onset_ms(), it.at_ms..it.until_ms)));
@@ -105,7 +107,8 @@ impl Foreign {
     }
 }
 
-/// The [`Trouble::zones`] of a request to the fault API, or of a fault that a node lists. Empty if it is no trouble.
+/// The [`Trouble::zones`] of a request to the fault API, or of a fault that a node lists. Empty if
+/// it is no trouble.
 pub(crate) fn troubled_zones(node: &Node, fault: &Value) -> Vec<String> {
     let delay_ms: u64 = ["delay_ms", "random_ms"].iter().filter_map(|it| fault[it].as_u64()).sum();
     match fault["fault"].as_str().unwrap_or_default() {
@@ -146,7 +149,8 @@ impl Death {
     }
 
     pub(super) fn words(&self) -> String {
-        let (node, after) = (&self.node, seconds(self.after_ms));
+        let node = &self.node;
+        let after = seconds(self.after_ms);
         match self.back_ms.map(seconds) {
             Some(back) => {
                 format!("{node} died without a fault after {after}, and was back at {back}")
@@ -171,7 +175,8 @@ mod tests {
         let leaders = shards.map(|(shard, changes)| (shard.to_owned(), changes)).into();
         let monitor = Monitor { leaders, ..Monitor::default() };
         for (node, until_ms, took) in [("a", OPEN, Some(20)), ("a", 125, None), ("c", OPEN, None)] {
-            let (node, precision_ms) = (node.into(), Some(10));
+            let node = node.into();
+            let precision_ms = Some(10);
             let fault = Foreign { node, at_ms: 110, until_ms, precision_ms, ..Foreign::default() };
             assert_eq!(monitor.failover_ms(&fault), took);
         }
@@ -182,13 +187,14 @@ mod tests {
         let mut rng = SmallRng::seed_from_u64(1);
         for _ in 0..2_000 {
             let faults = [(); 4].map(|()| {
-                let (at_ms, precision_ms) =
-                    (rng.random_range(0..60), rng.random::<bool>().then_some(3));
+                let at_ms = rng.random_range(0..60);
+                let precision_ms = rng.random::<bool>().then_some(3);
                 let until_ms = at_ms + rng.random_range(1..20);
                 Foreign { at_ms, until_ms, precision_ms, ..Foreign::default() }
             });
             for (fault, window) in faults.iter().zip(foreign_windows(&faults, &[])) {
-                assert!(window.start <= fault.at_ms && fault.until_ms <= window.end);
+                assert!(window.start <= fault.at_ms);
+                assert!(fault.until_ms <= window.end);
                 let is_apart =
                     |it: &&Foreign| it.until_ms < fault.at_ms || fault.until_ms < it.at_ms;
                 assert!(faults.iter().filter(is_apart).all(|it| overlap(&it.span(), &window) == 0));

@@ -1,6 +1,8 @@
-//! The phases of a run: it starts the clients, injects faults, waits for the recovery, and reads everything back.
+//! The phases of a run: it starts the clients, injects faults, waits for the recovery, and reads
+//! everything back.
 //!
-//! Invariants: every wait has a limit. From the first fault on, an error is noted in the outcome and the run goes on.
+//! Invariants: every wait has a limit. From the first fault on, an error is noted in the outcome
+//! and the run goes on.
 
 use anyhow::{Context, ensure};
 use futures::future::{join_all, try_join_all};
@@ -47,7 +49,8 @@ impl Run<'_> {
         clients: Vec<(String, Box<dyn PutClient>)>,
     ) -> anyhow::Result<Outcome> {
         let Run { cluster, history, seed, .. } = self;
-        let (name, count) = (load.stream.to_string(), clients.len());
+        let name = load.stream.to_string();
+        let count = clients.len();
         self.look_at_all().await;
         self.wait_active(&name).await?;
         // Without the permission to read, the run could judge nothing.
@@ -120,7 +123,8 @@ impl Run<'_> {
         recovered.and(read)
     }
 
-    /// Injects the faults, and stops the clients once all are served again. The last result says whether they were.
+    /// Injects the faults, and stops the clients once all are served again. The last result says
+    /// whether they were.
     async fn faults_and_calm(
         &self,
         load: &Load,
@@ -149,7 +153,8 @@ impl Run<'_> {
     }
 
     fn add_foreign_faults(&self, outcome: &mut Outcome) {
-        let (monitor, now) = (self.monitor.borrow(), self.now_ms());
+        let monitor = self.monitor.borrow();
+        let now = self.now_ms();
         let ended = |it: &Foreign| Foreign {
             until_ms: it.until_ms.min(now),
             ended: it.until_ms <= now,
@@ -194,7 +199,8 @@ impl Run<'_> {
     }
 
     async fn rounds(&self, until: Instant) -> anyhow::Result<()> {
-        let (mut rng, mut is_first) = (SmallRng::seed_from_u64(self.seed), true);
+        let mut rng = SmallRng::seed_from_u64(self.seed);
+        let mut is_first = true;
         loop {
             let outage = self.plan.archive_outage().filter(|_| self.cluster.has_archive);
             let round = self.plan.round(&mut rng, &self.cluster.nodes, is_first);
@@ -270,7 +276,8 @@ impl Run<'_> {
         nodes.retain(|node| !self.is_absent(&node.name));
         self.say(&format!("reading everything back from each of {} nodes", nodes.len()));
         if !self.cluster.durability.is_full() {
-            // The last records were acknowledged before their commit, and are not lost if they are still on their way.
+            // The last records were acknowledged before their commit, and are not lost if they are
+            // still on their way.
             self.cluster.wait_committed(stream, self.absent_zone().as_deref()).await?;
         }
         let readers = nodes.iter().map(|node| (&*node.name.clone().leak(), node.port.clone()));

@@ -11,7 +11,8 @@ use tristream_checker::history::{Event, History};
 
 use crate::run::{Load, Run};
 
-/// Shards at most. A stream that begins with more loses one with each change: to grow, it would split them all.
+/// Shards at most. A stream that begins with more loses one with each change: to grow, it would
+/// split them all.
 const SHARDS_MAX: u32 = 4;
 
 /// Requests one change after the other until it is dropped.
@@ -21,9 +22,10 @@ pub(crate) async fn run(run: &Run<'_>, load: &Load) -> Infallible {
     let mut target = u32::from(load.shards);
     loop {
         tokio::time::sleep(rng.random_range(pause..4 * pause)).await;
-        target = match target > SHARDS_MAX {
-            true => target - 1,
-            false => (target + rng.random_range(0..SHARDS_MAX - 1)) % SHARDS_MAX + 1,
+        target = if target > SHARDS_MAX {
+            target - 1
+        } else {
+            (target + rng.random_range(0..SHARDS_MAX - 1)) % SHARDS_MAX + 1
         };
         if run.cluster.client.update_shard_count(&load.stream, target).await.is_ok() {
             run.say(&format!("changing the number of shards to {target}"));

@@ -1,6 +1,7 @@
 //! What the readers of a watched stream have seen. Pure.
 //!
-//! Invariant: it keeps a digest of a record only until all zones have read it, and that of its content for a limited time.
+//! Invariant: it keeps a digest of a record only until all zones have read it, and that of its
+//! content for a limited time.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::fmt;
@@ -91,8 +92,8 @@ impl Tally {
         let Stored { position, key, data } = record;
         let content = self.hasher.hash_one(data);
         let digest = self.hasher.hash_one((position, key, content));
-        let (shard, findings) =
-            (self.shards.entry(position.shard.clone()).or_default(), &mut self.findings);
+        let shard = self.shards.entry(position.shard.clone()).or_default();
+        let findings = &mut self.findings;
         let read_by_all = shard.read_by_all();
         let earlier = shard.digests.get(shard.read[zone] - read_by_all).copied();
         shard.read[zone] += 1;
@@ -131,7 +132,8 @@ impl Tally {
         }
     }
 
-    /// A reader was told that nothing follows, and the shard had this [`length`](Self::length) before it asked.
+    /// A reader was told that nothing follows, and the shard had this [`length`](Self::length)
+    /// before it asked.
     pub(super) fn note_tip(&mut self, (zone, node): (usize, &str), shard: &str, length: usize) {
         if self.shards.get(shard).is_some_and(|it| it.read[zone] < length) {
             let what =
@@ -147,8 +149,8 @@ impl Tally {
 
     /// The longest time within `window` in which no shard got a record; `None` if none ever did.
     pub(super) fn longest_gap(&self, window: Span) -> Option<u64> {
-        let (mut from, ends) =
-            (window.start, self.arrivals.range(window.clone()).chain([&window.end]));
+        let mut from = window.start;
+        let ends = self.arrivals.range(window.clone()).chain([&window.end]);
         self.arrivals.first().and(ends.map(|to| to - std::mem::replace(&mut from, *to)).max())
     }
 
@@ -172,13 +174,15 @@ impl Tally {
 impl Findings {
     pub(crate) fn conclusion(&self) -> String {
         let Findings { stream, compared, equal_records, .. } = self;
-        match self.disagreements.is_empty() {
-            false => format!("The zones returned different records of {stream}."),
-            true if *compared == 0 => format!("No record of {stream} could be checked."),
-            true => format!(
-                "{compared} records of {stream} had one order, and {equal_records} repeated a content."
-            ),
+        if !self.disagreements.is_empty() {
+            return format!("The zones returned different records of {stream}.");
         }
+        if *compared == 0 {
+            return format!("No record of {stream} could be checked.");
+        }
+        format!(
+            "{compared} records of {stream} had one order, and {equal_records} repeated a content."
+        )
     }
 }
 
@@ -243,7 +247,8 @@ mod tests {
             let records =
                 Vec::from_iter((0..9).map(|number| record(number, rng.random_range(0..20))));
             let mut zones = [0; 3].map(|_| VecDeque::from(records.clone()));
-            let (odd, at) = (&mut zones[rng.random_range(0..3)], rng.random_range(1..9));
+            let odd = &mut zones[rng.random_range(0..3)];
+            let at = rng.random_range(1..9);
             match round % 4 {
                 0 => {}
                 1 => odd.swap(at - 1, at),
@@ -278,7 +283,8 @@ mod tests {
             [900..3_500, 2_000..9_000].map(|it| tally.longest_gap(it)),
             [Some(1_800), Some(6_000)]
         );
-        assert!(tally.has_arrival_after(2_500) && !tally.has_arrival_after(3_500));
+        assert!(tally.has_arrival_after(2_500));
+        assert!(!tally.has_arrival_after(3_500));
         let words = tally.findings("s", 1_000).to_string();
         assert!(words.contains("1.8 s after 0.2 s"), "{words}");
     }

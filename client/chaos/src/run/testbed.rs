@@ -1,7 +1,7 @@
 //! Runs the subscriber and the shared workloads against a real cluster.
 //!
-//! Invariants: the table and the consumer group are named after the run's stream. A client that lacks a permission is
-//! skipped, and no table is created that the key could not delete.
+//! Invariants: the table and the consumer group are named after the run's stream. A client that
+//! lacks a permission is skipped, and no table is created that the key could not delete.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -54,7 +54,8 @@ impl<'a> Real<'a> {
         let table = async {
             leases::delete(self).await?;
             self.has_table.set(true);
-            // The tables would take the calls of an earlier run with this seed for first attempts of the same calls.
+            // The tables would take the calls of an earlier run with this seed for first attempts
+            // of the same calls.
             leases::run(rand::random(), self).await
         };
         tokio::join!(
@@ -91,7 +92,8 @@ impl<'a> Real<'a> {
     pub(crate) async fn wait_settled(&self) -> anyhow::Result<()> {
         self.phase.set(Phase::Audit);
         eventually(async || {
-            let (owed, skipped) = (self.owed.borrow(), self.run.skipped.borrow());
+            let owed = self.owed.borrow();
+            let skipped = self.run.skipped.borrow();
             let is_due = |client: &str| match client {
                 // At a lower durability, the group may wait for a record that is lost.
                 members::GROUP => {
@@ -151,7 +153,8 @@ impl Testbed for Real<'_> {
 
     async fn send(&self, zone: usize, attempt: Attempt<'_>) -> Result<Response, Silence> {
         let Attempt { service, operation, body, invocation, patience } = attempt;
-        let (port, mut head) = (&self.node(zone).port, service.operation(operation));
+        let port = &self.node(zone).port;
+        let mut head = service.operation(operation);
         if let Some(invocation) = invocation {
             head = head.header("amz-sdk-invocation-id", invocation);
         }

@@ -1,6 +1,7 @@
 //! `--watch`: follows a stream of the user's from every zone while the faults come.
 //!
-//! Invariant: it only calls ListShards, GetShardIterator and GetRecords, and reads the lag of groups.
+//! Invariant: it only calls ListShards, GetShardIterator and GetRecords, and reads the lag of
+//! groups.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -22,7 +23,8 @@ use crate::run::observations::foreign_windows;
 use crate::run::outcome::Outcome;
 use crate::run::tally::Tally;
 
-/// Between two calls of a reader for one shard. The calls count toward the shard's rate limit, if there is one.
+/// Between two calls of a reader for one shard. The calls count toward the shard's rate limit, if
+/// there is one.
 const PAUSE: Duration = Duration::from_secs(2);
 const BEHIND_PAUSE: Duration = Duration::from_millis(200);
 /// The application gets this long after the recovery to write and to catch up.
@@ -44,10 +46,12 @@ pub(crate) struct Watch {
 impl Watch {
     /// Fails unless the stream can be read.
     pub(crate) async fn begin(cluster: &Cluster, stream: &StreamName) -> anyhow::Result<Watch> {
-        let (port, stream) = (&cluster.nodes[0].port, stream.to_string());
+        let port = &cluster.nodes[0].port;
+        let stream = stream.to_string();
         let since_ms = when::now().0 - HEAD_START_MS;
         let open = shards(port, &stream).await?.into_iter().filter(|shard| shard.open);
-        let (roots, (is_ending, tally)) = (open.map(|it| it.shard).collect(), Default::default());
+        let roots = open.map(|it| it.shard).collect();
+        let (is_ending, tally) = Default::default();
         let watch = Watch { stream, roots, since_ms, is_ending, tally };
         let first = watch.roots.first().context("it has no open shard")?;
         let iterator = watch.iterator(port, first, None).await?;
@@ -127,12 +131,15 @@ impl Watch {
                 json!({"ShardIteratorType": "AT_TIMESTAMP", "Timestamp": self.since_ms / 1_000})
             }
         };
-        (request["StreamName"], request["ShardId"]) = (json!(self.stream), json!(shard));
+        request["StreamName"] = json!(self.stream);
+        request["ShardId"] = json!(shard);
         Ok(call(port, "GetShardIterator", request).await?.body["ShardIterator"].take())
     }
 
     async fn follow(&self, zone: usize, node: &Node, shard: String) -> anyhow::Result<Children> {
-        let (mut iterator, mut last, mut pause) = (None, None, Duration::ZERO);
+        let mut iterator = None;
+        let mut last = None;
+        let mut pause = Duration::ZERO;
         loop {
             sleep(std::mem::replace(&mut pause, PAUSE)).await;
             if iterator.is_none() {
@@ -140,7 +147,8 @@ impl Watch {
             }
             // After any failure the iterator is renewed, because it may expire during a fault.
             let Some(current) = iterator.take() else { continue };
-            let (is_last, known) = (self.is_ending.get(), self.tally.borrow().length(&shard));
+            let is_last = self.is_ending.get();
+            let known = self.tally.borrow().length(&shard);
             let response = node
                 .port
                 .kinesis(operation("GetRecords"), &json!({"ShardIterator": current}))

@@ -1,7 +1,8 @@
-//! How long clients waited, and which part of that the cluster answers for. Pure; times are milliseconds of the run.
+//! How long clients waited, and which part of that the cluster answers for. Pure; times are
+//! milliseconds of the run.
 //!
-//! Invariant: the cluster does not answer for time in which this process was stalled, in which the client's own node failed
-//! its health check, or in which no two zones were free of faults.
+//! Invariant: the cluster does not answer for time in which this process was stalled, in which the
+//! client's own node failed its health check, or in which no two zones were free of faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +38,8 @@ impl Conditions {
         clients.iter().filter_map(of_client).max().unwrap_or_default()
     }
 
-    /// The calls that failed within `window`, except at a node that failed its health check or during a stall.
+    /// The calls that failed within `window`, except at a node that failed its health check or
+    /// during a stall.
     pub(crate) fn failed_calls(&self, clients: &[Experience], window: &Span) -> u64 {
         let of_client = |client: &Experience| {
             let excuses = || self.unhealthy_for(client).iter().chain(&self.stalls);
@@ -49,9 +51,12 @@ impl Conditions {
         clients.iter().map(of_client).sum()
     }
 
-    /// Checks each client that waited longer than `limit`, or that one of the `faults` could have kept waiting for so long.
+    /// Checks each client that waited longer than `limit`, or that one of the `faults` could have
+    /// kept waiting for so long.
     pub(crate) fn check(&self, clients: &[Experience], faults: &[Span], limit: u64) -> Verdict {
-        let (outages, mut checked, mut told) = (self.outages(), 0, Vec::new());
+        let outages = self.outages();
+        let mut checked = 0;
+        let mut told = Vec::new();
         for client in clients {
             let excuses = [&outages, self.unhealthy_for(client)].concat();
             let longest = |spans: &[Span]| {
@@ -64,8 +69,8 @@ impl Conditions {
             told.extend(worst.map(|(ms, wait)| {
                 let failed = client.failures.iter().rfind(|(call, _)| overlap(call, &wait) > 0);
                 let why = failed.map(|(_, why)| format!("; its last error: {why}"));
-                let ([ms, from, limit], why) =
-                    ([ms, wait.start, limit].map(seconds), why.unwrap_or_default());
+                let [ms, from, limit] = [ms, wait.start, limit].map(seconds);
+                let why = why.unwrap_or_default();
                 format!(
                     "{} was not served for {ms} after {from}, and the limit is {limit}{why}",
                     client.name
@@ -98,7 +103,8 @@ impl Conditions {
             Vec::from_iter(excuses.iter().filter(|it| overlap(it, span) > 0).cloned());
         excuses.sort_by_key(|excuse| excuse.start);
         excuses.push(span.end..span.end);
-        let (mut from, mut longest) = (span.start, 0);
+        let mut from = span.start;
+        let mut longest = 0;
         for excuse in excuses {
             let part = from..excuse.start;
             longest = longest.max(overlap(&part, span).saturating_sub(self.stalled(&part)));
@@ -118,8 +124,9 @@ mod tests {
     use super::*;
 
     fn client(node: Option<&str>, wait: Span) -> [Experience; 1] {
-        let (name, node, failures) =
-            ("c".into(), node.map(Into::into), vec![(wait.clone(), "500".into())]);
+        let name = "c".into();
+        let node = node.map(Into::into);
+        let failures = vec![(wait.clone(), "500".into())];
         [Experience { name, node, waits: vec![wait], failures }]
     }
 
@@ -150,7 +157,8 @@ mod tests {
     /// Compares the verdict with a clock that is advanced, held or reset in each millisecond.
     #[test]
     fn generated_waits_count_only_while_the_cluster_answers_for_them() {
-        let (mut rng, mut broken) = (SmallRng::seed_from_u64(1), 0);
+        let mut rng = SmallRng::seed_from_u64(1);
+        let mut broken = 0;
         for _ in 0..2_000 {
             let spans: [Span; 6] = std::array::from_fn(|_| {
                 let start = rng.random_range(0..40);
@@ -161,7 +169,9 @@ mod tests {
                 let zones = ["a", "b", "c", "ab", "bc", "ac"].choose(&mut rng).unwrap();
                 Trouble { span, zones: zones.chars().map(String::from).collect() }
             });
-            let (node, mut clock, mut longest) = (rng.random::<bool>().then_some("a"), 0, 0);
+            let node = rng.random::<bool>().then_some("a");
+            let mut clock = 0;
+            let mut longest = 0;
             for ms in wait.clone() {
                 let has_two_zones = ["a", "b", "c"].map(String::from).iter().any(|lost| {
                     troubles.iter().all(|it| !it.span.contains(&ms) || it.zones.contains(lost))

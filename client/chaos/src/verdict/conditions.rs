@@ -22,8 +22,9 @@ impl Monitor {
         Conditions { stalls: self.stalls.clone(), unhealthy: self.unhealthy.clone(), troubles }
     }
 
-    /// When a fault that ended at `end` stops counting. If the next one begins before its node has passed a health check, the
-    /// two overlap for a moment. Waits then start anew, but a node that stays unhealthy excuses nothing more.
+    /// When a fault that ended at `end` stops counting. If the next one begins before its node has
+    /// passed a health check, the two overlap for a moment. Waits then start anew, but a node that
+    /// stays unhealthy excuses nothing more.
     fn end_of_recovery(&self, node: &str, end: u64) -> u64 {
         let next = self.own.iter().map(|it| it.trouble.span.start).find(|start| *start >= end);
         let unhealthy =

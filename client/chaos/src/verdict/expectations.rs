@@ -7,7 +7,8 @@ use crate::run::observations::{Death, Foreign};
 use crate::span::{OPEN, Span, overlap, seconds};
 use crate::verdict::{Expectation, Report};
 
-/// Adds expectations to `all`. A scenario's limits do not apply while somebody else adds faults to it.
+/// Adds expectations to `all`. A scenario's limits do not apply while somebody else adds faults to
+/// it.
 fn noting(all: &mut Vec<Expectation>, is_disturbed: bool) -> impl FnMut(bool, String, String) {
     move |met, expected, mut observed| {
         if is_disturbed && !met {
@@ -18,7 +19,8 @@ fn noting(all: &mut Vec<Expectation>, is_disturbed: bool) -> impl FnMut(bool, St
 }
 
 impl Report {
-    /// Whether somebody else is known to have injected a harmful fault, or to have killed a node, within `window`.
+    /// Whether somebody else is known to have injected a harmful fault, or to have killed a node,
+    /// within `window`.
     fn is_disturbed(&self, window: &Span) -> bool {
         let injected =
             self.foreign_faults.iter().filter(|it| it.silent.is_none() && !it.zones.is_empty());
@@ -99,7 +101,8 @@ mod tests {
 
     fn met(of_script: &Value, of_event: &Value, failover_ms: Option<u64>) -> Vec<bool> {
         let expect = Expect::parse(of_event.clone(), true).unwrap();
-        let (wait_ms, failed_calls) = (Some(700), Some(1));
+        let wait_ms = Some(700);
+        let failed_calls = Some(1);
         let event = Injected {
             expect,
             failover_ms,
@@ -108,7 +111,9 @@ mod tests {
             ..Injected::new(Kind::Kill, "", 0..1)
         };
         let mut report = Report::new(1, Default::default(), vec![event]);
-        (report.wait_ms, report.failed_calls, report.reshards) = (Some(900), Some(2), 3);
+        report.wait_ms = Some(900);
+        report.failed_calls = Some(2);
+        report.reshards = 3;
         let verdicts =
             [verdict("ranges_tile", 1, vec![]), verdict("order_per_key", 1, vec!["no".into()])];
         report.promises = verdicts.map(Into::into).into();

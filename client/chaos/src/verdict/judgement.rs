@@ -1,4 +1,5 @@
-//! Judges every promise that a run against real nodes can test, and says why the others were not tested.
+//! Judges every promise that a run against real nodes can test, and says why the others were not
+//! tested.
 //!
 //! Invariant: the terminal and the HTML report get the same verdicts.
 
@@ -43,8 +44,10 @@ fn of_history(history: &History) -> Vec<Verdict> {
 /// The records that were acknowledged around a power loss survive only if they were on disks.
 fn durability(history: &History, survival: &Verdict, power_losses: &[u64]) -> Verdict {
     let is_at_risk = |at: u64| power_losses.iter().any(|loss| loss.abs_diff(at) <= AT_RISK_MS);
-    // A call may return long after its first records were acknowledged, so the time of the call counts too.
-    let (mut sent, mut at_risk) = (BTreeSet::<&RecordId>::new(), Vec::new());
+    // A call may return long after its first records were acknowledged, so the time of the call
+    // counts too.
+    let mut sent = BTreeSet::<&RecordId>::new();
+    let mut at_risk = Vec::new();
     for (at, event) in history.timed() {
         match (event, is_at_risk(at.as_millis() as u64)) {
             (Event::Sent(id), true) => sent.extend([id]),
@@ -87,7 +90,8 @@ impl Report {
 
     /// The result of a run under load.
     pub(crate) fn judged(run: &Run<'_>, mut outcome: Outcome) -> Report {
-        let (clients, is_read) = (std::mem::take(&mut outcome.clients), outcome.is_read);
+        let clients = std::mem::take(&mut outcome.clients);
+        let is_read = outcome.is_read;
         let mut report = Report::of(run, outcome);
         report.judge(run, &clients, is_read);
         if let Plan::Script(script) = &run.plan
@@ -98,20 +102,23 @@ impl Report {
         report
     }
 
-    /// Adds what the history and the clients show. `is_read` says whether every zone was read to its end.
+    /// Adds what the history and the clients show. `is_read` says whether every zone was read to
+    /// its end.
     fn judge(&mut self, run: &Run<'_>, clients: &[Experience], is_read: bool) {
         let level = run.cluster.durability;
         let conditions = run.monitor.borrow().conditions(&run.whole_at.borrow());
         with(&run.history, |history| {
             self.losses = Losses::of(history, level);
             self.reshards = reshards::done(history);
-            (self.acked, self.unknown) = (history.acked(), history.unknown());
+            self.acked = history.acked();
+            self.unknown = history.unknown();
             self.silence_ms = history.longest_silence(None).as_millis();
             self.measure(&Pauses::of(history), &conditions, clients);
 
             let mut verdicts = losses::verdicts(history, level, of_history);
             let hits = || self.events.iter().filter(|it| it.hit && it.kind != Kind::Split);
-            // A node that keeps its power may hide an early acknowledgment, so such a fault can only show a violation.
+            // A node that keeps its power may hide an early acknowledgment, so such a fault can
+            // only show a violation.
             let [everywhere, anywhere] = [false, true].map(|takes_any| {
                 let losses = hits().filter(|it| it.kind == Kind::PowerLoss && is_read);
                 let times = losses.filter(|it| it.is_everywhere || takes_any).map(|it| it.at_ms);
@@ -142,12 +149,14 @@ impl Report {
                         .insert(name, obstacle.unwrap_or_else(|| why_untested(needs, run)));
                     continue;
                 };
-                // Records that could not be read are not known to be lost, so the recording judges them instead.
+                // Records that could not be read are not known to be lost, so the recording judges
+                // them instead.
                 if is_read || needs != Needs::Nothing || name == HEALS {
                     self.add(verdict, history);
                 }
             }
-            // At a lower durability, the loss of records that were already read has a verdict of its own.
+            // At a lower durability, the loss of records that were already read has a verdict of
+            // its own.
             for verdict in verdicts.into_iter().filter(|_| is_read) {
                 self.add(verdict, history);
             }

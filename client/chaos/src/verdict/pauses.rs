@@ -11,8 +11,10 @@ pub(crate) struct Pauses(BTreeSet<(u64, u64)>);
 
 impl Pauses {
     pub(crate) fn of(history: &History) -> Pauses {
-        let (mut pauses, mut acks) = (BTreeSet::new(), BTreeMap::<&str, Vec<u64>>::new());
-        // A producer waits from its first call after an acknowledgment, through all calls that fail.
+        let mut pauses = BTreeSet::new();
+        let mut acks = BTreeMap::<&str, Vec<u64>>::new();
+        // A producer waits from its first call after an acknowledgment, through all calls that
+        // fail.
         let mut waiting = BTreeMap::new();
         let mut since = vec![0; history.intents().len()];
         for (at, event) in history.timed() {
@@ -21,9 +23,11 @@ impl Pauses {
                 Event::Sent(id) => since[id.0] = *waiting.entry(history.sender(*id)).or_insert(at),
                 Event::Acked(id, position) => {
                     waiting.remove(history.sender(*id));
-                    let (acks, mut from) = (acks.entry(&position.shard).or_default(), since[id.0]);
+                    let acks = acks.entry(&position.shard).or_default();
+                    let mut from = since[id.0];
                     acks.push(at);
-                    // This producer may have waited for its own node, since before the shard existed.
+                    // This producer may have waited for its own node, since before the shard
+                    // existed.
                     if history.sender(*id).starts_with(AT) {
                         continue;
                     }
@@ -44,7 +48,8 @@ impl Pauses {
         Pauses(pauses)
     }
 
-    /// The longest pause that overlaps a fault, without the parts before the fault and after the `next` one begins.
+    /// The longest pause that overlaps a fault, without the parts before the fault and after the
+    /// `next` one begins.
     pub(crate) fn longest(&self, begin: u64, end: u64, next: u64) -> u64 {
         let begun = self.0.range(..=(end, u64::MAX));
         begun

@@ -1,7 +1,7 @@
 //! Speaks DynamoDB's JSON for the table clients, and repeats a call as an SDK does.
 //!
-//! Invariant: all attempts of a call have one invocation id, and end within the time for which the tables remember it.
-//! Must not know faults.
+//! Invariant: all attempts of a call have one invocation id, and end within the time for which the
+//! tables remember it. Must not know faults.
 
 use std::time::Duration;
 
@@ -27,26 +27,31 @@ pub(super) enum Failure {
     Unknown,
 }
 
-/// Makes a call, first at `node` and then at random ones. Returns the first response whose status is below 500.
+/// Makes a call, first at `node` and then at random ones. Returns the first response whose status
+/// is below 500.
 pub(super) async fn call<T: Testbed>(
     mut node: usize,
     (operation, mut body): (&str, Value),
     random: &mut SmallRng,
     testbed: &T,
 ) -> Result<Answer, Failure> {
-    let (invocation, mut failure) = (format!("{:032x}", random.random::<u128>()), Failure::Refused);
+    let invocation = format!("{:032x}", random.random::<u128>());
+    let mut failure = Failure::Refused;
     if operation == "TransactWriteItems" {
         body["ClientRequestToken"] = json!(invocation);
     }
     let begun = Instant::now();
     for _ in (0..T::TABLE_ATTEMPTS).take_while(|_| begun.elapsed() < REPEATS_FOR) {
-        // An impatient attempt loses its response, and may still be under way when the next one arrives.
+        // An impatient attempt loses its response, and may still be under way when the next one
+        // arrives.
         let patience = Duration::from_millis(match random.random_range(0..10) {
             0 => random.random_range(1..60),
             1 => PATIENCE_MAX_MS,
             _ => 1_000,
         });
-        let (service, body, invocation) = (Service::DynamoDb, &body, Some(&*invocation));
+        let service = Service::DynamoDb;
+        let body = &body;
+        let invocation = Some(&*invocation);
         match testbed.send(node, Attempt { service, operation, body, invocation, patience }).await {
             Ok(answer) if answer.status < 500 => {
                 let is_repeat = matches!(failure, Failure::Unknown);

@@ -1,7 +1,8 @@
-//! A reader that begins in the middle of a shard, with every type of iterator that names a place and with pushed
-//! subscriptions, each at any node.
+//! A reader that begins in the middle of a shard, with every type of iterator that names a place
+//! and with pushed subscriptions, each at any node.
 //!
-//! It reads part of the shard first, so it knows which record must come next. Must not know faults, and must not judge.
+//! It reads part of the shard first, so it knows which record must come next. Must not know faults,
+//! and must not judge.
 
 use std::time::Duration;
 
@@ -90,13 +91,16 @@ async fn call(
     operation: &str,
     body: &Value,
 ) -> Result<Response, Silence> {
-    let (service, invocation, patience) = (Service::Kinesis, None, CALL_PATIENCE);
+    let service = Service::Kinesis;
+    let invocation = None;
+    let patience = CALL_PATIENCE;
     testbed
         .send(random.random_range(0..3), Attempt { service, operation, body, invocation, patience })
         .await
 }
 
-/// The body of a response; `None` if the node could not be reached or could not serve, or if its refusal may be right.
+/// The body of a response; `None` if the node could not be reached or could not serve, or if its
+/// refusal may be right.
 fn served(
     answer: Result<Response, Silence>,
     testbed: &impl Testbed,
@@ -115,8 +119,9 @@ fn number_of(record: &Value) -> anyhow::Result<SequenceNumber> {
     number.context("a record without a sequence number")
 }
 
-/// A shard by chance, either of all shards, closed ones included, or of those that were open at one moment. These must
-/// tile the key space: a KCL that starts with other ones reads too little (docs/reference/kinesis-api.md, "ListShards filters").
+/// A shard by chance, either of all shards, closed ones included, or of those that were open at one
+/// moment. These must tile the key space: a KCL that starts with other ones reads too little
+/// (docs/reference/kinesis-api.md, "ListShards filters").
 async fn a_shard(random: &mut SmallRng, testbed: &impl Testbed) -> anyhow::Result<Option<String>> {
     let mut body = json!({ "StreamName": testbed.stream().as_str() });
     let moment = [None, Some("AT_LATEST"), Some("AT_TRIM_HORIZON")][random.random_range(0..3)];
@@ -150,7 +155,8 @@ async fn iterator(
     Ok(iterator.and_then(|answer| answer["ShardIterator"].as_str().map(str::to_owned)))
 }
 
-/// Reads some pages from the oldest record on and gives the last; none if it is empty or could not be read.
+/// Reads some pages from the oldest record on and gives the last; none if it is empty or could not
+/// be read.
 async fn read_some(
     random: &mut SmallRng,
     testbed: &impl Testbed,
@@ -188,7 +194,8 @@ fn known_record(record: &Value, shard: &str, testbed: &impl Testbed) -> anyhow::
 }
 
 fn newest() -> Place {
-    let (body, from) = (json!({ "ShardIteratorType": "LATEST" }), WireFrom::Latest(true));
+    let body = json!({ "ShardIteratorType": "LATEST" });
+    let from = WireFrom::Latest(true);
     Place { kind: "latest", body, from, due: None }
 }
 
@@ -249,12 +256,15 @@ fn note(
 ) {
     testbed.count(&format!("{way}_{}", place.kind), 1);
     if place.due.is_none() {
-        let (shard, upto) = (shard.to_owned(), first.clone());
+        let shard = shard.to_owned();
+        let upto = first.clone();
         testbed.history(|history| {
             history.note_first_after_latest(Tip { reader: READER, shard, asked, upto })
         });
     }
-    let (reader, shard, asked) = (READER, shard.to_owned(), place.asked(told));
+    let reader = READER;
+    let shard = shard.to_owned();
+    let asked = place.asked(told);
     testbed.history(|history| history.note_begun(Begun { reader, shard, asked, first }));
 }
 
@@ -269,7 +279,8 @@ async fn iterate(
     let Some(mut from) = iterator(random, testbed, shard, &place.body).await? else {
         return Ok(());
     };
-    let (told, until) = (events(testbed), Instant::now() + PATIENCE);
+    let told = events(testbed);
+    let until = Instant::now() + PATIENCE;
     while Instant::now() < until && testbed.phase() < Phase::Audit {
         let body = json!({ "ShardIterator": from, "Limit": 1 });
         let answer = call(random, testbed, "GetRecords", &body).await;
@@ -299,13 +310,15 @@ async fn subscribe(
 ) -> anyhow::Result<()> {
     let index = shard.rsplit('-').next().and_then(|digits| digits.parse().ok());
     let index: u32 = index.with_context(|| format!("{shard} is no shard"))?;
-    let (stream, from) = (testbed.stream().to_string(), Some(place.from.clone()));
+    let stream = testbed.stream().to_string();
+    let from = Some(place.from.clone());
     let asked = events(testbed);
     let begun = testbed
         .subscribe(random.random_range(0..3), SubscribeRequest { stream, shard_index: index, from })
         .await;
     let Ok(mut subscription) = begun else { return Ok(()) };
-    let (mut told, until) = (None, Instant::now() + PATIENCE);
+    let mut told = None;
+    let until = Instant::now() + PATIENCE;
     while Instant::now() < until && testbed.phase() < Phase::Audit {
         let mut records = Vec::new();
         // The node may be cut off, or may refuse.

@@ -1,7 +1,7 @@
 //! Clients that compete for a few leases in one table, each call at any node.
 //!
-//! They call in rounds, all at once and mostly on one key, so that few calls give many races. Invariant: a call is in the
-//! history before it is sent. Must not know faults.
+//! They call in rounds, all at once and mostly on one key, so that few calls give many races.
+//! Invariant: a call is in the history before it is sent. Must not know faults.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -18,12 +18,14 @@ use super::{Phase, Testbed, ZONES};
 const CLIENTS: [&str; ZONES] = ["the first zone", "the second zone", "the third zone"];
 const ROUND_MS: u64 = 500;
 const ROUND: Duration = Duration::from_millis(ROUND_MS);
-/// One client in every second round writes about this much, so that the group takes checkpoints and purges its log.
+/// One client in every second round writes about this much, so that the group takes checkpoints and
+/// purges its log.
 const PADDING_BYTES: usize = 40_000;
 /// The counters of two puts differ by more than a run's takes can add.
 const COUNTERS_APART: u64 = 10_000;
 
-/// Creates the table, and runs one client per zone. In the audit, each one writes and scans at its own node.
+/// Creates the table, and runs one client per zone. In the audit, each one writes and scans at its
+/// own node.
 pub async fn run(seed: u64, testbed: &impl Testbed) -> anyhow::Result<()> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x7ab1);
     testbed.owe("table", "the creation of a table".to_owned());
@@ -42,7 +44,8 @@ pub async fn run(seed: u64, testbed: &impl Testbed) -> anyhow::Result<()> {
         .iter()
         .for_each(|az| testbed.owe(az, format!("a write and a scan of the table in {az}")));
     testbed.settle("table");
-    let (seen, begun) = (Cell::default(), Instant::now());
+    let seen = Cell::default();
+    let begun = Instant::now();
     let client = |number| {
         let random = SmallRng::from_rng(&mut random);
         Client { number, random, seen: &seen, testbed }.run(begun)

@@ -1,6 +1,8 @@
-//! The connections of one client, which can be held up while those of other clients on its host work.
+//! The connections of one client, which can be held up while those of other clients on its host
+//! work.
 //!
-//! Invariant: bytes are delayed and never lost, as in TCP across a partition that heals. Must not know what is sent.
+//! Invariant: bytes are delayed and never lost, as in TCP across a partition that heals. Must not
+//! know what is sent.
 
 use std::io;
 use std::pin::Pin;

@@ -1,7 +1,8 @@
 //! The members of a native consumer group, and a client that reads the group's stored positions.
 //!
-//! While faults come, a member sometimes drops a batch, stalls, leaves, or is cut off until it is deposed and commits
-//! anyway. Invariant: a batch is in the history before anything is done with it. Must not know the faults of nodes.
+//! While faults come, a member sometimes drops a batch, stalls, leaves, or is cut off until it is
+//! deposed and commits anyway. Invariant: a batch is in the history before anything is done with
+//! it. Must not know the faults of nodes.
 
 use std::time::Duration;
 
@@ -92,8 +93,10 @@ impl<T: Testbed> Worker<'_, T> {
         let client = self.testbed.client(self.link.clone())?;
         loop {
             let mut options = GroupOptions::default();
-            (options.start, options.batch_window) = (Start::TrimHorizon, WINDOW);
-            // Members cut batches differently, so a repeat is the same only if its bounds were stored.
+            options.start = Start::TrimHorizon;
+            options.batch_window = WINDOW;
+            // Members cut batches differently, so a repeat is the same only if its bounds were
+            // stored.
             options.batch_records_max = self.random.random_range(40..400);
             match client.group_with(self.testbed.stream(), self.testbed.group(), options).await {
                 Ok(member) => self.work(member).await?,
@@ -139,11 +142,13 @@ impl<T: Testbed> Worker<'_, T> {
         let Batch { id, shard, epoch, records, .. } = batch;
         tracing::info!(member, %id, %shard, epoch, records = records.len(), "a batch is handed out");
         let records = records.iter().cloned().map(stored).collect::<Result<_, _>>();
-        let (records, lease) = (records?, (shard.to_string(), *epoch));
+        let records = records?;
+        let lease = (shard.to_string(), *epoch);
         Ok(self.testbed.history(|it| it.note_batch(member, (*id).into(), lease, records)))
     }
 
-    /// Cuts the member off, mostly for long enough to lose its shards. It commits just before it can hear of that.
+    /// Cuts the member off, mostly for long enough to lose its shards. It commits just before it
+    /// can hear of that.
     async fn commit_cut_off(&mut self, number: usize, batch: Batch) {
         tracing::info!(number, "a member is cut off");
         self.link.cut();
@@ -157,7 +162,8 @@ impl<T: Testbed> Worker<'_, T> {
 
     async fn commit(&self, number: usize, batch: Batch) {
         let is_deposed = self.testbed.history(|history| history.group.note_commit(number));
-        let (id, outcome) = (batch.id, batch.commit().await);
+        let id = batch.id;
+        let outcome = batch.commit().await;
         tracing::info!(%id, is_deposed, ?outcome, "a commit ends");
         let is_done = matches!(outcome, Ok(Commit::Done));
         self.testbed.history(|history| history.group.batches[number].is_done = is_done);

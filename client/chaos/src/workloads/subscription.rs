@@ -1,4 +1,5 @@
-//! A subscription to one replica of a shard. It does not use the native client, which would choose the node itself.
+//! A subscription to one replica of a shard. It does not use the native client, which would choose
+//! the node itself.
 //!
 //! Must not know faults.
 

@@ -1,4 +1,5 @@
-//! Which disks have stored which records, and since when. Only the simulation knows this; recordings lack it.
+//! Which disks have stored which records, and since when. Only the simulation knows this;
+//! recordings lack it.
 //!
 //! Invariant: for each node and place only the first copy counts. Must not judge.
 
@@ -33,7 +34,8 @@ pub(super) type Seconds =
 impl History {
     /// A zone's disk has synced a record.
     pub fn note_copy(&mut self, zone: &'static str, id: RecordId, at: RecordPosition) {
-        let (after, since) = (self.events.len(), self.started.elapsed());
+        let after = self.events.len();
+        let since = self.started.elapsed();
         let successor = self.replicas.successors.get(zone).copied();
         let copies = self.copies.entry(id).or_default();
         if !copies.iter().any(|copy| (copy.zone, copy.successor, copy.at) == (zone, successor, at))
@@ -42,7 +44,8 @@ impl History {
         }
     }
 
-    /// Notes when a copy arrived. Two leaders may store a retried put at the same place, but under different numbers.
+    /// Notes when a copy arrived. Two leaders may store a retried put at the same place, but under
+    /// different numbers.
     #[doc(hidden)]
     pub fn note_copy_second(
         &mut self,

@@ -1,12 +1,13 @@
 //! Shows a history as it would be if some acks or reads had never arrived.
 //!
-//! Invariant: every event keeps its place, and the history is as before afterwards. Must not know why they are doubted.
+//! Invariant: every event keeps its place, and the history is as before afterwards. Must not know
+//! why they are doubted.
 
 use super::{Event, History};
 
 impl History {
-    /// Runs `look` while the acks at these places among the events are attempts of unknown outcome, and the reads
-    /// there have not happened.
+    /// Runs `look` while the acks at these places among the events are attempts of unknown outcome,
+    /// and the reads there have not happened.
     pub fn doubting<T>(&mut self, places: &[usize], look: impl FnOnce(&History) -> T) -> T {
         let mut acks = Vec::new();
         for &place in places {

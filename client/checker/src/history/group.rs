@@ -1,5 +1,5 @@
-//! What the members of one consumer group were handed, how their commits ended, and what the group had stored. Only the
-//! simulation has such members; recordings lack them.
+//! What the members of one consumer group were handed, how their commits ended, and what the group
+//! had stored. Only the simulation has such members; recordings lack them.
 //!
 //! Invariant: a commit is noted before it is sent. Must not judge.
 
@@ -12,7 +12,8 @@ use super::{History, RecordId, SequenceNumber, Stored};
 pub struct Group {
     /// In the order of real time.
     pub batches: Vec<Batch>,
-    /// The shard and its stored position, from reads of which each began after the previous one had ended.
+    /// The shard and its stored position, from reads of which each began after the previous one had
+    /// ended.
     pub positions: Vec<(String, SequenceNumber)>,
     /// By shard: the highest epoch in any batch or read so far.
     epochs: HashMap<String, u64>,
@@ -69,9 +70,12 @@ impl History {
         records: Vec<Stored>,
     ) -> usize {
         let records = records.into_iter().map(|it| (it.position.number, self.find(&it.data)));
-        let (member, records, latest) = (member.to_owned(), records.collect(), self.latest_now());
+        let member = member.to_owned();
+        let records = records.collect();
+        let latest = self.latest_now();
         self.group.note_epoch(&shard, epoch);
-        let (epoch_at_commit, is_done) = (None, false);
+        let epoch_at_commit = None;
+        let is_done = false;
         let batch = Batch { member, id, shard, epoch, records, latest, epoch_at_commit, is_done };
         self.group.batches.push(batch);
         self.group.batches.len() - 1

@@ -1,9 +1,11 @@
 //! Decides whether a record may have expired, by the true time of the run.
 //!
-//! A record is as old as the time since it was stored, which is not before the first attempt to put it. It may disappear
-//! once that is more than the retention, at any time at which that was in force. What nodes' clocks show, and what stamps and numbers say, does not matter.
+//! A record is as old as the time since it was stored, which is not before the first attempt to put
+//! it. It may disappear once that is more than the retention, at any time at which that was in
+//! force. What nodes' clocks show, and what stamps and numbers say, does not matter.
 //!
-//! Pure. Invariant: an event is judged by the time up to its own only. Must not know what a node says about expiry.
+//! Pure. Invariant: an event is judged by the time up to its own only. Must not know what a node
+//! says about expiry.
 
 use std::time::Duration;
 
@@ -48,7 +50,8 @@ impl Kept {
 }
 
 impl History {
-    /// Of a stream whose records are kept for so long only. [`History::time_is`] is to be told from the beginning.
+    /// Of a stream whose records are kept for so long only. [`History::time_is`] is to be told from
+    /// the beginning.
     pub fn expiring(retention: Duration) -> History {
         History { kept: Some(Kept::new(retention)), ..History::new() }
     }

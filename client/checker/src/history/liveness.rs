@@ -1,4 +1,5 @@
-//! What a healthy cluster must do once all faults are over, such as completing a reshard. Recordings lack it.
+//! What a healthy cluster must do once all faults are over, such as completing a reshard.
+//! Recordings lack it.
 //!
 //! Must not judge.
 

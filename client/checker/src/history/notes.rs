@@ -1,8 +1,8 @@
-//! What a history keeps only for its recording: who sent a record, why an attempt failed, and what happened around the
-//! clients.
+//! What a history keeps only for its recording: who sent a record, why an attempt failed, and what
+//! happened around the clients.
 //!
-//! Invariants: no promise reads any of it; nothing here makes a hash map, which would draw from a simulated run's
-//! randomness. Must not judge.
+//! Invariants: no promise reads any of it; nothing here makes a hash map, which would draw from a
+//! simulated run's randomness. Must not judge.
 
 use std::time::Duration;
 
@@ -91,7 +91,8 @@ impl History {
     }
 
     fn note_by(&mut self, by: &'static str, note: Note) {
-        let (after, at) = (self.events.len(), self.age());
+        let after = self.events.len();
+        let at = self.age();
         self.notes.asides.push(Aside { after, at, by, note });
     }
 

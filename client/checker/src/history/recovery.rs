@@ -1,4 +1,5 @@
-//! Which records a recovery from a lost majority was allowed to lose or to repeat. Only the simulation knows this.
+//! Which records a recovery from a lost majority was allowed to lose or to repeat. Only the
+//! simulation knows this.
 //!
 //! Must not judge.
 
@@ -52,14 +53,16 @@ impl History {
             .count()
     }
 
-    /// Whether only one replica had this record before its shard was recovered, so that it was not committed.
+    /// Whether only one replica had this record before its shard was recovered, so that it was not
+    /// committed.
     pub(crate) fn is_revived(&self, id: RecordId, at: &Position) -> bool {
         self.recovery_of(at).is_some_and(|recovery| {
             self.copies_at(id, at).filter(|copy| copy.after <= recovery.began).count() <= 1
         })
     }
 
-    /// Whether this place is in a shard that cannot recognize the retry of a put from before the recovery.
+    /// Whether this place is in a shard that cannot recognize the retry of a put from before the
+    /// recovery.
     pub(crate) fn is_beyond_recovery(&self, at: &Position) -> bool {
         self.recovery.is_some() && at.shard.as_str() >= FIRST_SHARD
     }

@@ -1,4 +1,5 @@
-//! What nodes report of their logs, who votes, and what replicas hold. Only the simulation knows this; recordings lack it.
+//! What nodes report of their logs, who votes, and what replicas hold. Only the simulation knows
+//! this; recordings lack it.
 //!
 //! Must not judge.
 
@@ -11,11 +12,14 @@ use tristream_client::domain::{GroupId, NodeId};
 pub struct Replicas {
     /// The block numbers that node ids have reported to their peers, in order.
     pub told: Vec<(NodeId, u64)>,
-    /// The zone of each node, by name. The first node of a zone is named after it, and may be missing.
+    /// The zone of each node, by name. The first node of a zone is named after it, and may be
+    /// missing.
     pub zones: BTreeMap<&'static str, &'static str>,
-    /// By name: the newest id of a node that may be a learner. In a cluster of three only successors may.
+    /// By name: the newest id of a node that may be a learner. In a cluster of three only
+    /// successors may.
     pub successors: BTreeMap<&'static str, NodeId>,
-    /// The shards that were to move to a successor, each with the number of events before it took its predecessor's vote.
+    /// The shards that were to move to a successor, each with the number of events before it took
+    /// its predecessor's vote.
     pub moved: BTreeMap<(NodeId, String), Option<usize>>,
     /// The moments at which a successor was first called a voter.
     pub promotions: Vec<Promotion>,
@@ -36,7 +40,8 @@ pub struct Promotion {
     pub committed: Option<u64>,
     /// The newest entry that the successor has received.
     pub held: Option<u64>,
-    /// Whether the move has ended although the successor has not received a membership in which it votes.
+    /// Whether the move has ended although the successor has not received a membership in which it
+    /// votes.
     pub is_unaware: bool,
 }
 

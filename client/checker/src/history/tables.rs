@@ -1,6 +1,8 @@
-//! Calls to one lease table, and their responses. Only the simulation makes them; recordings lack them.
+//! Calls to one lease table, and their responses. Only the simulation makes them; recordings lack
+//! them.
 //!
-//! Invariant: a call is noted before its first attempt, and its outcome after its last one. Must not judge.
+//! Invariant: a call is noted before its first attempt, and its outcome after its last one. Must
+//! not judge.
 
 /// The number of keys, which are `0..KEYS`.
 pub const KEYS: usize = 3;
@@ -14,7 +16,8 @@ pub struct Lease {
     pub owner: Option<usize>,
 }
 
-/// A conditional update, which raises the counter and sets or removes the owner. It creates an item that is absent.
+/// A conditional update, which raises the counter and sets or removes the owner. It creates an item
+/// that is absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Take {
     /// The item.

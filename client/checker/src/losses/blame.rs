@@ -1,8 +1,9 @@
 //! Which fault took a lost record, and why it could.
 //!
-//! A record is lost only if its shard gets a leader that lacks it. So the suspects are the faults between its put and
-//! that election, and the one that does most to keep it from a second disk is blamed. This is inferred from times: of
-//! faults that overlap, another may have had its share. Pure. Must not know which records are lost.
+//! A record is lost only if its shard gets a leader that lacks it. So the suspects are the faults
+//! between its put and that election, and the one that does most to keep it from a second disk is
+//! blamed. This is inferred from times: of faults that overlap, another may have had its share.
+//! Pure. Must not know which records are lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,7 +47,9 @@ impl<'a> Timeline<'a> {
         for Aside { at, note, .. } in asides {
             match note {
                 Note::FaultBegins { id, kind, zones, what } => {
-                    let (kind, from, until) = (*kind, *at, Duration::MAX);
+                    let kind = *kind;
+                    let from = *at;
+                    let until = Duration::MAX;
                     timeline.faults.push(Fault { id, kind, zones, what, from, until });
                 }
                 Note::FaultEnds { id } => {
@@ -60,7 +63,8 @@ impl<'a> Timeline<'a> {
                         if let Some(last) = terms.last_mut() {
                             last.until = last.until.min(*at);
                         }
-                        let (from, until) = (*at, Duration::MAX);
+                        let from = *at;
+                        let until = Duration::MAX;
                         terms.extend(zone.as_deref().map(|leader| Term { leader, from, until }));
                     }
                 }
@@ -70,9 +74,9 @@ impl<'a> Timeline<'a> {
         timeline
     }
 
-    /// The fault that took a record, in words. It goes by when the put was sent: a client learns of an ack only when its
-    /// whole batch has ended, which may be a term later. If no fault ended that term, a later leader took the put, and the
-    /// time of the ack counts.
+    /// The fault that took a record, in words. It goes by when the put was sent: a client learns of
+    /// an ack only when its whole batch has ended, which may be a term later. If no fault ended
+    /// that term, a later leader took the put, and the time of the ack counts.
     pub(super) fn blame(&self, level: Durability, shard: &str, call: [Duration; 2]) -> String {
         let blamed = call.into_iter().find_map(|at| self.suspect(level, shard, at));
         blamed.map_or_else(|| "no fault that was noted".to_owned(), |fault| self.name(fault))

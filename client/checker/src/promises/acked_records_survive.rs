@@ -1,4 +1,5 @@
-//! Every reader that read a whole shard got each acknowledged record at the acknowledged place, as it was sent.
+//! Every reader that read a whole shard got each acknowledged record at the acknowledged place, as
+//! it was sent.
 
 use std::collections::HashMap;
 
@@ -29,8 +30,9 @@ impl<'a> Shelf<'a> {
         }
     }
 
-    /// Whether the reader must have the record that this event acknowledged. A recorded reading covers the places up to
-    /// its last one; if it is whole, it also covers everything that was acknowledged before it began.
+    /// Whether the reader must have the record that this event acknowledged. A recorded reading
+    /// covers the places up to its last one; if it is whole, it also covers everything that was
+    /// acknowledged before it began.
     fn covers(&self, place: usize, number: &SequenceNumber) -> bool {
         let Some(begun) = self.begun else { return self.complete };
         let reaches =

@@ -1,12 +1,13 @@
-//! When a client learns that a record is stored, disks in two zones have it at the place that the acknowledgement
-//! names, so that a power loss of all nodes does not lose it.
+//! When a client learns that a record is stored, disks in two zones have it at the place that the
+//! acknowledgement names, so that a power loss of all nodes does not lose it.
 //!
-//! Compares acknowledgements with the disks, not with readers, so no power loss is needed to find one that is early.
-//! Only the simulation watches disks. The disk of a successor counts only once it has taken its predecessor's vote.
+//! Compares acknowledgements with the disks, not with readers, so no power loss is needed to find
+//! one that is early. Only the simulation watches disks. The disk of a successor counts only once
+//! it has taken its predecessor's vote.
 //!
-//! An acknowledgement is judged at the moment at which the client gets it: one that is early by less than its way to
-//! the client is not seen. Whether a copy is still there later, and whether the name of its file is durable, is judged
-//! by the readings at the end and by power losses.
+//! An acknowledgement is judged at the moment at which the client gets it: one that is early by
+//! less than its way to the client is not seen. Whether a copy is still there later, and whether
+//! the name of its file is durable, is judged by the readings at the end and by power losses.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +70,8 @@ mod tests {
     #[test]
     fn an_ack_that_one_disk_or_none_stands_for_is_a_breach() {
         let mut story = Story::new();
-        let (a, b) = (story.send("k", "a"), story.send("k", "b"));
+        let a = story.send("k", "a");
+        let b = story.send("k", "b");
         ack(&mut story, a);
         story.0.note_copy("az-a", b, HERE);
         story.0.note_copy("az-a", b, HERE);
@@ -93,7 +95,8 @@ mod tests {
 
     #[test]
     fn the_disk_of_a_learner_does_not_count() {
-        let (mut story, moved) = (Story::new(), (NodeId(4), "s".to_owned()));
+        let mut story = Story::new();
+        let moved = (NodeId(4), "s".to_owned());
         story.0.replicas.successors.insert("az-c", NodeId(4));
         story.0.replicas.moved.insert(moved.clone(), None);
         let a = story.send("k", "a");

@@ -1,9 +1,9 @@
-//! After a recovery from a lost majority, the promises hold for every record that a survivor had, and the number of a lost
-//! record is not given out again.
+//! After a recovery from a lost majority, the promises hold for every record that a survivor had,
+//! and the number of a lost record is not given out again.
 //!
-//! A survivor cannot tell which of its last entries were committed, so it keeps them all. If the lost nodes had replaced
-//! them, readers may have passed their places, and lost records may have had the same numbers. Such records were never
-//! acknowledged, and are not judged.
+//! A survivor cannot tell which of its last entries were committed, so it keeps them all. If the
+//! lost nodes had replaced them, readers may have passed their places, and lost records may have
+//! had the same numbers. Such records were never acknowledged, and are not judged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ pub fn verdicts(history: &mut History, judge: fn(&History) -> Vec<Verdict>) -> V
     });
     let acked: BTreeSet<_> = acked.collect();
     let mut unique = Verdict::new("no_phantom_records");
-    let (mut hidden, mut named) = (Vec::new(), BTreeMap::new());
+    let mut hidden = Vec::new();
+    let mut named = BTreeMap::new();
     for (place, event) in history.events().enumerate() {
         let (id, at) = match event {
             Event::Acked(id, at) => (*id, at),
@@ -50,13 +51,14 @@ mod tests {
     use crate::history::{Position, Recovery, SequenceNumber};
     use crate::promises::acked_records_survive;
 
-    /// Whether an acknowledged record that `az-a` and `az-b` had may be missing. `az-d` had another attempt of its put.
+    /// Whether an acknowledged record that `az-a` and `az-b` had may be missing. `az-d` had another
+    /// attempt of its put.
     fn may_be_missing(survivor: &'static str, is_announced: bool) -> bool {
         let shard = ShardId::from(0);
         let number =
             domain::SequenceNumber { creation_second: 1, shard, counter: 1, record_second: 1 };
-        let (shard, number) =
-            (shard.to_string(), SequenceNumber::parse(&number.to_string()).unwrap());
+        let shard = shard.to_string();
+        let number = SequenceNumber::parse(&number.to_string()).unwrap();
         let mut history = History::new();
         let id = history.intend(None, "a");
         for (zone, second) in [("az-a", 1), ("az-b", 1), ("az-d", 2)] {
@@ -75,7 +77,8 @@ mod tests {
 
     #[test]
     fn only_an_announced_loss_of_what_no_survivor_had_is_excused() {
-        assert!(may_be_missing("az-c", true) && may_be_missing("az-d", true));
+        assert!(may_be_missing("az-c", true));
+        assert!(may_be_missing("az-d", true));
         assert!(!may_be_missing("az-b", true));
         assert!(!may_be_missing("az-c", false));
     }

@@ -1,5 +1,5 @@
-//! Two batches of a consumer group that have one id have the same records, except those that may have expired. Two that
-//! have different ids do not overlap.
+//! Two batches of a consumer group that have one id have the same records, except those that may
+//! have expired. Two that have different ids do not overlap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use crate::history::{History, SequenceNumber};
 
 /// Judges a history with the batches of a group.
 pub fn check(history: &History) -> Verdict {
-    let (mut verdict, mut by_id) = (Verdict::new("batches_repeat_whole"), BTreeMap::new());
+    let mut verdict = Verdict::new("batches_repeat_whole");
+    let mut by_id = BTreeMap::new();
     let mut spans = BTreeSet::new();
     for batch in &history.group.batches {
         if let Some(before) = by_id.insert(batch.id, batch) {

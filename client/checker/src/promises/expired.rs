@@ -1,5 +1,5 @@
-//! The promises for streams whose records expire: a reader may lack a record only if the record was old enough to
-//! expire when the reader passed its place.
+//! The promises for streams whose records expire: a reader may lack a record only if the record was
+//! old enough to expire when the reader passed its place.
 //!
 //! | reader | may lack |
 //! |---|---|
@@ -7,8 +7,8 @@
 //! | one that read during the run | any record that was old enough when the reader got the next one |
 //! | none reached the shard's end | all records of a shard that is no longer listed, each old enough by then |
 //!
-//! `history/kept.rs` decides what is old enough. Records that two readers both have are equal, wherever they are. A
-//! record that is absent and may be is no evidence for a promise.
+//! `history/kept.rs` decides what is old enough. Records that two readers both have are equal,
+//! wherever they are. A record that is absent and may be is no evidence for a promise.
 
 use std::collections::HashMap;
 
@@ -93,7 +93,8 @@ pub(super) fn survive(verdict: &mut Verdict, history: &History) {
                 },
             );
             verdict.check_if(stored.is_some(), is_right, || {
-                let (has, sent) = (found(stored), short(&intent.data));
+                let has = found(stored);
+                let sent = short(&intent.data);
                 let words = format!(
                     "{reader} has {has} at {position}, acked for {sent} (key {:?}) and too young to be gone",
                     intent.key
@@ -104,7 +105,8 @@ pub(super) fn survive(verdict: &mut Verdict, history: &History) {
     }
 }
 
-/// If one reader has a record, every other one that passed its place has it too, or it was old enough.
+/// If one reader has a record, every other one that passed its place has it too, or it was old
+/// enough.
 pub(super) fn agree(verdict: &mut Verdict, history: &History, readings: &[Reading<'_>]) {
     for of_shard in shelves(readings).into_values() {
         for (one, other) in pairs(&of_shard) {
@@ -122,7 +124,8 @@ pub(super) fn agree(verdict: &mut Verdict, history: &History, readings: &[Readin
                     |theirs| theirs == stored,
                 );
                 verdict.check_if(theirs.is_some(), is_right, || {
-                    let (one, other) = (one.reading.reader, other.reading.reader);
+                    let one = one.reading.reader;
+                    let other = other.reading.reader;
                     let has = found(theirs);
                     let words = format!(
                         "{one} and {other} differ: {one} has {position}, which was too young to be gone, \
@@ -290,7 +293,8 @@ mod tests {
 
     #[test]
     fn the_retention_in_force_counts() {
-        // At first records are kept for `KEPT_MS`; from the time 5,000 on for twice as long, and then for half.
+        // At first records are kept for `KEPT_MS`; from the time 5,000 on for twice as long, and
+        // then for half.
         for (shortened, time, expected) in
             [(None, 8_001, 1), (None, 13_001, 0), (Some(7_000), 7_001, 0), (Some(9_000), 8_999, 1)]
         {

@@ -1,7 +1,9 @@
-//! A consumer group is handed every acknowledged record, unless it may have expired, before any later record of its shard
-//! and before any record of the shard's descendants. So the first deliveries of each key are in order.
+//! A consumer group is handed every acknowledged record, unless it may have expired, before any
+//! later record of its shard and before any record of the shard's descendants. So the first
+//! deliveries of each key are in order.
 //!
-//! That the group gets to the last records is a part of `heals_when_calm`, which waits for [`undelivered`].
+//! That the group gets to the last records is a part of `heals_when_calm`, which waits for
+//! [`undelivered`].
 
 use std::collections::HashMap;
 
@@ -11,7 +13,8 @@ use crate::history::{Event, History, Position, RecordId, SequenceNumber};
 
 /// Judges a history with the batches of a group.
 pub fn check(history: &History) -> Verdict {
-    let (mut verdict, batches) = (Verdict::new("groups_deliver_in_order"), &history.group.batches);
+    let mut verdict = Verdict::new("groups_deliver_in_order");
+    let batches = &history.group.batches;
     // By shard: the batches that went further than all before them, each with its last number.
     let mut fronts: HashMap<&str, Vec<(usize, &SequenceNumber)>> = HashMap::new();
     for (at, batch) in batches.iter().enumerate() {
@@ -27,7 +30,8 @@ pub fn check(history: &History) -> Verdict {
             front.push((at, last));
         }
     }
-    let (lineage, first) = (Lineage::of(history), first_deliveries(history));
+    let lineage = Lineage::of(history);
+    let first = first_deliveries(history);
     // By shard: the first batch of any of its descendants.
     let mut left: HashMap<&str, Option<usize>> = HashMap::new();
     for (id, position @ Position { shard, number }) in acks(history) {
@@ -47,7 +51,9 @@ pub fn check(history: &History) -> Verdict {
             is_in_time,
             is_in_time || history.may_have_expired(id, batch.latest),
             || {
-                let (member, batch, shard) = (&batch.member, batch.id, &batch.shard);
+                let member = &batch.member;
+                let shard = &batch.shard;
+                let batch = batch.id;
                 let words =
                     format!("{member} got batch {batch:x} of {shard} before any had {position}");
                 (About::record(id).at(position), words)
@@ -59,7 +65,8 @@ pub fn check(history: &History) -> Verdict {
 
 /// An acknowledged record that cannot have expired, and that the group has not been handed.
 pub fn undelivered(history: &History) -> Option<&Position> {
-    let (first, now) = (first_deliveries(history), history.latest_now());
+    let first = first_deliveries(history);
+    let now = history.latest_now();
     let is_due = |(id, at): &(RecordId, &Position)| {
         !first.contains_key(&(at.shard.as_str(), &at.number, *id))
             && !history.may_have_expired(*id, now)
@@ -93,7 +100,8 @@ mod tests {
     use super::super::liars::{Story, seen};
     use super::*;
 
-    /// Records 1 to 3 are in the shard `p`, and 4 is in its child `s`. Five seconds later the group gets these batches.
+    /// Records 1 to 3 are in the shard `p`, and 4 is in its child `s`. Five seconds later the group
+    /// gets these batches.
     fn story(history: History, batches: &[(&str, &[u64])]) -> Story {
         let mut story = Story(history);
         story.tell(Event::Map(vec![seen("p", 0..=9, &[], false), seen("s", 0..=4, &["p"], true)]));

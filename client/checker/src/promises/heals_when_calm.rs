@@ -1,4 +1,5 @@
-//! Once faults are over, the cluster does everything that a healthy one does, by itself and in time.
+//! Once faults are over, the cluster does everything that a healthy one does, by itself and in
+//! time.
 
 use super::Verdict;
 use crate::history::History;
@@ -9,7 +10,8 @@ pub fn check(history: &History) -> Verdict {
     for hope in history.hopes() {
         let in_time = hope.took.as_ref().is_ok_and(|took| *took <= hope.within);
         verdict.check(in_time, || {
-            let (what, ms) = (hope.what, hope.within.as_millis());
+            let what = hope.what;
+            let ms = hope.within.as_millis();
             match &hope.took {
                 Ok(took) => {
                     format!("{what}: {} ms after it could, not within {ms}", took.as_millis())

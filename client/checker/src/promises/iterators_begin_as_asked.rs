@@ -1,6 +1,6 @@
-//! An iterator begins at the requested place: at the record with the number, at the one after it, or at the first that
-//! is as young as requested. A reader that begins at `LATEST` misses no record that is sent from then on. If the
-//! requested records have expired, the reader begins behind them.
+//! An iterator begins at the requested place: at the record with the number, at the one after it,
+//! or at the first that is as young as requested. A reader that begins at `LATEST` misses no record
+//! that is sent from then on. If the requested records have expired, the reader begins behind them.
 
 use std::collections::HashMap;
 
@@ -58,8 +58,8 @@ struct Acked<'a> {
     id: RecordId,
 }
 
-/// The acknowledged records of each shard, in the order in which they were first sent, each with the lowest number of
-/// itself and the ones after it.
+/// The acknowledged records of each shard, in the order in which they were first sent, each with
+/// the lowest number of itself and the ones after it.
 struct Sent<'a>(HashMap<&'a str, Vec<(usize, Acked<'a>)>>);
 
 impl Sent<'_> {
@@ -108,7 +108,8 @@ mod tests {
     }
 
     fn begin(story: &mut Story, asked: Asked, first: Option<u64>) -> Verdict {
-        let (reader, shard) = ("one", "s".to_owned());
+        let reader = "one";
+        let shard = "s".to_owned();
         story.0.note_begun(Begun { reader, shard, asked, first: first.map(number) });
         check(&story.0)
     }
@@ -116,7 +117,8 @@ mod tests {
     /// A record at 5, and another at 7.
     fn two() -> (Story, Asked) {
         let mut story = Story::new();
-        let (a, b) = (story.send("k", "a"), story.send("k", "b"));
+        let a = story.send("k", "a");
+        let b = story.send("k", "b");
         story.ack(a, 5);
         story.ack(b, 7);
         (story, Asked::Record { id: a, number: number(5) })
@@ -144,10 +146,12 @@ mod tests {
     fn who_asks_for_the_newest_misses_nothing_that_is_sent_later() {
         for (first, broken) in [(Some(5), 0), (Some(6), 0), (Some(7), 0), (Some(8), 1), (None, 1)] {
             let mut story = Story::new();
-            let (a, early) = (story.send("k", "a"), story.send("k", "early"));
+            let a = story.send("k", "a");
+            let early = story.send("k", "early");
             story.ack(a, 5);
             let told = story.0.events().count();
-            let (b, c) = (story.send("k", "b"), story.send("k", "c"));
+            let b = story.send("k", "b");
+            let c = story.send("k", "c");
             // A record that was sent before and acked later may be on either side.
             story.ack(early, 6);
             story.ack(c, 9);

@@ -13,7 +13,8 @@ pub(crate) struct Lineage<'a> {
 }
 
 impl<'a> Lineage<'a> {
-    /// From all lists of shards. Each shard is as it was seen first; `ranges_tile` checks that only its end changes.
+    /// From all lists of shards. Each shard is as it was seen first; `ranges_tile` checks that only
+    /// its end changes.
     pub(crate) fn of(history: &'a History) -> Lineage<'a> {
         let mut shards = BTreeMap::new();
         for event in history.events() {
@@ -49,7 +50,8 @@ impl<'a> Lineage<'a> {
             if shard == ancestor {
                 return true;
             }
-            // Stops at the ancestor's generation, so it ends even if the lists contradict each other.
+            // Stops at the ancestor's generation, so it ends even if the lists contradict each
+            // other.
             let own = self.generation(shard);
             if let Some(seen) = self.get(shard).filter(|_| own > self.generation(ancestor)) {
                 let elders = seen.parents.iter().map(String::as_str);

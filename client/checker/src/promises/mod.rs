@@ -1,8 +1,8 @@
 //! The promises, one file each: pure functions that find what is wrong with a history.
 //!
-//! Invariant: linear in the history, no clock, no I/O. The unit tests of each promise break it with a hand-made
-//! history, so it is known to fail when it should. Only checks that could have failed are counted. Must not know how
-//! the history came about.
+//! Invariant: linear in the history, no clock, no I/O. The unit tests of each promise break it with
+//! a hand-made history, so it is known to fail when it should. Only checks that could have failed
+//! are counted. Must not know how the history came about.
 
 pub mod acked_records_survive;
 pub mod acks_are_durable;
@@ -92,7 +92,8 @@ impl About {
 
 impl Verdict {
     fn new(promise: &'static str) -> Verdict {
-        let (told, about) = (Vec::new(), Vec::new());
+        let told = Vec::new();
+        let about = Vec::new();
         Verdict {
             promise,
             checked: 0,
@@ -153,8 +154,8 @@ impl Verdict {
                 .collect(),
             reader: about.reader.map(str::to_owned),
         });
-        let (promise, records) =
-            (self.promise.to_owned(), self.records.iter().copied().map(name).collect());
+        let promise = self.promise.to_owned();
+        let records = self.records.iter().copied().map(name).collect();
         Finding { promise, checked: self.checked, broken: self.broken, records, breach }
     }
 
@@ -272,7 +273,8 @@ mod liars {
                 key: String::new(),
                 data: number.to_string().into(),
             };
-            let (member, records) = (format!("m{epoch}"), numbers.iter().map(record).collect());
+            let member = format!("m{epoch}");
+            let records = numbers.iter().map(record).collect();
             self.0.note_batch(&member, id, (shard.to_owned(), epoch), records);
         }
 
@@ -311,7 +313,8 @@ mod liars {
             records: &[(u64, &str, &'static str)],
         ) {
             for (number, key, data) in records {
-                let (position, key) = (at(shard, *number), (*key).to_owned());
+                let position = at(shard, *number);
+                let key = (*key).to_owned();
                 self.0.push(Event::Read(reader, Stored { position, key, data: (*data).into() }));
             }
         }

@@ -1,4 +1,5 @@
-//! Every record that was read was sent, under its key, and no place was acknowledged for two records.
+//! Every record that was read was sent, under its key, and no place was acknowledged for two
+//! records.
 
 use std::collections::HashMap;
 

@@ -1,10 +1,13 @@
-//! A call stores a record once, however often it is repeated: an acknowledged put is there at most once, also one of
-//! unknown outcome, over all shards and generations. All acknowledgements of a call name one place.
+//! A call stores a record once, however often it is repeated: an acknowledged put is there at most
+//! once, also one of unknown outcome, over all shards and generations. All acknowledgements of a
+//! call name one place.
 //!
-//! A record that several calls send may be there once for each call. `acked_records_survive` checks that an
-//! acknowledged record is there at all. A recovery from a lost majority forgets the calls before it.
+//! A record that several calls send may be there once for each call. `acked_records_survive` checks
+//! that an acknowledged record is there at all. A recovery from a lost majority forgets the calls
+//! before it.
 //!
-//! A call that ends with "nothing was stored" has no copy, because its application will put the record again.
+//! A call that ends with "nothing was stored" has no copy, because its application will put the
+//! record again.
 
 use std::collections::{HashMap, HashSet};
 
@@ -36,7 +39,8 @@ pub fn check(history: &History) -> Verdict {
                 calls[id.0] = Calls { may_store: may_store + 1, refused, ..Calls::default() };
             }
             Event::Unknown(id) => calls[id.0].unsure = true,
-            // A refusal covers the whole call, unless its client has noted that an earlier attempt remains in doubt.
+            // A refusal covers the whole call, unless its client has noted that an earlier attempt
+            // remains in doubt.
             Event::Refused(id) if !calls[id.0].unsure => {
                 calls[id.0].may_store = calls[id.0].may_store.saturating_sub(1);
                 calls[id.0].refused += 1;

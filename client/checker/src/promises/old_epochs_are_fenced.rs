@@ -1,6 +1,7 @@
-//! In a consumer group, one member holds a shard in each epoch, and its commits fail once a later epoch has begun. The
-//! group never goes back: a stored position does not fall, and a batch whose commit is confirmed is not handed out again,
-//! except late by a member that held the shard earlier.
+//! In a consumer group, one member holds a shard in each epoch, and its commits fail once a later
+//! epoch has begun. The group never goes back: a stored position does not fall, and a batch whose
+//! commit is confirmed is not handed out again, except late by a member that held the shard
+//! earlier.
 
 use std::collections::HashMap;
 
@@ -21,12 +22,14 @@ pub fn check(history: &History) -> Verdict {
         }
     }
     for pair in batches.windows(2).filter(|pair| pair[0].shard == pair[1].shard) {
-        let (before, Batch { member, id, shard, epoch, .. }) = (pair[0], pair[1]);
+        let before = pair[0];
+        let Batch { member, id, shard, epoch, .. } = pair[1];
         let last = |batch: &Batch| batch.records.last().map(|(number, _)| number.clone());
         let goes_on = if before.id == *id { !before.is_done } else { last(before) < last(pair[1]) };
         let is_shared = before.epoch == *epoch && before.member != *member;
         verdict.check_if(before.epoch < *epoch, goes_on && !is_shared, || {
-            let (other, then) = (&before.member, before.epoch);
+            let other = &before.member;
+            let then = before.epoch;
             let done = if before.is_done { "committed" } else { "got" };
             let words = format!(
                 "{member} got batch {id:x} of {shard} in epoch {epoch}, and {other} {done} batch {:x} in epoch {then}",
@@ -61,7 +64,8 @@ mod tests {
         story.0.group.note_item("s", epoch, SequenceNumber::parse(position).unwrap());
     }
 
-    /// The checks and breaches when batch 7 with record 2 is handed out in epoch 1, and `then` happens.
+    /// The checks and breaches when batch 7 with record 2 is handed out in epoch 1, and `then`
+    /// happens.
     fn judge(then: impl FnOnce(&mut Story)) -> (u64, u64) {
         let mut story = Story::new();
         story.hand_out("s", 1, 7, &[2]);

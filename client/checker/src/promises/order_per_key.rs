@@ -1,10 +1,11 @@
-//! Every key has one order, through all generations of its shards: if A was acknowledged before B of the same key was
-//! first sent, A comes before every copy of B, in the order parents before children and then by number. Readers get the
-//! records of a key in that order.
+//! Every key has one order, through all generations of its shards: if A was acknowledged before B
+//! of the same key was first sent, A comes before every copy of B, in the order parents before
+//! children and then by number. Readers get the records of a key in that order.
 //!
-//! The place of A is the acknowledged one: a copy that an attempt of unknown outcome stored may come later. The key is
-//! the stored one, so that keys which the client chose are judged too. Clients of AWS rely on numbers alone, so the
-//! numbers of a child must be above those of its parents.
+//! The place of A is the acknowledged one: a copy that an attempt of unknown outcome stored may
+//! come later. The key is the stored one, so that keys which the client chose are judged too.
+//! Clients of AWS rely on numbers alone, so the numbers of a child must be above those of its
+//! parents.
 
 use std::collections::HashMap;
 
@@ -61,14 +62,16 @@ fn real_time(verdict: &mut Verdict, history: &History, lineage: &Lineage<'_>) {
     }
 }
 
-/// Each reader gets each key's records in their order: it did not read a child before its parents' ends.
+/// Each reader gets each key's records in their order: it did not read a child before its parents'
+/// ends.
 fn as_read(verdict: &mut Verdict, history: &History, lineage: &Lineage<'_>) {
     let mut last: HashMap<(&str, &str), &Position> = HashMap::new();
     for event in history.events() {
         let Event::Read(reader, stored) = event else { continue };
         if let Some(before) = last.insert((reader, &stored.key), &stored.position) {
             verdict.check_about(lineage.place(before) < lineage.place(&stored.position), || {
-                let (key, at) = (&stored.key, &stored.position);
+                let key = &stored.key;
+                let at = &stored.position;
                 let about = About::place(before).at(at).by(reader);
                 (about, format!("{reader} read {at} of key {key:?} after {before}"))
             });
@@ -76,7 +79,8 @@ fn as_read(verdict: &mut Verdict, history: &History, lineage: &Lineage<'_>) {
     }
 }
 
-/// The numbers of a child are above those of its parents. That shows the order of a key only if one moved to a child.
+/// The numbers of a child are above those of its parents. That shows the order of a key only if one
+/// moved to a child.
 fn numbers_rise(
     verdict: &mut Verdict,
     history: &History,
@@ -88,7 +92,8 @@ fn numbers_rise(
         let Event::Read(_, stored) = event else { continue };
         let number = &stored.position.number;
         let (low, high) = spans.entry(&stored.position.shard).or_insert((number, number));
-        (*low, *high) = ((*low).min(number), (*high).max(number));
+        *low = (*low).min(number);
+        *high = (*high).max(number);
     }
     for (shard, (lowest, _)) in &spans {
         let parents = lineage.get(shard).map_or(&[][..], |seen| &seen.parents);

@@ -1,5 +1,5 @@
-//! Every shard has one order: numbers rise strictly, all readers see the same sequence without a gap, and a record that
-//! was acknowledged before another one was sent comes before it.
+//! Every shard has one order: numbers rise strictly, all readers see the same sequence without a
+//! gap, and a record that was acknowledged before another one was sent comes before it.
 
 use std::collections::HashMap;
 
@@ -13,15 +13,17 @@ pub fn check(history: &History) -> Verdict {
     for reading in &readings {
         for pair in reading.records.windows(2) {
             verdict.check_about(pair[0].position.number < pair[1].position.number, || {
-                let (first, then) = (&pair[0].position, &pair[1].position);
+                let first = &pair[0].position;
+                let then = &pair[1].position;
                 let about = About::place(first).at(then).by(reading.reader);
                 (about, format!("{} read {then} after {first}", reading.reader))
             });
         }
     }
-    match history.expires() {
-        true => expired::agree(&mut verdict, history, &readings),
-        false => all_agree(&mut verdict, &readings),
+    if history.expires() {
+        expired::agree(&mut verdict, history, &readings)
+    } else {
+        all_agree(&mut verdict, &readings)
     }
     real_time(&mut verdict, history);
     verdict
@@ -94,7 +96,8 @@ fn meet(verdict: &mut Verdict, one: &Reading<'_>, other: &Reading<'_>) {
         let inside = |stored: &&&Stored| both.contains(&stored.position.number);
         reading.records.iter().filter(inside).map(|stored| (*stored).clone()).collect()
     };
-    let (mine, theirs) = (within(one), within(other));
+    let mine = within(one);
+    let theirs = within(other);
     verdict.check_if(!mine.is_empty(), mine == theirs, || {
         let at = mine.iter().zip(&theirs).position(|(one, other)| one != other);
         let at = at.unwrap_or(mine.len().min(theirs.len()));
@@ -115,7 +118,8 @@ fn meet(verdict: &mut Verdict, one: &Reading<'_>, other: &Reading<'_>) {
     });
 }
 
-/// If A was acked before B was first sent, and both are acked in one shard, then A's number is the lower one.
+/// If A was acked before B was first sent, and both are acked in one shard, then A's number is the
+/// lower one.
 fn real_time(verdict: &mut Verdict, history: &History) {
     // Per source and shard: the highest place acked so far.
     let mut highest: HashMap<(Source, &str), &Position> = HashMap::new();

@@ -1,5 +1,6 @@
-//! In every list of shards the ranges of the open ones tile [0, 2^128), and children own what their parents owned. Only
-//! the end of a shard ever changes. A record lies in a shard whose range has its hash key.
+//! In every list of shards the ranges of the open ones tile [0, 2^128), and children own what their
+//! parents owned. Only the end of a shard ever changes. A record lies in a shard whose range has
+//! its hash key.
 
 use std::collections::HashMap;
 
@@ -56,8 +57,8 @@ pub fn check(history: &History) -> Verdict {
 
 const ALL: HashKeyRange = HashKeyRange { first: HashKey(0), last: HashKey(u128::MAX) };
 
-/// The children of the same parents together own what the parents owned. Parents may expire before their children, and
-/// a list may show a parent before its children.
+/// The children of the same parents together own what the parents owned. Parents may expire before
+/// their children, and a list may show a parent before its children.
 fn families(verdict: &mut Verdict, known: &HashMap<&str, &ShardSeen>) {
     let mut families: HashMap<Vec<&String>, Vec<HashKeyRange>> = HashMap::new();
     for seen in known.values().filter(|seen| !seen.parents.is_empty()) {
@@ -69,7 +70,8 @@ fn families(verdict: &mut Verdict, known: &HashMap<&str, &ShardSeen>) {
         let known_parents: Option<Vec<HashKeyRange>> =
             parents.iter().map(|parent| Some(known.get(parent.as_str())?.range)).collect();
         let Some(owned) = known_parents else { continue };
-        let (before, after) = (joined(owned), joined(children));
+        let before = joined(owned);
+        let after = joined(children);
         verdict.check(before.is_some() && before == after, || {
             format!("{parents:?} owned {before:?}, their children own {after:?}")
         });

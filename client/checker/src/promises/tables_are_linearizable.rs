@@ -1,9 +1,11 @@
-//! The calls to a lease table have one order that agrees with real time and explains every response. A call takes effect
-//! once however often it is repeated, a refused one never, and one of unknown outcome at most once, at any later time.
+//! The calls to a lease table have one order that agrees with real time and explains every
+//! response. A call takes effect once however often it is repeated, a refused one never, and one of
+//! unknown outcome at most once, at any later time.
 //!
-//! This is the search of Wing and Gong in its just-in-time form: it goes through the history once and keeps every state
-//! that the table can have, placing a call only when some response needs it. The whole table is one object, since
-//! transactions, scans and the index span keys. The work per response is bounded, and exceeding the bound is a breach.
+//! This is the search of Wing and Gong in its just-in-time form: it goes through the history once
+//! and keeps every state that the table can have, placing a call only when some response needs it.
+//! The whole table is one object, since transactions, scans and the index span keys. The work per
+//! response is bounded, and exceeding the bound is a breach.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -30,8 +32,10 @@ struct Candidate {
 
 /// Judges the calls up to the first response that has no explanation.
 pub fn check(history: &History) -> Verdict {
-    let (mut verdict, calls) = (Verdict::new("tables_are_linearizable"), &history.tables.calls);
-    let (mut candidates, mut open) = (vec![Candidate::default()], BTreeSet::new());
+    let mut verdict = Verdict::new("tables_are_linearizable");
+    let calls = &history.tables.calls;
+    let mut candidates = vec![Candidate::default()];
+    let mut open = BTreeSet::new();
     let mut writes = 0;
     for step in &history.tables.steps {
         match *step {
@@ -65,7 +69,8 @@ pub fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// All ways to extend the candidates by open calls until they include the call `ending`. `None` if there are too many.
+/// All ways to extend the candidates by open calls until they include the call `ending`. `None` if
+/// there are too many.
 fn place(
     ending: usize,
     candidates: &[Candidate],
@@ -73,7 +78,8 @@ fn place(
     calls: &[Call],
 ) -> Option<Vec<Candidate>> {
     let mut queue: VecDeque<Candidate> = candidates.iter().cloned().collect();
-    let (mut seen, mut found) = (BTreeMap::<_, Vec<BTreeSet<usize>>>::new(), Vec::new());
+    let mut seen = BTreeMap::<_, Vec<BTreeSet<usize>>>::new();
+    let mut found = Vec::new();
     for _ in 0..CANDIDATES_MAX {
         let Some(mut candidate) = queue.pop_front() else { return Some(found) };
         // One that reaches the same state with fewer assumptions can do all that this one can.
@@ -184,7 +190,8 @@ mod tests {
         Outcome::Ok(Response::Failed(vec![(key, lease(counter))]))
     }
 
-    /// Whether these rounds are linearizable after keys 0 and 1 got the counters 10 and 20. The calls of a round overlap.
+    /// Whether these rounds are linearizable after keys 0 and 1 got the counters 10 and 20. The
+    /// calls of a round overlap.
     fn holds(rounds: &[&[(Request, Outcome)]]) -> bool {
         let mut history = History::new();
         let first = [(Put(0, lease(10)), ok(&[])), (Put(1, lease(20)), ok(&[]))];
@@ -199,7 +206,8 @@ mod tests {
 
     #[test]
     fn a_read_may_be_old_only_while_the_write_is_under_way() {
-        let (write, old) = ((Update(take(0, 10)), ok(&[(0, 11)])), (Get(0), ok(&[(0, 10)])));
+        let write = (Update(take(0, 10)), ok(&[(0, 11)]));
+        let old = (Get(0), ok(&[(0, 10)]));
         assert!(holds(&[&[write.clone(), old.clone()]]));
         assert!(!holds(&[&[write], &[old]]));
     }
@@ -222,27 +230,33 @@ mod tests {
     fn a_transaction_is_seen_whole_or_not_at_all() {
         let both = Transact([take(0, 10), take(1, 20)]);
         let seen = |items| holds(&[&[(both, ok(&[])), (Scan, ok(items))]]);
-        assert!(seen(&[(0, 10), (1, 20)]) && seen(&[(0, 11), (1, 21)]));
+        assert!(seen(&[(0, 10), (1, 20)]));
+        assert!(seen(&[(0, 11), (1, 21)]));
         assert!(!seen(&[(0, 11), (1, 20)]));
         let canceled = (Transact([take(0, 10), take(1, 7)]), failed(1, 20));
         let then =
             |counter| holds(&[std::slice::from_ref(&canceled), &[(Get(0), ok(&[(0, counter)]))]]);
-        assert!(then(10) && !then(11));
+        assert!(then(10));
+        assert!(!then(11));
     }
 
     #[test]
     fn the_index_does_not_lag() {
         let removed = [(Delete(0), ok(&[(0, 10)]))];
         let found = |keys| holds(&[&removed, &[(Query(0), Outcome::Ok(Response::Keys(keys)))]]);
-        assert!(found(vec![1]) && !found(vec![0, 1]));
+        assert!(found(vec![1]));
+        assert!(!found(vec![0, 1]));
     }
 
     #[test]
     fn an_unknown_write_takes_effect_at_most_once_and_a_refused_one_never() {
-        let (old, new) = ([(Get(0), ok(&[(0, 10)]))], [(Get(0), ok(&[(0, 30)]))]);
+        let old = [(Get(0), ok(&[(0, 10)]))];
+        let new = [(Get(0), ok(&[(0, 30)]))];
         let unknown = [(Put(0, lease(30)), Outcome::Unknown)];
-        assert!(holds(&[&unknown, &old]) && holds(&[&unknown, &old, &new]));
-        assert!(!holds(&[&unknown, &new, &old]) && !holds(&[&new, &unknown]));
+        assert!(holds(&[&unknown, &old]));
+        assert!(holds(&[&unknown, &old, &new]));
+        assert!(!holds(&[&unknown, &new, &old]));
+        assert!(!holds(&[&new, &unknown]));
         assert!(!holds(&[&unknown, &[(Delete(0), ok(&[(0, 30)]))], &new]));
         assert!(!holds(&[&[(Put(0, lease(30)), Outcome::Refused)], &new]));
     }
@@ -256,15 +270,18 @@ mod tests {
         assert_eq!((verdict.checked, verdict.vacuous, verdict.broken), (0, 1, 0));
     }
 
-    /// Three clients call one table, and each call takes effect at a random moment or, if it is unknown, perhaps never.
+    /// Three clients call one table, and each call takes effect at a random moment or, if it is
+    /// unknown, perhaps never.
     #[test]
     fn honest_histories_with_many_unknown_writes_pass() {
         for seed in 0..5 {
             let random = &mut SmallRng::seed_from_u64(seed);
-            let (mut history, mut table) = (History::new(), Table::default());
+            let mut history = History::new();
+            let mut table = Table::default();
             let mut clients: [Option<(usize, Option<Response>)>; 3] = Default::default();
             for counter in 1..=900 {
-                let (client, key) = (random.random_range(0..3), random.random_range(0..KEYS));
+                let client = random.random_range(0..3);
+                let key = random.random_range(0..KEYS);
                 let update = Update(take(key, table[key].map_or(0, |it| it.counter)));
                 let requests =
                     [Get(key), Scan, Put(key, lease(100 * counter)), Delete(key), update];

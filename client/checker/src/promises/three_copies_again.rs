@@ -1,9 +1,9 @@
-//! Once faults are over, every group has three voters, on the current nodes of three zones, and each holds everything
-//! that is committed. No successor is called a voter before it holds what was committed when it was admitted, and no
-//! move ends before the successor knows that it votes.
+//! Once faults are over, every group has three voters, on the current nodes of three zones, and
+//! each holds everything that is committed. No successor is called a voter before it holds what was
+//! committed when it was admitted, and no move ends before the successor knows that it votes.
 //!
-//! A replica of a closed shard is complete with the seal: it may be dormant, and miss later entries, which hold no
-//! records. Only the simulation sees replicas.
+//! A replica of a closed shard is complete with the seal: it may be dormant, and miss later
+//! entries, which hold no records. Only the simulation sees replicas.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("three_copies_again");
     for Promotion { node, group, by, committed, held, is_unaware } in &history.replicas.promotions {
         verdict.check(held >= committed, || {
-            let (held, committed) = (entries(*held), entries(*committed));
+            let held = entries(*held);
+            let committed = entries(*committed);
             format!("group {group}: {by} called node {node} a voter when it had {held} of {committed} committed entries")
         });
         verdict.check(!is_unaware, || {
@@ -35,8 +36,8 @@ pub fn check(history: &History) -> Verdict {
 
 /// Why a group does not have three complete voters.
 pub fn flaw(Census { listed, replicas, .. }: &Census) -> Option<String> {
-    let (mut nodes, mut listed) =
-        (Vec::from_iter(replicas.iter().map(|it| it.node)), listed.clone());
+    let mut nodes = Vec::from_iter(replicas.iter().map(|it| it.node));
+    let mut listed = listed.clone();
     nodes.sort_unstable();
     listed.sort_unstable();
     if nodes.len() != COPIES || nodes != listed {
@@ -79,7 +80,8 @@ mod tests {
 
     /// The breaches in a group on nodes 1, 2 and 4, after `change`.
     fn told(change: impl FnOnce(&mut Census)) -> String {
-        let (voters, last) = (ids(&[1, 2, 4]), Some(9));
+        let voters = ids(&[1, 2, 4]);
+        let last = Some(9);
         let replica = |(node, zone)| Replica {
             node,
             zone,
@@ -111,7 +113,8 @@ mod tests {
             told(|it| it.replicas.iter_mut().take(2).for_each(joint)).contains("its voters are")
         );
         let learner = told(|it| {
-            (it.replicas[2].voters, it.replicas[2].committed) = (ids(&[1, 2, 3]), Some(8));
+            it.replicas[2].voters = ids(&[1, 2, 3]);
+            it.replicas[2].committed = Some(8);
         });
         assert_eq!(learner, "group 7: node 4 does not know that it votes");
     }
@@ -121,8 +124,9 @@ mod tests {
         let lagging = |is_sealed| {
             told(|it| {
                 let replica = &mut it.replicas[1];
-                (replica.last, replica.committed, replica.is_sealed) =
-                    (Some(8), Some(8), is_sealed);
+                replica.last = Some(8);
+                replica.committed = Some(8);
+                replica.is_sealed = is_sealed;
             })
         };
         assert_eq!(lagging(false), "group 7: node 2 has 9 of 10 committed entries");
@@ -132,7 +136,9 @@ mod tests {
     #[test]
     fn a_successor_that_is_promoted_without_the_committed_entries_or_its_knowledge_is_a_breach() {
         let mut history = History::new();
-        let (node, group, committed) = (NodeId(4), GroupId(7), Some(5));
+        let node = NodeId(4);
+        let group = GroupId(7);
+        let committed = Some(5);
         let promotion = |(held, is_unaware)| Promotion {
             node,
             group,

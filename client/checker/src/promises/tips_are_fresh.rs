@@ -1,7 +1,8 @@
-//! A reader that is told that no record follows has got every record that was acknowledged before it asked, unless the
-//! record may have expired. In the Kinesis API, a lag of 0 says so whatever the headers are. A subscriber also has every
-//! record that was acknowledged more than a few seconds before such an event. A reader that begins at `LATEST` gets no
-//! record that was acknowledged before it asked.
+//! A reader that is told that no record follows has got every record that was acknowledged before
+//! it asked, unless the record may have expired. In the Kinesis API, a lag of 0 says so whatever
+//! the headers are. A subscriber also has every record that was acknowledged more than a few
+//! seconds before such an event. A reader that begins at `LATEST` gets no record that was
+//! acknowledged before it asked.
 
 use std::collections::HashMap;
 
@@ -47,7 +48,8 @@ pub fn check(history: &History) -> Verdict {
             };
             let place = newest.map(|number| Position { shard: shard.clone(), number: number.clone() });
             let about = place.as_ref().map_or_else(About::default, About::place);
-            let (shown, newest) = (told(upto.as_ref()), told(newest));
+            let shown = told(upto.as_ref());
+            let newest = told(newest);
             let words = format!(
                 "{reader} was told that nothing follows {shown} in {shard}, when {newest} was already acked"
             );
@@ -84,7 +86,8 @@ mod tests {
     #[test]
     fn what_was_acked_after_the_question_may_be_missing() {
         let mut story = Story::new();
-        let (a, b) = (story.send("k", "a"), story.send("k", "b"));
+        let a = story.send("k", "a");
+        let b = story.send("k", "b");
         story.ack(a, 1);
         let asked = story.0.events().count();
         story.ack(b, 2);
@@ -107,7 +110,8 @@ mod tests {
             story.put_numbers("s", 1..=2);
             tokio::time::advance(Duration::from_secs(seconds)).await;
             story.put_numbers("s", 3..=3);
-            let (shard, upto) = ("s".to_owned(), SequenceNumber::parse(upto));
+            let shard = "s".to_owned();
+            let upto = SequenceNumber::parse(upto);
             story
                 .0
                 .note_pushed_tip(Tip { reader: "one", shard, asked, upto }, Duration::from_secs(1));
@@ -124,8 +128,8 @@ mod tests {
             story.ack(b, 2);
             let asked = story.0.events().count();
             story.ack(c, 3);
-            let (shard, upto) =
-                ("s".to_owned(), Some(SequenceNumber::parse(&first.to_string()).unwrap()));
+            let shard = "s".to_owned();
+            let upto = Some(SequenceNumber::parse(&first.to_string()).unwrap());
             story.0.note_first_after_latest(Tip { reader: "one", shard, asked, upto });
             let verdict = check(&story.0);
             assert_eq!((verdict.checked, verdict.broken), (1, broken), "{first}: {verdict}");

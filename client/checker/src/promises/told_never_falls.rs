@@ -1,5 +1,5 @@
-//! The block number that a node id reports to its peers never falls: no crash takes a durable block, and no process on a
-//! stale or copied directory gets to talk to a peer.
+//! The block number that a node id reports to its peers never falls: no crash takes a durable
+//! block, and no process on a stale or copied directory gets to talk to a peer.
 //!
 //! Only the simulation watches these numbers.
 
@@ -10,7 +10,8 @@ use crate::history::History;
 
 /// Judges a history whose nodes were watched.
 pub fn check(history: &History) -> Verdict {
-    let (mut verdict, mut newest) = (Verdict::new("told_never_falls"), BTreeMap::new());
+    let mut verdict = Verdict::new("told_never_falls");
+    let mut newest = BTreeMap::new();
     for &(node, block) in &history.replicas.told {
         if let Some(before) = newest.insert(node, block) {
             verdict.check(block >= before, || {

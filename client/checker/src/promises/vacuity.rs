@@ -89,7 +89,8 @@ fn records_that_have_expired_are_no_evidence() {
     story.0.time_is(5_000, 5_000);
     story.read_all("one", &[]);
     assert_eq!(counted(acked_records_survive::check, &story), 0);
-    let (asked, upto) = (story.0.events().count(), SequenceNumber::parse("1"));
+    let asked = story.0.events().count();
+    let upto = SequenceNumber::parse("1");
     story.0.note_tip(Tip { reader: "one", shard: "s".to_owned(), asked, upto });
     assert_eq!(counted(tips_are_fresh::check, &story), 0);
 }

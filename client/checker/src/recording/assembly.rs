@@ -1,10 +1,10 @@
 //! Makes one history of several recordings.
 //!
-//! A history tells records apart by their data, but users send the same data twice. Records of equal key and data
-//! therefore get names of their own, and each place that was read is matched with the record that was acknowledged
-//! there, or else with one of unknown outcome: the lowest places with those that were sent first, so that no correct
-//! run is accused. A place without a match was written by a client that did not record; if all clients recorded, it is
-//! a phantom.
+//! A history tells records apart by their data, but users send the same data twice. Records of
+//! equal key and data therefore get names of their own, and each place that was read is matched
+//! with the record that was acknowledged there, or else with one of unknown outcome: the lowest
+//! places with those that were sent first, so that no correct run is accused. A place without a
+//! match was written by a client that did not record; if all clients recorded, it is a phantom.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -23,7 +23,8 @@ pub(super) struct Assembly {
     pub(super) history: History,
     /// Places with a record that is in no recording.
     pub(super) foreign: usize,
-    /// Places with the data of a record that is stored elsewhere: it was put twice, or stored twice.
+    /// Places with the data of a record that is stored elsewhere: it was put twice, or stored
+    /// twice.
     pub(super) doubtful: usize,
     /// Shards that no list of shards has.
     pub(super) unlisted: Vec<String>,
@@ -31,7 +32,8 @@ pub(super) struct Assembly {
     by_place: HashMap<Position, Vec<usize>>,
     /// Where each reader begins, and where it has got all of which shard.
     by_reader: HashMap<&'static str, Vec<(usize, Option<String>)>>,
-    /// Readers by their names in the files: a name that lasts, and whether they began at the oldest record.
+    /// Readers by their names in the files: a name that lasts, and whether they began at the oldest
+    /// record.
     readers: HashMap<String, (&'static str, bool)>,
     all_puts: bool,
 }
@@ -120,7 +122,8 @@ impl<'a> Survey<'a> {
                 let next = RecordId(self.sent.len());
                 let id = *self.ids.entry((place.line.by.as_str(), *record)).or_insert(next);
                 if id == next {
-                    let (key, hash) = (key.clone(), hash_key.clone());
+                    let key = key.clone();
+                    let hash = hash_key.clone();
                     self.sent.push(Sent { key, hash, data, ..Sent::default() });
                 } else {
                     let known = &self.sent[id.0];
@@ -157,25 +160,29 @@ impl<'a> Survey<'a> {
         Ok(())
     }
 
-    /// Matches each place that was read with its record. Gives how many places have no recorded record, and how many of
-    /// those have the data of one.
+    /// Matches each place that was read with its record. Gives how many places have no recorded
+    /// record, and how many of those have the data of one.
     fn name_places(&mut self, all_puts: bool) -> (usize, usize) {
-        // By content: records that may be at an unacknowledged place, in the order in which they were sent.
+        // By content: records that may be at an unacknowledged place, in the order in which they
+        // were sent.
         let mut open: HashMap<(Option<&str>, &Bytes), Vec<RecordId>> = HashMap::new();
         let mut any: HashMap<(Option<&str>, &Bytes), RecordId> = HashMap::new();
         for (number, sent) in self.sent.iter().enumerate().rev() {
-            let (contents, id) = ((sent.key.as_deref(), &sent.data), RecordId(number));
+            let contents = (sent.key.as_deref(), &sent.data);
+            let id = RecordId(number);
             open.entry(contents).or_default().extend(std::iter::repeat_n(id, sent.untold()));
             any.insert(contents, id);
         }
-        let (mut foreign, mut doubtful) = (0, 0);
+        let mut foreign = 0;
+        let mut doubtful = 0;
         for ((position, key, data), id) in &mut self.seen {
             if let Some(acked) = self.acks.get(position) {
                 let sent = &self.sent[acked.0];
                 if sent.data == *data && sent.key.as_ref().is_none_or(|known| known == key) {
                     *id = Some(*acked);
                 }
-                // Otherwise it keeps the data that were read: another record was acknowledged there.
+                // Otherwise it keeps the data that were read: another record was acknowledged
+                // there.
                 continue;
             }
             let contents = [(Some(key.as_str()), data), (None, data)];
@@ -222,7 +229,8 @@ impl Assembly {
             Event::Begin { .. } | Event::Fault { .. } | Event::Note(_) => return Ok(()),
             Event::Reading { from_oldest } => {
                 ensure!(known.is_none(), "{by} begins to read twice");
-                // A history needs names that live as long as the program. A recording has few of them.
+                // A history needs names that live as long as the program. A recording has few of
+                // them.
                 let name: &'static str = by.to_owned().leak();
                 self.readers.insert(by.to_owned(), (name, *from_oldest));
                 self.by_reader.entry(name).or_default().push((number, None));
@@ -242,8 +250,8 @@ impl Assembly {
                 self.about_record(number, history::Event::Unknown(survey.id(place, *record)?))
             }
             Event::Ok { record, shard, sequence_number } => {
-                let (id, position) =
-                    (survey.id(place, *record)?, position(shard, sequence_number)?);
+                let id = survey.id(place, *record)?;
+                let position = position(shard, sequence_number)?;
                 self.by_place.entry(position.clone()).or_default().push(number);
                 self.about_record(number, history::Event::Acked(id, position))
             }
@@ -337,7 +345,8 @@ fn seen(shard: &Shard) -> anyhow::Result<ShardSeen> {
 
 /// Shards that have records and are on no list.
 fn unlisted(history: &History) -> Vec<String> {
-    let (mut listed, mut used) = (HashSet::new(), HashSet::new());
+    let mut listed = HashSet::new();
+    let mut used = HashSet::new();
     for event in history.events() {
         match event {
             history::Event::Map(map) => listed.extend(map.iter().map(|seen| &seen.shard)),

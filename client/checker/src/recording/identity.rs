@@ -1,10 +1,11 @@
 //! Refuses recordings of streams that only share a name.
 //!
-//! A sequence number includes the second in which its shard was created, and the shards without parents were all created
-//! with their stream. So the recordings of any program and any version show which stream they mean. A note of the
-//! stream's creation also tells of an empty one.
+//! A sequence number includes the second in which its shard was created, and the shards without
+//! parents were all created with their stream. So the recordings of any program and any version
+//! show which stream they mean. A note of the stream's creation also tells of an empty one.
 //!
-//! Invariant: a known child is never compared, because the cluster could be at fault for its numbers.
+//! Invariant: a known child is never compared, because the cluster could be at fault for its
+//! numbers.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,8 @@
-//! Judges recordings: which promises apply, whether they held, and which lines each breach is about.
+//! Judges recordings: which promises apply, whether they held, and which lines each breach is
+//! about.
 //!
-//! Invariant: a promise that a recording cannot show is `NotApplicable`, with the reason, and never `Held`.
+//! Invariant: a promise that a recording cannot show is `NotApplicable`, with the reason, and never
+//! `Held`.
 
 use std::path::PathBuf;
 use std::time::Duration;

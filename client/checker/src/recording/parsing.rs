@@ -1,7 +1,7 @@
 //! Parses the lines of one file, including those that only applications write.
 //!
-//! Invariants: an error names its line and its cause. A line is left out only if it is blank, or if it is the beginning of
-//! a JSON object after which the file ends or a program starts.
+//! Invariants: an error names its line and its cause. A line is left out only if it is blank, or if
+//! it is the beginning of a JSON object after which the file ends or a program starts.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -43,8 +43,10 @@ pub(super) fn parse(file: usize, path: &Path, text: &[u8]) -> anyhow::Result<(Ve
     let at = |number: usize| format!("{}:{number}", path.display());
     let is_utf16 = matches!(text, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
     ensure!(!is_utf16, "{}: the file is in UTF-16: write it in UTF-8", at(1));
-    let (mut places, mut starts) = (Vec::new(), Starts::default());
-    let (mut unfinished, mut torn) = (None, 0);
+    let mut places = Vec::new();
+    let mut starts = Starts::default();
+    let mut unfinished = None;
+    let mut torn = 0;
     for (number, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         for text in pieces(text).into_iter().map(trimmed).filter(|text| !text.is_empty()) {
             if let Some(number) = unfinished.take() {

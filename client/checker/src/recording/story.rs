@@ -1,5 +1,5 @@
-//! Tells a breach from the history in which it was found: who sent the record, who got which answer, which disks stored
-//! it, who read it, and which faults happened around it.
+//! Tells a breach from the history in which it was found: who sent the record, who got which
+//! answer, which disks stored it, who read it, and which faults happened around it.
 //!
 //! Invariant: lines are in the order of the history. Must not judge.
 
@@ -13,8 +13,8 @@ use super::{FaultNote, Place};
 use crate::history::{CLIENTS, Event, History, RecordId};
 use crate::promises::About;
 
-/// The lines about `about`, each with its seconds since the history began; `fault_notes` by rising place. Empty where a breach
-/// names no record and no place.
+/// The lines about `about`, each with its seconds since the history began; `fault_notes` by rising
+/// place. Empty where a breach names no record and no place.
 pub fn story(history: &History, fault_notes: &[FaultNote], about: &About) -> Vec<String> {
     let events = history.timed().enumerate();
     let all: Vec<(usize, Duration, &Event)> = events
@@ -41,7 +41,9 @@ pub fn story(history: &History, fault_notes: &[FaultNote], about: &About) -> Vec
 /// The disks that have synced the record, and when, where disks were watched.
 fn kept(history: &History, id: RecordId) -> impl Iterator<Item = (usize, String)> {
     history.copies(id).iter().map(move |copy| {
-        let (seconds, zone, entry) = (copy.since.as_secs_f64(), copy.zone, copy.at.index);
+        let seconds = copy.since.as_secs_f64();
+        let zone = copy.zone;
+        let entry = copy.at.index;
         (
             copy.after,
             format!("{seconds:>8.3}  the disk of {zone} keeps record {}, in entry {entry}", id.0),
@@ -56,7 +58,8 @@ fn done(fault_note: &FaultNote) -> (usize, String) {
 /// The faults under way at a place, and the next one.
 fn around(fault_notes: &[FaultNote], place: usize) -> &[FaultNote] {
     let next = fault_notes.partition_point(|fault_note| fault_note.after <= place);
-    let (from, to) = (next.saturating_sub(FAULTS_BEFORE), next + FAULTS_AFTER);
+    let from = next.saturating_sub(FAULTS_BEFORE);
+    let to = next + FAULTS_AFTER;
     &fault_notes[from..to.min(fault_notes.len())]
 }
 
@@ -83,7 +86,9 @@ fn line(history: &History, place: usize, at: Duration, event: &Event) -> String 
         Event::Read(reader, _) | Event::ReadAll(reader, _) => *reader,
         _ => CLIENTS,
     };
-    let (at_ms, by, event) = (0, by.to_owned(), written(history, place, event));
+    let at_ms = 0;
+    let by = by.to_owned();
+    let event = written(history, place, event);
     let place = Place { file: 0, number: 0, line: Line { at_ms, by, event }, act: None };
     format!("{:>8.3}  {place}", at.as_secs_f64())
 }
@@ -103,7 +108,8 @@ mod tests {
     #[test]
     fn a_story_has_what_it_is_about_and_the_faults_around_it() {
         let mut history = History::new();
-        let (lost, other) = (history.intend(None, "lost"), history.intend(None, "other"));
+        let lost = history.intend(None, "lost");
+        let other = history.intend(None, "other");
         history.push(Event::Sent(lost));
         history.push(Event::Sent(other));
         history.note_copy("az-a", lost, RecordPosition { index: 7, position: 0 });
@@ -119,7 +125,9 @@ mod tests {
             what: format!("fault_note {after}"),
         };
         let fault_notes: Vec<FaultNote> = [0, 0, 0, 1, 2, 3, 4, 6].map(fault_note).into();
-        let (records, places, reader) = (vec![lost], vec![at("5")], Some("az-b"));
+        let records = vec![lost];
+        let places = vec![at("5")];
+        let reader = Some("az-b");
         let told = story(&history, &fault_notes, &About { records, places, reader });
         let words: Vec<&str> = told.iter().map(|line| line[10..].trim_start()).collect();
         let expected = [

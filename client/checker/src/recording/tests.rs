@@ -45,7 +45,8 @@ impl Files {
         self.try_judge(true).unwrap()
     }
 
-    /// Asserts that only this promise is broken, and returns the description of its first violation.
+    /// Asserts that only this promise is broken, and returns the description of its first
+    /// violation.
     #[track_caller]
     fn only_broken(&self, promise: &str) -> Story {
         let judged = self.judge();
@@ -421,7 +422,8 @@ fn a_history_that_is_written_is_judged_the_same() {
     let story = |lost: bool| {
         let mut history = History::new();
         history.push(Seen::Map(vec![shard.clone()]));
-        let (a, b) = (history.intend(Some("k".into()), "a"), history.intend(Some("k".into()), "b"));
+        let a = history.intend(Some("k".into()), "a");
+        let b = history.intend(Some("k".into()), "b");
         for event in [
             Seen::Sent(a),
             Seen::Acked(a, at(1)),
@@ -484,7 +486,8 @@ fn faults_change_no_verdict_and_stand_in_the_stories() {
         std::fs::write(&files.paths[0], text).unwrap();
         files.judge()
     };
-    let (plain, with_faults) = (told(&[]), told(&fault_notes));
+    let plain = told(&[]);
+    let with_faults = told(&fault_notes);
     for (one, other) in plain.promises.iter().zip(&with_faults.promises) {
         let facts = |case: &Case| (case.ruling, case.checked, case.broken, case.note.clone());
         assert_eq!(facts(one), facts(other), "{}", one.promise);
@@ -499,5 +502,6 @@ fn faults_change_no_verdict_and_stand_in_the_stories() {
     let last = ["before 3", "before 4", "before 5", "before 6", "after 0", "after 1"];
     assert_eq!(faults(lost.last().unwrap()), last);
     let lines = &lost.last().unwrap().lines;
-    assert!(lines[0].contains("before 3") && lines[4].contains("clients sends"), "{lines:#?}");
+    assert!(lines[0].contains("before 3"), "{lines:#?}");
+    assert!(lines[4].contains("clients sends"), "{lines:#?}");
 }

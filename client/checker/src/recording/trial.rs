@@ -1,7 +1,7 @@
 //! Judges an application by comparing its records as intended, as stored and as processed.
 //!
-//! Invariants: the application is never blamed for a record that the cluster has lost, doubled or misplaced. It is blamed
-//! for a gap only if an independent reader has found the record.
+//! Invariants: the application is never blamed for a record that the cluster has lost, doubled or
+//! misplaced. It is blamed for a gap only if an independent reader has found the record.
 
 mod facts;
 mod mistakes;
@@ -59,7 +59,8 @@ struct Court<'a> {
 }
 
 impl Trial {
-    /// Returns `None` unless an application has written some of the lines. With `all_processed`, no record may be left.
+    /// Returns `None` unless an application has written some of the lines. With `all_processed`, no
+    /// record may be left.
     pub(crate) fn of(
         recording: &Recording,
         judgement: &Judgement,
@@ -102,10 +103,12 @@ impl Court<'_> {
         self.found.entry(kind).or_insert((0, Instance { records, consumer, what })).0 += 1;
     }
 
-    /// The first copies of a producer's records of one key must be stored in the order of their numbers.
+    /// The first copies of a producer's records of one key must be stored in the order of their
+    /// numbers.
     fn puts(&mut self) {
         let facts = self.facts;
-        let (mut seen, mut highest) = (HashSet::new(), HashMap::new());
+        let mut seen = HashSet::new();
+        let mut highest = HashMap::new();
         for (at, id) in facts.in_order().filter(|(_, id)| seen.insert(*id)) {
             let record = &facts.records[id];
             let top = highest.entry((&record.by, record.key)).or_insert((at, id));
@@ -119,7 +122,8 @@ impl Court<'_> {
             } else if record.acked.is_none_or(|acked| Some(&acked) > ahead.sent.first()) {
                 let is_resent = record.sent.len() > 1 && record.sent.last() > ahead.sent.first();
                 let kind = if is_resent { Kind::ResentFailed } else { Kind::ConcurrentPuts };
-                let (by, ahead) = (&record.by, ahead.number);
+                let by = &record.by;
+                let ahead = ahead.number;
                 let what = format!("{record} from {by} is stored after record {ahead}");
                 self.note(kind, Some([id, top.1]), 0, what);
             }
@@ -151,7 +155,8 @@ impl Court<'_> {
     /// A consumer must process each record once, and each key in the stored order.
     fn work(&mut self, number: usize, consumer: &Consumer<'_>) {
         let facts = self.facts;
-        let (mut done, mut highest) = (HashMap::new(), HashMap::new());
+        let mut done = HashMap::new();
+        let mut highest = HashMap::new();
         self.trial.processed += consumer.processed.len();
         for step in &consumer.processed {
             let did = format!("{}: {} processed", facts.line(step), step.by);
@@ -188,9 +193,11 @@ impl Court<'_> {
     /// A consumer must have processed one copy of each record that it has passed.
     fn gaps(&mut self, number: usize, consumer: &Consumer<'_>, all_processed: bool) {
         let facts = self.facts;
-        let (mut done, mut of_key) = (HashSet::new(), HashMap::new());
-        let (mut first, mut of_shard, mut of_run) =
-            (HashMap::new(), HashMap::new(), HashMap::new());
+        let mut done = HashSet::new();
+        let mut of_key = HashMap::new();
+        let mut first = HashMap::new();
+        let mut of_shard = HashMap::new();
+        let mut of_run = HashMap::new();
         for step in &consumer.processed {
             first.entry(&step.at.shard).or_insert(step.at);
             raise(of_shard.entry(&step.at.shard).or_insert(step.at), step.at);
@@ -201,7 +208,8 @@ impl Court<'_> {
                 raise(of_key.entry(facts.records[id].key).or_insert(step.at), step.at);
             }
         }
-        // The last checkpoint of each run and shard. It explains no gap before the first work of its run.
+        // The last checkpoint of each run and shard. It explains no gap before the first work of
+        // its run.
         let mut saved = BTreeMap::new();
         for step in &consumer.checkpoints {
             raise(of_shard.entry(&step.at.shard).or_insert(step.at), step.at);

@@ -1,7 +1,7 @@
 //! Writes a history as a recording.
 //!
-//! Invariant: lines are in the order of the history's events, and each recorder begins before its first one. Must not
-//! judge.
+//! Invariant: lines are in the order of the history's events, and each recorder begins before its
+//! first one. Must not judge.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -28,8 +28,8 @@ pub struct FaultNote {
 /// The source of faults in a recording that is written from a history.
 const FAULT_SOURCE: &str = "chaos";
 
-/// Writes a history as a recording by one recorder per reader and per producer. `begun_ms` is when the
-/// history began.
+/// Writes a history as a recording by one recorder per reader and per producer. `begun_ms` is when
+/// the history began.
 pub fn write(
     history: &History,
     stream: &str,
@@ -92,7 +92,8 @@ fn write_lines(
     beside.try_for_each(|(_, at, by, event)| tell(at, by, event))
 }
 
-/// Adds notes about the whole run to the recording of a history that has notes. They get the time of its first line.
+/// Adds notes about the whole run to the recording of a history that has notes. They get the time
+/// of its first line.
 pub fn append(path: &Path, notes: impl IntoIterator<Item = Note>) -> anyhow::Result<()> {
     ensure!(path.is_file(), "{} is no file", path.display());
     let mut file = File::options().read(true).append(true).open(path)?;

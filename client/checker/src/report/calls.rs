@@ -1,7 +1,7 @@
 //! The calls of each producer, from sending to answer.
 //!
-//! Invariants: every attempt to put a record is in exactly one call; in a long run, calls that lie close together and
-//! end alike are joined, so that the page stays small. Must not judge.
+//! Invariants: every attempt to put a record is in exactly one call; in a long run, calls that lie
+//! close together and end alike are joined, so that the page stays small. Must not judge.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -98,12 +98,15 @@ impl<'a> Texts<'a> {
 
 impl Calls {
     pub(super) fn of(run: &Timeline<'_>, accused: &HashSet<(&str, u64)>) -> Calls {
-        let (mut lanes, mut details) = (Texts::default(), Texts::default());
-        let (mut waiting, mut calls) = (BTreeMap::new(), Vec::new());
+        let mut lanes = Texts::default();
+        let mut details = Texts::default();
+        let mut waiting = BTreeMap::new();
+        let mut calls = Vec::new();
         let mut end = |(by, first), span, outcome: Outcome, detail| {
-            let detail = match outcome.is_acked() {
-                true => details.place(detail, wording::shard),
-                false => details.place_within(REASONS_MAX, detail, ""),
+            let detail = if outcome.is_acked() {
+                details.place(detail, wording::shard)
+            } else {
+                details.place_within(REASONS_MAX, detail, "")
             };
             let lane = lanes.place_within(LANES_MAX, by, "others");
             calls.push(Call { lane, span, outcome, records: 1, first, detail });
@@ -138,7 +141,8 @@ impl Calls {
             );
         }
         calls.sort_by_key(|call| call.span);
-        let (gaps, shard_gaps) = (gaps::of_all(&calls), gaps::of_shards(&calls, &details.shown));
+        let gaps = gaps::of_all(&calls);
+        let shard_gaps = gaps::of_shards(&calls, &details.shown);
         let mut producers: Vec<Producer> =
             lanes.shown.into_iter().map(|name| Producer { name, calls: Vec::new() }).collect();
         let several = details.place("several shards", str::to_owned);
@@ -147,7 +151,8 @@ impl Calls {
     }
 }
 
-/// Joins the calls of a lane that begin and end in the same grain of time, which is as fine as [`CALLS_MAX`] allows.
+/// Joins the calls of a lane that begin and end in the same grain of time, which is as fine as
+/// [`CALLS_MAX`] allows.
 fn joined(mut calls: Vec<Call>, several_shards: usize) -> Vec<Call> {
     for grain in 0..u64::BITS {
         let key =

@@ -1,7 +1,7 @@
 //! Measures the times without acks.
 //!
-//! Pure. Invariant: a gap lasts only while some producer tries, so the time between two commands of a user is none.
-//! Must not know why there is one.
+//! Pure. Invariant: a gap lasts only while some producer tries, so the time between two commands of
+//! a user is none. Must not know why there is one.
 
 use std::collections::BTreeMap;
 
@@ -26,13 +26,15 @@ pub(super) fn of_all(calls: &[Call]) -> Vec<Gap> {
     silences(calls).into_iter().map(|span| Gap { span, shard: None }).collect()
 }
 
-/// Times in which one shard acked nothing; of those that overlap, the longest. Only an ack names the shard of a call.
+/// Times in which one shard acked nothing; of those that overlap, the longest. Only an ack names
+/// the shard of a call.
 pub(super) fn of_shards(calls: &[Call], names: &[String]) -> Vec<Gap> {
     let mut by_shard: BTreeMap<usize, Vec<Call>> = BTreeMap::new();
     for call in calls.iter().filter(|call| call.outcome.is_acked()) {
         by_shard.entry(call.detail).or_default().push(*call);
     }
-    // A call that waited for its own node may be older than its shard, so a shard is awaited from its first served call on.
+    // A call that waited for its own node may be older than its shard, so a shard is awaited from
+    // its first served call on.
     for calls in by_shard.values_mut() {
         let first = calls.iter().min_by_key(|call| call.span.to).map_or(0, |call| call.span.from);
         calls.iter_mut().for_each(|call| call.span.from = call.span.from.max(first));
@@ -52,7 +54,8 @@ pub(super) fn of_shards(calls: &[Call], names: &[String]) -> Vec<Gap> {
 }
 
 fn silences(calls: &[Call]) -> Vec<Span> {
-    let (mut trying, mut until): (Vec<Span>, u64) = (Vec::new(), 0);
+    let mut trying: Vec<Span> = Vec::new();
+    let mut until: u64 = 0;
     for call in calls {
         match trying.last_mut() {
             Some(last) if call.span.from <= until => last.to = last.to.max(call.span.to),
@@ -65,7 +68,8 @@ fn silences(calls: &[Call]) -> Vec<Span> {
     let mut acks: Vec<u64> =
         calls.iter().filter(|call| call.outcome.is_acked()).map(|call| call.span.to).collect();
     acks.sort_unstable();
-    let (mut acks, mut silences) = (acks.into_iter().peekable(), Vec::new());
+    let mut acks = acks.into_iter().peekable();
+    let mut silences = Vec::new();
     for Span { mut from, to: end } in trying {
         for to in std::iter::from_fn(|| acks.next_if(|ack| *ack <= end)).chain([end]) {
             silences.extend(Some(Span { from, to }).filter(|span| span.length() >= GAP_MS_MIN));

@@ -1,6 +1,7 @@
 //! How long each put took, from its first attempt to its first ack, or else to its last failure.
 //!
-//! Invariant: in a long run, a put is left out only if a similar one is kept that took at least as long. Must not judge.
+//! Invariant: in a long run, a put is left out only if a similar one is kept that took at least as
+//! long. Must not judge.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -35,7 +36,8 @@ pub(super) fn of(run: &Timeline<'_>) -> Vec<Put> {
     thinned(records.into_values().collect(), PUTS_MAX)
 }
 
-/// At most so many. Puts are similar if they were sent at about the same time, and their latencies are within 19%.
+/// At most so many. Puts are similar if they were sent at about the same time, and their latencies
+/// are within 19%.
 pub(super) fn thinned(mut puts: Vec<Put>, most: usize) -> Vec<Put> {
     for grain in 0..u64::BITS {
         if puts.len() <= most {

@@ -1,7 +1,8 @@
 //! The replicas' logs around the first lost record, before and after its shard changed leaders.
 //!
-//! Leaders' reports are samples. Two facts fill the gaps: a sequence number names its entry, and every term begins with an
-//! entry without records. Invariant: what does not follow from the recording is left open. Must not draw.
+//! Leaders' reports are samples. Two facts fill the gaps: a sequence number names its entry, and
+//! every term begins with an entry without records. Invariant: what does not follow from the
+//! recording is left open. Must not draw.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
@@ -66,7 +67,8 @@ fn index_of(number: &str) -> Option<u64> {
 }
 
 impl Logs {
-    /// Of the finding of `acked_records_survive`. None unless the samples show that a tail was discarded.
+    /// Of the finding of `acked_records_survive`. None unless the samples show that a tail was
+    /// discarded.
     pub(super) fn of(finding: &Finding, run: &Timeline<'_>) -> Option<Logs> {
         let breach = finding.breach.as_ref()?;
         let (shard, number) = breach.places.first()?;
@@ -108,7 +110,9 @@ impl Logs {
 impl Facts {
     fn of(finding: &Finding, id: &str, reader: &str, run: &Timeline<'_>) -> Facts {
         let accused = BTreeSet::from_iter(finding.records.iter().map(|it| (&*it.by, it.record)));
-        let (mut sent, mut found, mut acks) = (HashMap::new(), HashMap::new(), Vec::new());
+        let mut sent = HashMap::new();
+        let mut found = HashMap::new();
+        let mut acks = Vec::new();
         let mut facts = Facts::default();
         for (at, by, event) in run.events() {
             match event {
@@ -132,7 +136,8 @@ impl Facts {
                     committed,
                     ref matched,
                 }) if shard == id => {
-                    let (leader, matched) = (leader.clone(), matched.clone());
+                    let leader = leader.clone();
+                    let matched = matched.clone();
                     let sample = Sample { at, leader, term, last, committed, matched };
                     facts.samples.entry(term).or_default().push(sample);
                 }
@@ -158,14 +163,16 @@ impl Facts {
         self.samples.range(term..).skip(1).flat_map(|(_, all)| all)
     }
 
-    /// The entries around this one in the log that was read, among which no term can begin but at the first.
+    /// The entries around this one in the log that was read, among which no term can begin but at
+    /// the first.
     fn same_term(&self, index: u64) -> RangeInclusive<u64> {
         let has_records = |index: &u64| self.read.contains(index);
         let from = (0..=index).rev().find(|index| !has_records(index)).unwrap_or(0);
         from..=(index + 1..).take_while(has_records).last().unwrap_or(index)
     }
 
-    /// A sample of the term of this entry in the log that was read. A leader's newest entry is always of its own term.
+    /// A sample of the term of this entry in the log that was read. A leader's newest entry is
+    /// always of its own term.
     fn maker(&self, index: u64, may_be: impl Fn(&Sample) -> bool) -> Option<&Sample> {
         let (from, to) = self.same_term(index).into_inner();
         let made =

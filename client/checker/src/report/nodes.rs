@@ -1,8 +1,8 @@
-//! The nodes of a run: who watched them when, the faults that were on them, their replacements, and the moves
-//! between them.
+//! The nodes of a run: who watched them when, the faults that were on them, their replacements, and
+//! the moves between them.
 //!
-//! Invariants: at any time the word of one watcher counts, or of none; a fault that several saw is one fault, and so are
-//! a halt and the silence that it causes. Must not know shards.
+//! Invariants: at any time the word of one watcher counts, or of none; a fault that several saw is
+//! one fault, and so are a halt and the silence that it causes. Must not know shards.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -13,12 +13,14 @@ use super::{Span, Timeline};
 
 /// How the id of a fault begins that the run saw but did not inject.
 const FOREIGN: &str = "foreign-";
-/// A node's faults and its silence are polled separately, and may be noted so many milliseconds apart.
+/// A node's faults and its silence are polled separately, and may be noted so many milliseconds
+/// apart.
 pub(super) const NOTED_WITHIN: u64 = 1_500;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Nodes {
-    /// The names of the nodes, zone by zone. The first node of a zone is named after it, and others like `az-a-2`.
+    /// The names of the nodes, zone by zone. The first node of a zone is named after it, and others
+    /// like `az-a-2`.
     pub(super) zones: Vec<String>,
     /// For each of them: the number of its zone, and the zone's name.
     pub(super) homes: Vec<(usize, String)>,
@@ -77,7 +79,8 @@ struct Move {
 
 impl Nodes {
     pub(super) fn of(run: &Timeline<'_>) -> Nodes {
-        let (mut zones, mut watches) = (BTreeSet::new(), Vec::<Watch>::new());
+        let mut zones = BTreeSet::new();
+        let mut watches = Vec::<Watch>::new();
         for (at, by, note) in run.notes() {
             let Note::Watching { zones: watched } = note else { continue };
             zones.extend(watched.iter().cloned());
@@ -93,7 +96,8 @@ impl Nodes {
         });
         let remarks = remarks.collect();
         let (zones, homes) = by_zone(&zones);
-        let (replacements, moves) = (replacements(run), moves(run, &watches));
+        let replacements = replacements(run);
+        let moves = moves(run, &watches);
         Nodes { zones, homes, watches, faults, replacements, moves, remarks }
     }
 }
@@ -136,7 +140,8 @@ fn moves(run: &Timeline<'_>, watches: &[Watch]) -> Vec<Move> {
         let mut open: Vec<Move> = Vec::new();
         for (at, _, note) in run.notes().filter(|(_, by, _)| *by == watch.by) {
             let Note::Moves { routes } = note else { continue };
-            let (from, to) = (at.max(watch.span.from), watch.span.to);
+            let from = at.max(watch.span.from);
+            let to = watch.span.to;
             let ended = open.extract_if(.., |it| !routes.contains(&it.route));
             moves.extend(ended.map(|it| Move { span: Span { to: from, ..it.span }, ..it }));
             for route in routes {
@@ -167,7 +172,9 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
                     continue;
                 }
                 newest.insert(id, faults.len());
-                let (kind, zones, what) = (*kind, zones.clone(), what.clone());
+                let kind = *kind;
+                let zones = zones.clone();
+                let what = what.clone();
                 let foreign = id.starts_with(FOREIGN);
                 let label = format!("{}{}", label(kind), if foreign { " (foreign)" } else { "" });
                 let id = id.clone();
@@ -175,7 +182,8 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
             }
             Note::FaultEnds { id } => {
                 if let Some(fault) = newest.remove(id.as_str()).map(|place| &mut faults[place]) {
-                    (fault.span.to, fault.ended) = (at.max(fault.span.from), true);
+                    fault.span.to = at.max(fault.span.from);
+                    fault.ended = true;
                 }
             }
             _ => {}
@@ -187,7 +195,8 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
     faults
 }
 
-/// A node lists its own kill or pause only until it takes effect. The silence that follows is the rest of that fault.
+/// A node lists its own kill or pause only until it takes effect. The silence that follows is the
+/// rest of that fault.
 fn join_silences(faults: &mut Vec<Fault>) {
     let silences = Vec::from_iter(faults.extract_if(.., |it| it.kind == FaultKind::Silent));
     let listed = Vec::from_iter(faults.iter().map(|it| it.span));

@@ -1,7 +1,7 @@
 //! Puts a proof, its styles and its scripts into one HTML file.
 //!
-//! Invariants: the file loads nothing; the proof is in it as JSON without any `<`, and scripts set its strings as text.
-//! Must not know what the scripts draw.
+//! Invariants: the file loads nothing; the proof is in it as JSON without any `<`, and scripts set
+//! its strings as text. Must not know what the scripts draw.
 
 use std::fs::File;
 use std::io::Read;

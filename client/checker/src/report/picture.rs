@@ -1,7 +1,8 @@
-//! A proof as a small SVG picture for documents: faults, shards with their leaders, acks, times without them, latencies,
-//! and the logs around a lost record.
+//! A proof as a small SVG picture for documents: faults, shards with their leaders, acks, times
+//! without them, latencies, and the logs around a lost record.
 //!
-//! Invariants: it has no script and its own background; its marks mean what those of the page do. Must not judge.
+//! Invariants: it has no script and its own background; its marks mean what those of the page do.
+//! Must not judge.
 
 mod logs;
 mod rows;
@@ -43,7 +44,9 @@ pub(super) fn svg(proof: &Proof) -> String {
         picture.axis();
     }
     picture.details();
-    let (height, title, marks) = (picture.y, escaped(&proof.verdict), picture.marks.join("\n"));
+    let height = picture.y;
+    let title = escaped(&proof.verdict);
+    let marks = picture.marks.join("\n");
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">
 <title>{title}</title>
@@ -130,7 +133,8 @@ impl Picture<'_> {
                 let (number, home) = &self.proof.nodes.homes[node];
                 self.band(&format!("zone{} tint", number % 3), reign.span, top, height);
                 self.band(&format!("zone{}", number % 3), reign.span, top, (height / 3.0).min(3.0));
-                let (zone, left) = (&self.proof.nodes.zones[node], self.x(reign.span.from) + 4.0);
+                let zone = &self.proof.nodes.zones[node];
+                let left = self.x(reign.span.from) + 4.0;
                 let room = self.x(reign.span.to) - left;
                 let labels = [
                     format!("{}: {zone}", shard.name),
@@ -160,9 +164,11 @@ impl Picture<'_> {
         }
         self.text("", 14.0, 34.0, "acks");
         let most = bars.iter().map(|(acked, _)| *acked).fold(1, u64::max) as f64;
-        let (width, mut free) = ((RIGHT - LEFT) / BARS as f64, 0.0);
+        let width = (RIGHT - LEFT) / BARS as f64;
+        let mut free = 0.0;
         for (bar, (acked, worst)) in bars.into_iter().enumerate() {
-            let (x, height) = (LEFT + bar as f64 * width, (acked as f64 / most * 24.0).ceil());
+            let x = LEFT + bar as f64 * width;
+            let height = (acked as f64 / most * 24.0).ceil();
             let (class, sign) = match worst {
                 Some(Outcome::Accused) => ("bad", "◆"),
                 Some(Outcome::Repeated) => ("soft", "▷"),
@@ -231,7 +237,8 @@ impl Picture<'_> {
     }
 
     fn band(&mut self, class: &str, span: Span, top: f64, height: f64) {
-        let (left, right) = (self.x(span.from), self.x(span.to));
+        let left = self.x(span.from);
+        let right = self.x(span.to);
         self.rect(class, left, top, (right - left).max(0.5), height);
     }
 
@@ -251,7 +258,8 @@ impl Picture<'_> {
     }
 
     fn text(&mut self, class: &str, x: f64, line: f64, words: &str) {
-        let (y, words) = (self.y + line, escaped(words));
+        let y = self.y + line;
+        let words = escaped(words);
         self.marks.push(format!(r#"<text class="{class}" x="{x:.1}" y="{y:.1}">{words}</text>"#));
     }
 }

@@ -1,7 +1,7 @@
 //! How far each reader is behind: the acked records that lie beyond its place in their shard.
 //!
-//! Invariant: a reader that does not begin at the oldest record owes only what was acked after it began. Must not
-//! judge: a reader may pass a record without getting it.
+//! Invariant: a reader that does not begin at the oldest record owes only what was acked after it
+//! began. Must not judge: a reader may pass a record without getting it.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -62,7 +62,8 @@ fn follow(run: &Timeline<'_>, name: &str, span: Span, from_oldest: bool) -> Read
     let grain = span.length() / POINTS_MAX + 1;
     let mut reader = Reader { name: name.to_owned(), span, ended: false, points: Vec::new() };
     let mut shards: HashMap<&str, Progress<'_>> = HashMap::new();
-    let (mut read, mut behind) = (0, 0);
+    let mut read = 0;
+    let mut behind = 0;
     let lines = run.events().zip(run.recording.acts());
     for ((at, by, event), act) in lines.filter(|((at, ..), _)| *at <= span.to) {
         let (by, got) = match (event, act) {

@@ -1,7 +1,8 @@
 //! The shards of a run from birth to close, and who led each of them when.
 //!
-//! Invariants: a shard closes when its children are born; they are born when one of them is first listed or acks a
-//! record, so a recording with a list at its end only still has a tree. Must not know faults.
+//! Invariants: a shard closes when its children are born; they are born when one of them is first
+//! listed or acks a record, so a recording with a list at its end only still has a tree. Must not
+//! know faults.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -64,11 +65,14 @@ pub(super) fn of(run: &Timeline<'_>, nodes: &Nodes) -> Vec<Shard> {
     listed.into_iter().map(shard).filter(|shard| shard.span.length() > 0).collect()
 }
 
-/// Every shard that a list has, and when each shard was first seen: 0 if that was before any put or read.
+/// Every shard that a list has, and when each shard was first seen: 0 if that was before any put or
+/// read.
 fn sightings<'a>(
     run: &Timeline<'a>,
 ) -> (BTreeMap<&'a str, &'a recording::Shard>, HashMap<&'a str, u64>) {
-    let (mut listed, mut seen, mut has_begun) = (BTreeMap::new(), HashMap::new(), false);
+    let mut listed = BTreeMap::new();
+    let mut seen = HashMap::new();
+    let mut has_begun = false;
     for (at, _, event) in run.events() {
         match event {
             Event::Shards { shards } | Event::Note(Note::Map { opened: shards }) => {

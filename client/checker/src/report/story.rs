@@ -1,7 +1,7 @@
 //! Tells the first breach of a promise as few steps, each with its time and its lane.
 //!
-//! Invariant: every step is a recorded fact. Faults and leaders are told because they came at that time, and no step
-//! says that they are the cause. Must not judge.
+//! Invariant: every step is a recorded fact. Faults and leaders are told because they came at that
+//! time, and no step says that they are the cause. Must not judge.
 
 use std::collections::BTreeSet;
 
@@ -41,8 +41,8 @@ fn step(at: u64, lane: Lane, says: String) -> Step {
     Step { at, lane, says, wrong: false }
 }
 
-/// The steps in order; none if nothing is broken, or the breach names no record and no place. `acker` is the leader
-/// that acked the record, if that is known.
+/// The steps in order; none if nothing is broken, or the breach names no record and no place.
+/// `acker` is the leader that acked the record, if that is known.
 pub(super) fn of(
     finding: &Finding,
     acker: Option<&str>,
@@ -145,7 +145,8 @@ fn puts(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
 /// For each place: what the reader got there, or when it passed the place without a record.
 fn reads(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
     let read = |(id, number): &(String, String)| {
-        let (place, mut passed) = (wording::place(id, number), None);
+        let place = wording::place(id, number);
+        let mut passed = None;
         let is_meant = |by: &str| breach.reader.as_ref().is_none_or(|reader| reader == by);
         for (at, by, event) in run.events().filter(|(_, by, _)| is_meant(by)) {
             let told = |says: &str| {
@@ -171,8 +172,9 @@ fn reads(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
     breach.places.iter().take(PUT_STEPS_MAX).filter_map(read).collect()
 }
 
-/// The last faults that were on during the put, and the next that took a node away before a new leader was `elected`:
-/// that election decides the fate of the record. Those of one moment are one step.
+/// The last faults that were on during the put, and the next that took a node away before a new
+/// leader was `elected`: that election decides the fate of the record. Those of one moment are one
+/// step.
 fn faults(put: Span, elected: Option<u64>, nodes: &Nodes) -> Vec<Step> {
     let takes_a_node = |fault: &Fault| {
         matches!(
@@ -189,7 +191,8 @@ fn faults(put: Span, elected: Option<u64>, nodes: &Nodes) -> Vec<Step> {
     let near: Vec<&Fault> = nodes.faults.iter().filter(is_near).collect();
     let moments = near.chunk_by(|one, other| one.span.from == other.span.from);
     let told = moments.rev().take(FAULTS_MAX).filter_map(|faults| {
-        let (at, zone) = (faults[0].span.from, faults[0].zones.first()?);
+        let at = faults[0].span.from;
+        let zone = faults[0].zones.first()?;
         Some(step(at, Lane::Node(zone.clone()), together(faults)))
     });
     told.collect()
@@ -208,7 +211,8 @@ fn together(faults: &[&Fault]) -> String {
     format!("{}.", alike.collect::<Vec<_>>().join("; "))
 }
 
-/// The first leader that the shard gets after the put began, apart from one that a lost put waited for.
+/// The first leader that the shard gets after the put began, apart from one that a lost put waited
+/// for.
 fn successor(
     put: Span,
     may_have_acked: impl Fn(&str) -> bool,

@@ -17,7 +17,8 @@ impl Lines {
             self.0
                 .push(json!({"at_ms": at, "by": by, "event": "begin", "format": 1, "stream": "s"}));
         }
-        (line["at_ms"], line["by"]) = (json!(at), json!(by));
+        line["at_ms"] = json!(at);
+        line["by"] = json!(by);
         line["event"] = line.get("event").cloned().unwrap_or(json!("note"));
         self.0.push(line);
         self
@@ -159,9 +160,11 @@ fn a_fault_after_the_next_election_is_no_part_of_a_story() {
     lines.lead(9, "lab", "b").fault([12, 15], "unrelated", "cut", "b").read_all(20, "r", &[]);
     lines.add(12, "lab", json!({"event": "fault", "what": "unrelated"}));
     let story = lines.shown()["promises"][0]["story"].to_string();
-    assert!(story.contains("cause") && !story.contains("unrelated"), "{story}");
+    assert!(story.contains("cause"), "{story}");
+    assert!(!story.contains("unrelated"), "{story}");
     let printed = json!(lines.recording().judge(&Settings::default()).unwrap()).to_string();
-    assert!(printed.contains("is acked") && !printed.contains("unrelated"), "{printed}");
+    assert!(printed.contains("is acked"), "{printed}");
+    assert!(!printed.contains("unrelated"), "{printed}");
 }
 
 #[test]
@@ -209,7 +212,8 @@ fn a_run_is_shown_as_it_judged_itself() {
         let shown = lines.add(20, "lab", finding).shown();
         let mut promises = shown["promises"].as_array().unwrap().iter();
         let shown = promises.find(|it| it["promise"] == promise).unwrap();
-        assert!(shown["ruling"] == ruling && shown.to_string().contains(evidence), "{shown}");
+        assert!(shown["ruling"] == ruling, "{shown}");
+        assert!(shown.to_string().contains(evidence), "{shown}");
     }
 }
 
@@ -229,12 +233,14 @@ fn a_long_run_keeps_its_slowest_put_and_its_failure() {
     let rare = [latency::Put(501, 901, true), latency::Put(502, 5, false)];
     let usual = (0..1_000).map(|at| latency::Put(at, if at == 500 { 900 } else { 5 }, true));
     let kept = latency::thinned(usual.chain(rare).collect(), 20);
-    assert!(kept.len() <= 20 && rare.iter().all(|put| kept.contains(put)), "{kept:?}");
+    assert!(kept.len() <= 20, "{kept:?}");
+    assert!(rare.iter().all(|put| kept.contains(put)), "{kept:?}");
 }
 
 #[test]
 fn watchers_take_turns_and_nobody_is_said_to_lead_between_them() {
-    let (mut lines, end) = (Lines::default(), || json!({"note": "end"}));
+    let mut lines = Lines::default();
+    let end = || json!({"note": "end"});
     lines.watch(0, "one", "a").watch(5, "two", "a").kill(8, "one").kill(9, "two");
     lines.add(10, "one", end()).lead(15, "two", "b").add(20, "two", end());
     let shown = lines.watch(50, "three", "b").add(60, "three", end()).shown();

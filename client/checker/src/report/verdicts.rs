@@ -1,7 +1,8 @@
 //! The ruling on each promise, from the judgement of a recording and from what its run found.
 //!
-//! Invariants: what was not tested is never shown as held; a run that has judged itself is shown as it judged, but its
-//! word does not hide a breach in a recording that it shares with other commands. Must not check a promise.
+//! Invariants: what was not tested is never shown as held; a run that has judged itself is shown as
+//! it judged, but its word does not hide a breach in a recording that it shares with other
+//! commands. Must not check a promise.
 
 use std::collections::HashSet;
 
@@ -82,7 +83,8 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
         Note::Judged(finding) => Some(finding),
         _ => None,
     });
-    let (noted, nothing): (Vec<&Finding>, _) = (noted.collect(), Finding::default());
+    let noted: Vec<&Finding> = noted.collect();
+    let nothing = Finding::default();
     let knows_best = expires || has_lost || run.recording.runs().count() == 1;
     let own = |words: &Words| noted.iter().find(|finding| finding.promise == words.promise);
     let rule = |words: &Words| {
@@ -108,7 +110,8 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
     promises
 }
 
-/// The records to mark, by sender and number. Early acks are marked only if no other record is: they would hide those.
+/// The records to mark, by sender and number. Early acks are marked only if no other record is:
+/// they would hide those.
 pub(super) fn accused(promises: &[Promise]) -> HashSet<(&str, u64)> {
     let of = |early: bool| -> HashSet<(&str, u64)> {
         let chosen = promises.iter().filter(|promise| (promise.promise == DURABLE) == early);
@@ -118,7 +121,8 @@ pub(super) fn accused(promises: &[Promise]) -> HashSet<(&str, u64)> {
     Some(of(false)).filter(|records| !records.is_empty()).unwrap_or_else(|| of(true))
 }
 
-/// Who is at fault in the run of an application. `of_cluster` is the [`sentence`] about the cluster alone.
+/// Who is at fault in the run of an application. `of_cluster` is the [`sentence`] about the cluster
+/// alone.
 pub(super) fn blame(trial: &Trial, promises: &[Promise], of_cluster: &str) -> String {
     let [certain, undecided] = [false, true].map(|undecided| {
         let chosen = trial.mistakes.iter().filter(|it| it.undecided == undecided);

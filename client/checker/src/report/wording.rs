@@ -9,7 +9,8 @@ use crate::history::SequenceNumber;
 pub(super) const SURVIVE: &str = "acked_records_survive";
 pub(super) const DURABLE: &str = "acks_are_durable";
 
-/// A promise in words. In `checked` and `broken` a number goes before the text, and `[one|more]` follows it.
+/// A promise in words. In `checked` and `broken` a number goes before the text, and `[one|more]`
+/// follows it.
 pub(super) struct Words {
     pub(super) promise: &'static str,
     pub(super) name: &'static str,

@@ -1,9 +1,10 @@
 //! The directory of a backup: reads, writes and removes its files.
 //!
-//! Invariants: a manifest appears only after all of its files are durable, and files disappear only after a manifest
-//! without them is durable, so the newest manifest is complete whenever a run is interrupted. Nothing is read without
-//! checking its checksum. Files with foreign names are never removed. Only a complete backup replaces a complete one.
-//! Must not know where the content comes from.
+//! Invariants: a manifest appears only after all of its files are durable, and files disappear only
+//! after a manifest without them is durable, so the newest manifest is complete whenever a run is
+//! interrupted. Nothing is read without checking its checksum. Files with foreign names are never
+//! removed. Only a complete backup replaces a complete one. Must not know where the content comes
+//! from.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -115,9 +116,10 @@ impl Backup {
     pub fn parts(&self, group: GroupId) -> impl Iterator<Item = anyhow::Result<Part>> + Send {
         self.manifest.shards.get(&group).into_iter().flat_map(ShardLog::files).map(|file| {
             let content = self.read(file)?;
-            let part = match file.name.ends_with(CHECKPOINT) {
-                true => Message::decode(content).map(Part::Checkpoint),
-                false => Message::decode(content).map(Part::Entries),
+            let part = if file.name.ends_with(CHECKPOINT) {
+                Message::decode(content).map(Part::Checkpoint)
+            } else {
+                Message::decode(content).map(Part::Entries)
             };
             part.with_context(|| format!("{} is damaged", self.dir.join(&file.name).display()))
         })
@@ -130,7 +132,8 @@ impl Backup {
 
 fn read(dir: &Path, file: &DataFile) -> anyhow::Result<Bytes> {
     let path = dir.join(&file.name);
-    let (shown, expected) = (path.display(), file.bytes);
+    let shown = path.display();
+    let expected = file.bytes;
     let unreadable = || format!("cannot read {shown}");
     let bytes = fs::metadata(&path).with_context(unreadable)?.len();
     ensure!(bytes == expected, "{shown} is damaged: it has {bytes} bytes, not {expected}");
@@ -140,7 +143,8 @@ fn read(dir: &Path, file: &DataFile) -> anyhow::Result<Bytes> {
     Ok(content.into())
 }
 
-/// Keeps writers out by a shared lock on `path`, if that file exists. `advice` says what to do if one is at work.
+/// Keeps writers out by a shared lock on `path`, if that file exists. `advice` says what to do if
+/// one is at work.
 pub fn lock_for_reading(path: &Path, advice: &str) -> anyhow::Result<Option<File>> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -167,9 +171,11 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Creates or locks the directory, and removes what an interrupted run has left. Returns the previous backup.
+    /// Creates or locks the directory, and removes what an interrupted run has left. Returns the
+    /// previous backup.
     pub(super) fn open(dir: &Path) -> anyhow::Result<(Writer, Option<Manifest>)> {
-        let (shown, path) = (dir.display(), dir.join(LOCK));
+        let shown = dir.display();
+        let path = dir.join(LOCK);
         let created = durable::create_dir_all(dir, 0o700);
         created.with_context(|| format!("cannot create {shown}"))?;
         let names = list(dir)?;

@@ -1,8 +1,9 @@
 //! Decides whether a cluster continues the history that a backup holds. Pure.
 //!
-//! A run removes whatever the cluster does not have, which is right only if the cluster itself has deleted it. Invariant: no
-//! run replaces a backup whose metadata is not an earlier state of the cluster's. It needs only what every release has stored
-//! in the checkpoint of the metadata, so it also protects older backups.
+//! A run removes whatever the cluster does not have, which is right only if the cluster itself has
+//! deleted it. Invariant: no run replaces a backup whose metadata is not an earlier state of the
+//! cluster's. It needs only what every release has stored in the checkpoint of the metadata, so it
+//! also protects older backups.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use serde::Deserialize;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::domain::admissions::{Admission, has_further_recovery};
 
-/// The part of a checkpoint of the metadata that places it in a history. The default precedes every history.
+/// The part of a checkpoint of the metadata that places it in a history. The default precedes every
+/// history.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(super) struct History {
     next_group: u64,
@@ -34,7 +36,8 @@ pub(super) enum Break {
     Recovered,
     /// The backup is of a recovered cluster, and these are the nodes that it gave up.
     GivenUp,
-    /// The metadata lacks changes that the backup has: it comes from a replica that lags, or the cluster was reset.
+    /// The metadata lacks changes that the backup has: it comes from a replica that lags, or the
+    /// cluster was reset.
     Behind,
 }
 
@@ -87,12 +90,14 @@ mod tests {
         prop::collection::vec(prop::sample::select(all), 0..12)
     }
 
-    /// Applies `changes` as a cluster would whose first founder has the id `first`, and whose clock shows `now`.
+    /// Applies `changes` as a cluster would whose first founder has the id `first`, and whose clock
+    /// shows `now`.
     fn after(mut history: History, changes: &[Change], first: u64, now: u64) -> History {
         for change in changes {
             let newest = history.successors.last().map_or(first + 2, |it| it.node.0);
             let mut admit = |step: u64, replaces: Option<u64>| {
-                let (node, replaces) = (NodeId(newest + step), replaces.map(NodeId));
+                let node = NodeId(newest + step);
+                let replaces = replaces.map(NodeId);
                 history.successors.push(Admission { node, nonce: now.to_string(), replaces });
             };
             match change {
@@ -105,7 +110,8 @@ mod tests {
                     history.map_version += 1;
                 }
                 Change::Create => {
-                    let (incarnation, created) = (history.next_incarnation, Timestamp(now));
+                    let incarnation = history.next_incarnation;
+                    let created = Timestamp(now);
                     history.streams.insert(Stream { incarnation, created });
                     history.next_incarnation += 1;
                     history.next_group += 1;
@@ -134,7 +140,8 @@ mod tests {
         fn a_cluster_that_has_lost_a_stream_never_continues_its_backup(
             before in changes(), kept: Index, mut since in changes(), first in 1..100u64,
         ) {
-            // A reset cannot be seen once the streams that have reused the lost numbers are deleted again.
+            // A reset cannot be seen once the streams that have reused the lost numbers are deleted
+            // again.
             if !since.contains(&Change::Recover) {
                 since.retain(|change| *change != Change::Delete);
             }

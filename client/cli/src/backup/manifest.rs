@@ -1,7 +1,8 @@
-//! The manifest of a backup, and the names of its files. An on-disk format: see `docs/operating/backup.md`.
+//! The manifest of a backup, and the names of its files. An on-disk format: see
+//! `docs/operating/backup.md`.
 //!
-//! Invariants: a data file is named after its content, so one name never has two contents; a manifest that was changed
-//! or cut is refused. Pure.
+//! Invariants: a data file is named after its content, so one name never has two contents; a
+//! manifest that was changed or cut is refused. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tristream_proto::domain::{GroupId, Timestamp};
 
-/// Rises when a backup gains something that an older binary must not ignore, such as another kind of group.
+/// Rises when a backup gains something that an older binary must not ignore, such as another kind
+/// of group.
 pub(super) const FORMAT: u32 = 2;
 /// The format of a partial backup, which older binaries would take for a complete one.
 pub(super) const FORMAT_PARTIAL: u32 = 3;
@@ -24,7 +26,8 @@ pub(super) const ENTRIES: &str = "entries";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub(super) format: u32,
-    /// Counts the complete backups in the directory, from 1. A partial one has the number of the next complete one.
+    /// Counts the complete backups in the directory, from 1. A partial one has the number of the
+    /// next complete one.
     pub(super) run: u64,
     pub(super) cluster: String,
     pub(super) begun: Timestamp,
@@ -35,7 +38,8 @@ pub(super) struct Manifest {
     /// The rows of the lease tables, if the cluster has any. Format 1 lacks them.
     pub(super) tables: Option<DataFile>,
     pub(super) shards: BTreeMap<GroupId, ShardLog>,
-    /// The groups that may lack acknowledged writes, each with the reason. A backup that has any is partial.
+    /// The groups that may lack acknowledged writes, each with the reason. A backup that has any is
+    /// partial.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) gaps: BTreeMap<GroupId, String>,
 }
@@ -214,7 +218,8 @@ mod tests {
         });
         let shards = prop::collection::btree_map(any::<u64>().prop_map(GroupId), shard, 0..3);
         (any::<(u64, String, u64)>(), shards).prop_map(|((run, cluster, begun), shards)| {
-            let (begun, metadata) = (Timestamp(begun), file(0, CHECKPOINT));
+            let begun = Timestamp(begun);
+            let metadata = file(0, CHECKPOINT);
             Manifest {
                 secret_id: None,
                 gaps: BTreeMap::from_iter((run % 2 == 0).then(|| (GroupId::META, cluster.clone()))),

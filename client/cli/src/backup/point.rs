@@ -15,27 +15,33 @@ use tristream_proto::wire::{self, archive_client::ArchiveClient};
 use crate::endpoints::Endpoints;
 use crate::{screen, when};
 
-/// How long failures are retried. An election, or a point that the cluster writes by itself, causes some.
+/// How long failures are retried. An election, or a point that the cluster writes by itself, causes
+/// some.
 const PATIENCE: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(endpoints: &Endpoints, is_json: bool) -> anyhow::Result<()> {
     let wire::WriteRestorePointResponse { url, prefix, begun_ms, shards, bytes, secret_id } =
         write(endpoints).await?;
-    let (begun, secret_id) =
-        (when::show(Timestamp(begun_ms)), Some(secret_id).filter(|id| !id.is_empty()));
-    screen::line(match is_json {
-        true => json!({
+    let begun = when::show(Timestamp(begun_ms));
+    let secret_id = Some(secret_id).filter(|id| !id.is_empty());
+    screen::line(if is_json {
+        json!({
             "archive": url, "cluster": prefix, "begun": begun, "shards": shards, "bytes": bytes, "secret_id": secret_id,
-        }).to_string(),
-        false => format!("{url} holds cluster {prefix} as of {begun}: {shards} shards, {}", HumanBytes(bytes)),
+        }).to_string()
+    } else {
+        format!(
+            "{url} holds cluster {prefix} as of {begun}: {shards} shards, {}",
+            HumanBytes(bytes)
+        )
     })?;
     super::remind_of_secret(secret_id.as_ref());
     Ok(())
 }
 
 async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointResponse> {
-    let (access, mut failing_since) = (endpoints.access()?, None);
+    let access = endpoints.access()?;
+    let mut failing_since = None;
     let spinner =
         indicatif::ProgressBar::new_spinner().with_message("uploading the newest records");
     spinner.enable_steady_tick(Duration::from_millis(200));

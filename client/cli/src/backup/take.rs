@@ -1,10 +1,12 @@
-//! Copies what a backup directory lacks from a running cluster: the lease tables first, then the metadata, and then each of
-//! its shards. So no consumer's checkpoint refers to a shard or a record that a complete backup lacks. A group that no
-//! quorum confirms is copied from its best replica, and makes the backup partial.
+//! Copies what a backup directory lacks from a running cluster: the lease tables first, then the
+//! metadata, and then each of its shards. So no consumer's checkpoint refers to a shard or a record
+//! that a complete backup lacks. A group that no quorum confirms is copied from its best replica,
+//! and makes the backup partial.
 //!
-//! Invariant: committed entries are equal on all replicas, so after any failure the copy continues at another node. That
-//! includes a purge that overtakes it, after which the node sends a newer checkpoint. Memory is bounded by one file for
-//! each shard that is being copied. Must not know how files are stored.
+//! Invariant: committed entries are equal on all replicas, so after any failure the copy continues
+//! at another node. That includes a purge that overtakes it, after which the node sends a newer
+//! checkpoint. Memory is bounded by one file for each shard that is being copied. Must not know how
+//! files are stored.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -85,18 +87,17 @@ pub(super) async fn run(
     nodes.add(&first.peers)?;
     let begun = Timestamp(first.begun_ms);
     let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, .. }) =
-        match first.has_tables {
-            false => (None, first),
-            true => {
-                let file = nodes
-                    .tables(&cluster, writer, previous)
-                    .await
-                    .context("cannot back up the lease tables")?;
-                let again = nodes.metadata().await?;
-                ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
-                check(&again)?;
-                (file, again)
-            }
+        if first.has_tables {
+            let file = nodes
+                .tables(&cluster, writer, previous)
+                .await
+                .context("cannot back up the lease tables")?;
+            let again = nodes.metadata().await?;
+            ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
+            check(&again)?;
+            (file, again)
+        } else {
+            (None, first)
         };
     let history = History::decode(&metadata).context(UNREADABLE)?;
     let metadata = writer.add(GroupId::META, 0, CHECKPOINT, metadata).await?;
@@ -130,14 +131,16 @@ pub(super) async fn run(
     })
 }
 
-/// Refuses to replace the backup `held` if it may have records that the cluster has lost rather than deleted.
+/// Refuses to replace the backup `held` if it may have records that the cluster has lost rather
+/// than deleted.
 fn check_continues(
     writer: &Writer,
     held: &Manifest,
     begun: &wire::BackupBeginResponse,
     is_confirmed: bool,
 ) -> anyhow::Result<()> {
-    let (dir, cluster) = (writer.dir.display(), &begun.cluster);
+    let dir = writer.dir.display();
+    let cluster = &begun.cluster;
     ensure!(
         held.cluster == *cluster,
         "{dir} holds a backup of cluster {}, but this is cluster {cluster}: choose a new directory",
@@ -181,7 +184,8 @@ impl Run<'_> {
         let mut log = ShardLog { name, ..known.cloned().unwrap_or_default() };
         // A shard of which a file was lost is copied again from its beginning.
         if !log.files().all(|file| self.writer.has(file)) {
-            (log.checkpoint, log.entries) = (None, Vec::new());
+            log.checkpoint = None;
+            log.entries = Vec::new();
         }
         let mut end = u64::MAX;
         let copied = loop {
@@ -208,7 +212,8 @@ impl Run<'_> {
         Ok((group, log))
     }
 
-    /// Notes the gap of a shard whose copy failed with `error`, and extends `log` from the replica that has most.
+    /// Notes the gap of a shard whose copy failed with `error`, and extends `log` from the replica
+    /// that has most.
     async fn salvage(
         &self,
         group: GroupId,
@@ -246,8 +251,8 @@ impl Run<'_> {
         wire::BackupCutRequest { cluster, group: group.0, checkpoint_end, last, is_unconfirmed }
     }
 
-    /// Extends `log` up to `end`, which the first attempt sets. Later cuts do not raise it, or a backup that is slower
-    /// than the producers would never finish.
+    /// Extends `log` up to `end`, which the first attempt sets. Later cuts do not raise it, or a
+    /// backup that is slower than the producers would never finish.
     async fn attempt(
         &self,
         mut node: Client,
@@ -279,8 +284,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Compares the last entry of a replica that ends before `log`, which its node cannot do. The replica of a closed shard
-    /// may lack entries that follow the seal, but another seal means that the cluster was reset.
+    /// Compares the last entry of a replica that ends before `log`, which its node cannot do. The
+    /// replica of a closed shard may lack entries that follow the seal, but another seal means that
+    /// the cluster was reset.
     async fn check_last(
         &self,
         node: &mut Client,
@@ -292,7 +298,8 @@ impl Run<'_> {
         let Some(file) = log.entries.iter().find(|file| file.end >= end && !is_covered) else {
             return Ok(());
         };
-        let (cluster, from) = (self.cluster.to_owned(), end.saturating_sub(1));
+        let cluster = self.cluster.to_owned();
+        let from = end.saturating_sub(1);
         let found = node.read(wire::BackupReadRequest { cluster, group: group.0, from }).await?;
         let last = |all: wire::GroupEntries| {
             let mut marks = all.entries.into_iter().map(|entry| (entry.id, entry.stamp_ms));
@@ -314,7 +321,9 @@ impl Run<'_> {
         log: &mut ShardLog,
         end: u64,
     ) -> anyhow::Result<()> {
-        let (mut content, mut from, mut last) = (Vec::new(), log.end(), log.last);
+        let mut content = Vec::new();
+        let mut from = log.end();
+        let mut last = log.last;
         while from < end && content.len() < FILE_BYTES {
             let cluster = self.cluster.to_owned();
             let request = wire::BackupReadRequest { cluster, group: group.0, from };
@@ -411,7 +420,8 @@ impl Nodes {
         }
     }
 
-    /// The confirmed tables, or else the newest that a node has, or else those of the previous backup.
+    /// The confirmed tables, or else the newest that a node has, or else those of the previous
+    /// backup.
     async fn tables(
         &self,
         cluster: &str,
@@ -463,30 +473,37 @@ impl Nodes {
         join_all(asked).await.into_iter().flatten().max_by_key(|(rank, _)| *rank)
     }
 
-    /// Whether a node is left out, because each of many shards would wait for its connection to time out.
+    /// Whether a node is left out, because each of many shards would wait for its connection to
+    /// time out.
     fn skips(&self, at: usize) -> bool {
         self.has_given_up.load(Ordering::Relaxed)
             && self.timeouts.lock().get(&at).is_some_and(|it| it.elapsed() < CALL_TIME)
     }
 
-    /// Repeats `attempt` at one node after the other while it fails with a `Status`. Gives up once every node has
-    /// failed and `copied` has not changed for `patience`, and sooner if the group lacks a majority.
+    /// Repeats `attempt` at one node after the other while it fails with a `Status`. Gives up once
+    /// every node has failed and `copied` has not changed for `patience`, and sooner if the group
+    /// lacks a majority.
     async fn retry<T>(
         &self,
         patience: Duration,
         copied: impl Fn() -> u64,
         mut attempt: impl AsyncFnMut(Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let (mut reasons, mut seen, mut since) = (BTreeMap::new(), copied(), Instant::now());
+        let mut reasons = BTreeMap::new();
+        let mut seen = copied();
+        let mut since = Instant::now();
         let first = self.current.load(Ordering::Relaxed);
-        let (mut at, begun, mut no_majority) = (first, since, None);
+        let mut at = first;
+        let begun = since;
+        let mut no_majority = None;
         loop {
             let node = self.all.lock().get(at).cloned();
             let (address, client) = node.context("no --endpoint is given")?;
             let asked = Instant::now();
-            let outcome = match self.skips(at) {
-                true => Err(Status::unavailable("it does not respond").into()),
-                false => attempt(client).await,
+            let outcome = if self.skips(at) {
+                Err(Status::unavailable("it does not respond").into())
+            } else {
+                attempt(client).await
             };
             let status: Status = match outcome {
                 Ok(value) => {
@@ -512,12 +529,13 @@ impl Nodes {
                 since = Instant::now();
             }
             at = (at + 1) % self.count();
-            // Most nodes of a large cluster do not hold a given shard, so only a whole round counts.
+            // Most nodes of a large cluster do not hold a given shard, so only a whole round
+            // counts.
             if at != first {
                 continue;
             }
-            let (why, has_given_up) =
-                (no_majority.take(), self.has_given_up.load(Ordering::Relaxed));
+            let why = no_majority.take();
+            let has_given_up = self.has_given_up.load(Ordering::Relaxed);
             let is_over = match why {
                 Some(_) => has_given_up || begun.elapsed() > MAJORITY_PATIENCE,
                 None => since.elapsed() > if has_given_up { patience / 10 } else { patience },

@@ -1,4 +1,5 @@
-//! What a load costs: the processor time of the nodes, which each tells in its metrics, and of this process.
+//! What a load costs: the processor time of the nodes, which each tells in its metrics, and of this
+//! process.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The stream of a bench: made before it, and deleted after it, also when the bench fails or is interrupted.
+//! The stream of a bench: made before it, and deleted after it, also when the bench fails or is
+//! interrupted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,8 @@ const CHECK_PAUSE: Duration = Duration::from_millis(20);
 /// A cluster, and the stream that the bench works with.
 pub(super) struct Ground<'a> {
     pub(super) endpoints: &'a Endpoints,
-    /// For everything that is not measured. The load has clients of its own, which learn of a new map like any other.
+    /// For everything that is not measured. The load has clients of its own, which learn of a new
+    /// map like any other.
     pub(super) control: Client,
     pub(super) stream: StreamName,
 }

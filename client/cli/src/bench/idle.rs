@@ -44,7 +44,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let nodes = nodes.map_err(|error| explain(error, &args.endpoints))?;
         crate::reach::any(&nodes).await?;
         sleep(SETTLE).await;
-        let (before, began) = (Used::now(&nodes).await, Instant::now());
+        let before = Used::now(&nodes).await;
+        let began = Instant::now();
         sleep(Duration::from_secs(args.seconds.into())).await;
         let cost = Used::now(&nodes).await.since(&before);
         anyhow::Ok(cost.nodes.map(|seconds| seconds / began.elapsed().as_secs_f64()))

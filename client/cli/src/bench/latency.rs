@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// A longer latency is counted as this one. The maximum is kept beside the histogram, so it stays exact.
+/// A longer latency is counted as this one. The maximum is kept beside the histogram, so it stays
+/// exact.
 const MICROS_MAX: u64 = 60_000_000;
 
 #[derive(Clone, Debug)]
@@ -34,7 +35,8 @@ impl Latency {
         self.max
     }
 
-    /// The time that `share` (0 to 1) of all did not exceed, up to 1 % too long; zero when there are none.
+    /// The time that `share` (0 to 1) of all did not exceed, up to 1 % too long; zero when there
+    /// are none.
     pub(super) fn quantile(&self, share: f64) -> Duration {
         Duration::from_micros(self.micros.value_at_quantile(share)).min(self.max)
     }

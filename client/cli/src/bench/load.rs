@@ -1,7 +1,8 @@
-//! The load of a bench: a number of keys, each of which puts one record after the other, at fixed times.
+//! The load of a bench: a number of keys, each of which puts one record after the other, at fixed
+//! times.
 //!
-//! An open loop: the latency of a put counts from the time at which it was due, even if the put before it was
-//! answered late. So every put that a pause delays shows the pause in full.
+//! An open loop: the latency of a put counts from the time at which it was due, even if the put
+//! before it was answered late. So every put that a pause delays shows the pause in full.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +87,8 @@ impl Key {
             data: self.data.clone(),
             origin: None,
         };
-        let (mut due, mut last) = (self.first, self.first);
+        let mut due = self.first;
+        let mut last = self.first;
         loop {
             tokio::select! {
                 biased;
@@ -96,7 +98,8 @@ impl Key {
             let begun = self.tally.lock().place;
             let outcome = self.client.put(&self.stream, record.clone()).await.map(|_| ());
             let now = Instant::now();
-            let (took, waited) = (now - due, now - due.max(last));
+            let took = now - due;
+            let waited = now - due.max(last);
             self.tally.lock().add(Answered { begun, took, waited, outcome });
             last = now;
             due += self.every;

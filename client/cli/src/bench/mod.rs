@@ -1,7 +1,7 @@
 //! `tristream bench`: measures a running cluster under load, from outside.
 //!
-//! Each bench creates a stream (`ground.rs`) or a table of its own and deletes it. Must not know more of the cluster than its
-//! clients do.
+//! Each bench creates a stream (`ground.rs`) or a table of its own and deletes it. Must not know
+//! more of the cluster than its clients do.
 
 mod cost;
 mod failover;
@@ -40,7 +40,8 @@ enum Bench {
     Put(put::Args),
     /// Measure read throughput and CPU cost.
     Read(read::Args),
-    /// Split and merge shards under load, and measure how long puts wait and how long each step takes.
+    /// Split and merge shards under load, and measure how long puts wait and how long each step
+    /// takes.
     Reshard(reshard::Args),
     /// Measure the time from the acknowledgment of a record to its delivery to subscribers.
     Subscribe(subscribe::Args),

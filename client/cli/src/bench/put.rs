@@ -81,7 +81,8 @@ impl Args {
         seconds: u32,
         json: bool,
     ) -> Args {
-        let (calls, rate) = (rate.min(128), Some(rate));
+        let calls = rate.min(128);
+        let rate = Some(rate);
         Args {
             endpoints,
             http: false,
@@ -112,20 +113,21 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
     let client = args.endpoints.client()?;
     let mut connected = Vec::new();
     for number in 0..args.calls {
-        let way = match args.http {
-            true => {
-                let address = &nodes[number as usize % nodes.len()];
-                Way::Http(Connection::open(address, Limits::KINESIS).await?)
-            }
-            false => Way::Native(client.clone()),
+        let way = if args.http {
+            let address = &nodes[number as usize % nodes.len()];
+            Way::Http(Connection::open(address, Limits::KINESIS).await?)
+        } else {
+            Way::Native(client.clone())
         };
         let load = Load::new(ground.stream.clone(), args);
         connected.push(Caller { number, way, load, next: 0 });
     }
-    // Connecting under load could outlast the warm-up, and the CPU time would then cover only a part of the records.
+    // Connecting under load could outlast the warm-up, and the CPU time would then cover only a
+    // part of the records.
     let begin = Instant::now() + WARM_UP;
     let end = begin + Duration::from_secs(args.seconds.into());
-    let (mut callers, tally) = (JoinSet::new(), Arc::<Mutex<Tally>>::default());
+    let mut callers = JoinSet::new();
+    let tally = Arc::<Mutex<Tally>>::default();
     for caller in connected {
         callers.spawn(caller.run(begin, end, tally.clone()));
     }
@@ -217,7 +219,8 @@ impl Caller {
     async fn call(&mut self) -> anyhow::Result<u32> {
         let first = self.next;
         self.next += u64::from(self.load.batch);
-        let (number, one_key) = (self.number, self.load.one_key);
+        let number = self.number;
+        let one_key = self.load.one_key;
         let keys =
             (first..self.next).map(|at| format!("{number}-{}", if one_key { first } else { at }));
         match &mut self.way {

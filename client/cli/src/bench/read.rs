@@ -1,4 +1,5 @@
-//! `tristream bench read`: how fast a consumer reads what a stream holds, and what each record costs.
+//! `tristream bench read`: how fast a consumer reads what a stream holds, and what each record
+//! costs.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -112,16 +113,19 @@ async fn fill(ground: &Ground<'_>, records: u32, bytes: u32) -> anyhow::Result<(
 
 async fn read(ground: &Ground<'_>, records: usize) -> anyhow::Result<(Duration, Cost)> {
     let nodes = addresses(&ground.control).await?;
-    let (before, began) = (Used::now(&nodes).await, Instant::now());
+    let before = Used::now(&nodes).await;
+    let began = Instant::now();
     let mut consumer =
         ground.endpoints.client()?.consumer(&ground.stream, Start::TrimHorizon).await?;
-    let (mut read, mut newest) = (0, began);
+    let mut read = 0;
+    let mut newest = began;
     while read < records {
         let event = timeout_at(newest + SILENCE_MAX, consumer.next()).await.ok().flatten();
         let event =
             event.with_context(|| format!("only {read} of {records} records were received"))??;
         if !event.records.is_empty() {
-            (read, newest) = (read + event.records.len(), Instant::now());
+            read = read + event.records.len();
+            newest = Instant::now();
         }
     }
     Ok((began.elapsed(), Used::now(&nodes).await.since(&before)))

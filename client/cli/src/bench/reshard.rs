@@ -1,4 +1,5 @@
-//! `tristream bench reshard`: puts records with the native client while it splits and merges shards.
+//! `tristream bench reshard`: puts records with the native client while it splits and merges
+//! shards.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -112,7 +113,8 @@ impl Bench<'_> {
         progress: &Progress,
     ) -> anyhow::Result<(Vec<Step>, [f64; 4])> {
         let calm = Duration::from_secs(self.args.seconds.into());
-        let (mut steps, mut seconds) = (vec![], [0.0; 4]);
+        let mut steps = vec![];
+        let mut seconds = [0.0; 4];
         for phase in Phase::ALL {
             let began = Instant::now();
             match phase {

@@ -88,9 +88,11 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
     let count = (args.rate * (args.seconds + WARM_UP.as_secs() as u32)) as usize;
     let status = ground.control.cluster_status().await;
     let nodes = status.map_err(|error| explain(error, &args.endpoints))?.nodes;
-    let (mut reading, mut seats) = (JoinSet::new(), vec![]);
+    let mut reading = JoinSet::new();
+    let mut seats = vec![];
     let mut seat = |name: String| {
-        let (got, order) = (Arc::new(Mutex::new(vec![None; count])), Arc::default());
+        let got = Arc::new(Mutex::new(vec![None; count]));
+        let order = Arc::default();
         seats.push(Seat { name, got: Arc::clone(&got), order: Arc::clone(&order) });
         move |number: usize| {
             if let Some(moment @ None) = got.lock().get_mut(number) {
@@ -154,13 +156,16 @@ async fn put_all(
 ) -> anyhow::Result<()> {
     let count = acked.lock().len();
     let data = Bytes::from(vec![b'x'; args.bytes as usize]);
-    let (begin, mut puts) = (Instant::now(), JoinSet::new());
+    let begin = Instant::now();
+    let mut puts = JoinSet::new();
     for number in 0..count {
         sleep_until(begin + Duration::from_secs(1) * number as u32 / args.rate).await;
         let partition_key = PartitionKey::new(&number.to_string()).context("a key")?;
         let record =
             Record { partition_key, explicit_hash_key: None, data: data.clone(), origin: None };
-        let (client, stream, acked) = (client.clone(), ground.stream.clone(), acked.clone());
+        let client = client.clone();
+        let stream = ground.stream.clone();
+        let acked = acked.clone();
         puts.spawn(async move {
             client.put(&stream, record).await?;
             acked.lock()[number] = Some(Instant::now());
@@ -177,7 +182,8 @@ async fn put_all(
 async fn register(port: &Port, ground: &Ground<'_>, name: &str) -> anyhow::Result<String> {
     let mut connection = Connection::open(port, Limits::KINESIS).await?;
     let mut ask = async |operation: &str, input: Value| {
-        let (head, body) = (http::kinesis(operation), input.to_string().into());
+        let head = http::kinesis(operation);
+        let body = input.to_string().into();
         let (status, answer) = connection.send(head, body, Limits::KINESIS).await?;
         ensure!(status.is_success(), "{operation}: {}", String::from_utf8_lossy(&answer));
         anyhow::Ok(serde_json::from_slice::<Value>(&answer)?)
@@ -247,7 +253,8 @@ fn next_payload(unread: &mut BytesMut) -> Option<Bytes> {
     const PRELUDE: usize = 12;
     const CHECKSUM: usize = 4;
     let mut lengths = unread.get(..8)?;
-    let (length, headers) = (lengths.get_u32() as usize, lengths.get_u32() as usize);
+    let length = lengths.get_u32() as usize;
+    let headers = lengths.get_u32() as usize;
     if unread.len() < length.max(PRELUDE + CHECKSUM) {
         return None;
     }
@@ -269,7 +276,8 @@ struct Reader {
 impl Reader {
     /// Counts the latency of the records from number `first` on.
     fn of(seat: &Seat, acked: &[Option<Instant>], first: usize, order: &[usize]) -> Reader {
-        let (got, mut latency) = (seat.got.lock(), Latency::default());
+        let got = seat.got.lock();
+        let mut latency = Latency::default();
         for (acked, got) in acked.iter().zip(got.iter()).skip(first) {
             if let (Some(acked), Some(got)) = (acked, got) {
                 latency.add(got.saturating_duration_since(*acked));

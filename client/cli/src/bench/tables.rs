@@ -50,8 +50,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let nodes = nodes.map_err(|error| explain(error, &args.endpoints))?;
     crate::reach::any(&nodes).await?;
     let first = nodes.first().ok_or_else(|| anyhow!("the cluster names no node"))?;
-    let (table, mut signals) =
-        (format!("bench-{:08x}", rand::random::<u32>()), StopSignals::listen()?);
+    let table = format!("bench-{:08x}", rand::random::<u32>());
+    let mut signals = StopSignals::listen()?;
     let definition = json!({
         "TableName": table,
         "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
@@ -60,14 +60,17 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     });
     call(&mut Connection::open(first, Limits::KINESIS).await?, "CreateTable", definition).await?;
 
-    let (latency, before, began) = (RefCell::default(), Used::now(&nodes).await, Instant::now());
+    let latency = RefCell::default();
+    let before = Used::now(&nodes).await;
+    let began = Instant::now();
     let until = began + Duration::from_secs(args.seconds.into());
     let leases = (0..args.calls).zip(nodes.iter().cycle());
     let done = tokio::select! {
         done = try_join_all(leases.map(|(id, node)| renew(node, &table, id, until, &latency))) => done,
         () = signals.next() => Err(anyhow!("interrupted")),
     };
-    let (seconds, cost) = (began.elapsed().as_secs_f64(), Used::now(&nodes).await.since(&before));
+    let seconds = began.elapsed().as_secs_f64();
+    let cost = Used::now(&nodes).await.since(&before);
     let delete = async {
         let mut connection = Connection::open(first, Limits::KINESIS).await?;
         call(&mut connection, "DeleteTable", json!({ "TableName": table })).await
@@ -80,8 +83,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let latency: Latency = latency.into_inner();
     let rate = (latency.count() as f64 / seconds).round();
     let [median, p99] = [0.5, 0.99].map(|share| latency.quantile(share).as_micros() as f64 / 1e3);
-    screen::line(match args.json {
-        true => json!({
+    screen::line(if args.json {
+        json!({
             "calls": args.calls,
             "writes": latency.count(),
             "writes_per_second": rate,
@@ -89,8 +92,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             "p99_ms": p99,
             "core_seconds_per_million": cost.per_million(latency.count()).as_json(),
         })
-        .to_string(),
-        false => format!("{rate} conditional writes/s, median {median:.1} ms, p99 {p99:.1} ms"),
+        .to_string()
+    } else {
+        format!("{rate} conditional writes/s, median {median:.1} ms, p99 {p99:.1} ms")
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -104,7 +108,8 @@ async fn renew(
     latency: &RefCell<Latency>,
 ) -> anyhow::Result<()> {
     let mut connection = Connection::open(node, Limits::KINESIS).await?;
-    let (id, padding) = (json!({ "S": id.to_string() }), "x".repeat(PADDING_BYTES));
+    let id = json!({ "S": id.to_string() });
+    let padding = "x".repeat(PADDING_BYTES);
     let item = json!({ "id": id, "renewals": { "N": "0" }, "padding": { "S": padding } });
     call(&mut connection, "PutItem", json!({ "TableName": table, "Item": item })).await?;
     for count in (0_u64..).take_while(|_| Instant::now() < until) {

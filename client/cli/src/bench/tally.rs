@@ -1,6 +1,7 @@
 //! Counts the outcomes of the puts by phase, and the longest pause by step.
 //!
-//! Invariant: a put that was under way during a step counts for that step, wherever it began or ended.
+//! Invariant: a put that was under way during a step counts for that step, wherever it began or
+//! ended.
 
 use std::time::Duration;
 

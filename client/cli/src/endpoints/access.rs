@@ -1,6 +1,7 @@
 //! Finds the certificate authority and the access key with which a command calls a secured cluster.
 //!
-//! Invariants: an AWS key is used only with `--ca`, and the secret of `tristream up` only for the nodes of that cluster.
+//! Invariants: an AWS key is used only with `--ca`, and the secret of `tristream up` only for the
+//! nodes of that cluster.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -68,7 +69,8 @@ impl Endpoints {
         secrets::find(&dir)?.map(|first| following(dir, &first)).transpose()
     }
 
-    /// The secrets directory of the cluster, which need not exist. With `--ca`, that of `up` is not implied.
+    /// The secrets directory of the cluster, which need not exist. With `--ca`, that of `up` is not
+    /// implied.
     pub(crate) fn secrets_dir(&self) -> Option<PathBuf> {
         path(self.flags.secrets.clone())
             .or_else(|| self.up_dir().filter(|_| !self.has_ca()).map(|up| up.join("secrets")))
@@ -87,10 +89,11 @@ impl Endpoints {
         saved.parse::<toml::Table>().ok()?.get("port")?.as_integer()?.try_into().ok()
     }
 
-    /// The addresses and the secrets of the cluster of `tristream up` in `dir`, in place of those that the user has left
-    /// at their defaults.
+    /// The addresses and the secrets of the cluster of `tristream up` in `dir`, in place of those
+    /// that the user has left at their defaults.
     pub(crate) fn within_up(&self, dir: &Path) -> Endpoints {
-        let (mut own, peers) = (self.clone(), peers_of(dir));
+        let mut own = self.clone();
+        let peers = peers_of(dir);
         if own.endpoints.join(",") == super::DEFAULT && !peers.is_empty() {
             own.endpoints = Vec::from_iter(peers);
         }
@@ -128,13 +131,15 @@ pub(crate) fn root_access(secrets: &Secrets) -> anyhow::Result<Access> {
 /// Like [`root_access`], and follows a rotation of the secrets in `dir`.
 fn following(dir: PathBuf, first: &Secrets) -> anyhow::Result<Access> {
     let read = move || secrets::find(&dir).ok().flatten();
-    let (authority, cached) = (read.clone(), Mutex::new((Instant::now(), root_key(first))));
+    let authority = read.clone();
+    let cached = Mutex::new((Instant::now(), root_key(first)));
     let signer = Signer::new(move |_| {
         let (since, key) = &mut *cached.lock();
         if since.elapsed() >= REREAD_AFTER
             && let Some(secrets) = read()
         {
-            (*since, *key) = (Instant::now(), root_key(&secrets));
+            *since = Instant::now();
+            *key = root_key(&secrets);
         }
         Box::pin(ready(Ok((key.clone(), Default::default()))))
     });
@@ -156,7 +161,8 @@ fn is_cluster_of(up: &Path, endpoints: &[String]) -> bool {
     !peers.is_empty() && endpoints.iter().all(|endpoint| peers.contains(&normal(endpoint)))
 }
 
-/// The peer addresses in the settings of all nodes of a `tristream up`. Any one node may have been deleted.
+/// The peer addresses in the settings of all nodes of a `tristream up`. Any one node may have been
+/// deleted.
 fn peers_of(up: &Path) -> BTreeSet<String> {
     let listed = |node: DirEntry| {
         let settings: toml::Table =
@@ -185,8 +191,10 @@ mod tests {
         fs::create_dir(up.path().join("az-b")).unwrap();
         let settings = "[[nodes]]\npeer = \"127.0.0.1:5567\"\n[[nodes]]\npeer = '127.0.0.1:5568'\n";
         fs::write(up.path().join("az-b/node.toml"), settings).unwrap();
-        assert!(is_own("127.0.0.1:5568") && is_own("localhost:5567,127.0.0.1:5568"));
-        assert!(!is_own("127.0.0.1:556") && !is_own("127.0.0.1:5567,other:5567"));
+        assert!(is_own("127.0.0.1:5568"));
+        assert!(is_own("localhost:5567,127.0.0.1:5568"));
+        assert!(!is_own("127.0.0.1:556"));
+        assert!(!is_own("127.0.0.1:5567,other:5567"));
     }
 
     #[test]

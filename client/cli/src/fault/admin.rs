@@ -158,7 +158,8 @@ pub(crate) async fn active(node: &Node) -> Vec<String> {
     faults.iter().filter_map(words).collect()
 }
 
-/// The active faults of the node at `port`, as it lists them; `None` if it allows the caller no faults.
+/// The active faults of the node at `port`, as it lists them; `None` if it allows the caller no
+/// faults.
 pub(crate) async fn listed(port: &Port) -> anyhow::Result<Option<Vec<Value>>> {
     let Answer { status, body } = ask(port, Method::GET, None, "").await?;
     Ok((!matches!(status, 401 | 403))

@@ -1,8 +1,9 @@
 //! How the process of a node kills, pauses and wipes itself.
 //!
 //! Before it dies, it leaves a marker in its data directory. Its next process waits out the
-//! marker's time before it opens any port. A paused process can do nothing, so a child pauses it, and then resumes it, or
-//! deletes its data and kills it. Invariant: no halt outlasts ten minutes, whatever the clock does.
+//! marker's time before it opens any port. A paused process can do nothing, so a child pauses it,
+//! and then resumes it, or deletes its data and kills it. Invariant: no halt outlasts ten minutes,
+//! whatever the clock does.
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -25,11 +26,13 @@ use crate::{screen, when};
 
 const MARKER: &str = "fault.json";
 const DOWN_MS_MAX: u64 = 600_000;
-/// What a wipe deletes after the log. Other files may be the operator's, and the audit log must outlast a fault. The
-/// identity goes last, so that what remains after a failure is never taken for a new node.
+/// What a wipe deletes after the log. Other files may be the operator's, and the audit log must
+/// outlast a fault. The identity goes last, so that what remains after a failure is never taken for
+/// a new node.
 const DATA_FILES: [&str; 4] = ["ages", "marks", "watermark", "identity.toml"];
 
-/// The other zones were known to have the data when a wipe began, so a process that starts later than this deletes nothing.
+/// The other zones were known to have the data when a wipe began, so a process that starts later
+/// than this deletes nothing.
 const WIPE_WITHIN_MS: u64 = 10_000;
 
 static LIFE: LazyLock<Mutex<Life>> =
@@ -103,9 +106,12 @@ pub struct OwnProcess {
 }
 
 impl OwnProcess {
-    /// This process. `listen` is the address of its peer port, and `is_open` says that the cluster is not secured.
+    /// This process. `listen` is the address of its peer port, and `is_open` says that the cluster
+    /// is not secured.
     pub fn new(name: &str, dir: &Path, listen: &str, token: Option<&str>, is_open: bool) -> Self {
-        let (name, address, proof) = (name.to_owned(), listen.to_owned(), token.map(wake::proof));
+        let name = name.to_owned();
+        let address = listen.to_owned();
+        let proof = token.map(wake::proof);
         let listener = Listener { name, address, proof, is_open };
         OwnProcess {
             pid: getpid().as_raw_nonzero().get(),
@@ -120,8 +126,8 @@ impl OwnProcess {
         Marker { down_until_ms, was_wiped, wipe_at_ms: None, life: Some(self.life) }
     }
 
-    /// Waits until the node may start, and returns whether it was wiped. `None` after a signal, or if the directory
-    /// was deleted meanwhile.
+    /// Waits until the node may start, and returns whether it was wiped. `None` after a signal, or
+    /// if the directory was deleted meanwhile.
     pub async fn stay_down(&self, signals: &mut StopSignals) -> anyhow::Result<Option<bool>> {
         let Some(marker) = Marker::read(&self.dir) else { return Ok(Some(false)) };
         *LIFE.lock() = marker.life.unwrap_or(self.life);
@@ -187,7 +193,8 @@ impl OwnProcess {
 
 /// The child's side of [`OwnProcess::run_child`].
 pub(super) async fn hold_parent() -> anyhow::Result<ExitCode> {
-    // Standard error is the node's. If this process waited for its reader, the node would stay paused.
+    // Standard error is the node's. If this process waited for its reader, the node would stay
+    // paused.
     crate::screen::log::start();
     let misused = "only a node runs this command: see `tristream fault pause`";
     let (node, last, wipes): (OwnProcess, Duration, bool) =

@@ -1,4 +1,5 @@
-//! Pauses, resumes, kills and revives the processes of the nodes that a `tristream up` on this machine runs.
+//! Pauses, resumes, kills and revives the processes of the nodes that a `tristream up` on this
+//! machine runs.
 //!
 //! Invariant: it signals only processes that a pid file in the cluster's folder names.
 
@@ -57,8 +58,8 @@ impl Folder {
         Ok(Folder { dir: dir.to_owned(), names })
     }
 
-    /// Whether a command is meant for the processes in `dir`, and not for the fault API at `endpoints`. A directory that
-    /// the user has named is never exchanged for another cluster.
+    /// Whether a command is meant for the processes in `dir`, and not for the fault API at
+    /// `endpoints`. A directory that the user has named is never exchanged for another cluster.
     pub(super) fn is_meant(dir: &Path, endpoints: &[String]) -> bool {
         let default = std::env::var_os("TRISTREAM_UP_DIR").filter(|it| !it.is_empty());
         if dir != default.unwrap_or_else(|| "tristream-data".into()) {
@@ -114,8 +115,8 @@ impl Folder {
         }
     }
 
-    /// The same under an `up` of release 0.8.0 or older, which lists none: the node's last message says so, or its
-    /// directory was deleted and its zone has another node.
+    /// The same under an `up` of release 0.8.0 or older, which lists none: the node's last message
+    /// says so, or its directory was deleted and its zone has another node.
     fn seems_removed(&self, name: &str) -> bool {
         let Ok(mut log) = File::open(self.dir.join(name).join("node.log")) else {
             let is_beside = |other: &String| other != name && zone_of(other) == zone_of(name);
@@ -147,7 +148,8 @@ impl Folder {
 /// Tells `tristream fault heal` which nodes have left the cluster of `up` in `dir`.
 #[doc(hidden)]
 pub fn record_removed(dir: &Path, names: &[String]) {
-    let (file, lines) = (dir.join(REMOVED), names.iter().map(|name| format!("{name}\n")));
+    let file = dir.join(REMOVED);
+    let lines = names.iter().map(|name| format!("{name}\n"));
     // A full disk must not stop `up`, and no list is better than an outdated one.
     if durable::write(&file, String::from_iter(lines).as_bytes(), 0o666).is_err() {
         let _ = std::fs::remove_file(file);
@@ -157,9 +159,10 @@ pub fn record_removed(dir: &Path, names: &[String]) {
 /// The command that restarts the dead nodes of the `up` in `dir`.
 #[doc(hidden)]
 pub fn heal_command(dir: &Path) -> String {
-    match dir == Path::new("tristream-data") {
-        true => "`tristream fault heal`".to_owned(),
-        false => format!("`tristream fault heal --data-dir {}`", shell::quoted(dir)),
+    if dir == Path::new("tristream-data") {
+        "`tristream fault heal`".to_owned()
+    } else {
+        format!("`tristream fault heal --data-dir {}`", shell::quoted(dir))
     }
 }
 
@@ -189,14 +192,15 @@ fn signal(name: &str, pid: Pid, signal: Signal) -> anyhow::Result<()> {
         .with_context(|| format!("cannot signal node {name} (process {pid:?})"))
 }
 
-/// Runs `act` while a node is paused, and then kills the node, also if `act` fails. Meanwhile the node keeps
-/// the lock of its directory, so no other process can start there.
+/// Runs `act` while a node is paused, and then kills the node, also if `act` fails. Meanwhile the
+/// node keeps the lock of its directory, so no other process can start there.
 pub(super) async fn kill_after(
     folder: &Folder,
     name: &str,
     act: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (pid, _deferred) = (folder.must_run(name)?, StopSignals::listen()?);
+    let pid = folder.must_run(name)?;
+    let _deferred = StopSignals::listen()?;
     signal(name, pid, Signal::STOP)?;
     let paused = wait_until(&format!("node {name} to pause"), || may_be_stopped(pid)).await;
     let acted = paused.and_then(|()| act());
@@ -290,7 +294,8 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A fault must end also when nobody reads about it any more: the reader may be the node that it has killed.
+/// A fault must end also when nobody reads about it any more: the reader may be the node that it
+/// has killed.
 pub(super) fn unread(error: std::io::Error) -> std::io::Result<()> {
     if error.kind() == std::io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) }
 }
@@ -307,8 +312,9 @@ impl Last {
         Ok(Last { time: Duration::from_millis(millis), signals: StopSignals::listen()? })
     }
 
-    /// Waits for this time or a signal. The caller then ends the fault, unless this returns `false`: something else
-    /// has ended it, and a later fault of the same node is not this command's to end.
+    /// Waits for this time or a signal. The caller then ends the fault, unless this returns
+    /// `false`: something else has ended it, and a later fault of the same node is not this
+    /// command's to end.
     async fn end(mut self, is_on: impl Fn() -> bool) -> bool {
         let over = async {
             while is_on() {
@@ -324,8 +330,8 @@ impl Last {
     }
 }
 
-/// Resumes paused nodes and has `tristream up` start dead ones, the named ones or all. Does nothing if no process
-/// of the cluster runs.
+/// Resumes paused nodes and has `tristream up` start dead ones, the named ones or all. Does nothing
+/// if no process of the cluster runs.
 pub(super) async fn heal(folder: &Folder, names: &[String]) -> anyhow::Result<Vec<Done>> {
     if folder.is_stopped() {
         // The cluster of this folder was stopped, so the faults to heal are those of another one.
@@ -380,11 +386,10 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
     };
     let _ = std::fs::remove_file(request);
     back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
-    Ok(match !was_removed && folder.is_removed(name) {
-        true => {
-            Done::new(name, format!("{name}: not restarted, because it was removed"), "removed")
-        }
-        false => Done::new(name, format!("{name}: restarted"), "revived"),
+    Ok(if !was_removed && folder.is_removed(name) {
+        Done::new(name, format!("{name}: not restarted, because it was removed"), "removed")
+    } else {
+        Done::new(name, format!("{name}: restarted"), "revived")
     })
 }
 

@@ -1,4 +1,5 @@
-//! Lets the console of a node pause, kill and wipe the nodes of its `tristream up`, through the code of `tristream fault`.
+//! Lets the console of a node pause, kill and wipe the nodes of its `tristream up`, through the
+//! code of `tristream fault`.
 
 use std::path::Path;
 use std::time::Duration;

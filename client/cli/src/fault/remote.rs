@@ -1,6 +1,7 @@
 //! Faults that nodes inject into their own process, disk and calls, and the end of a halt.
 //!
-//! Invariant: it needs nothing but the nodes' ports, and tries every named node even if another one fails.
+//! Invariant: it needs nothing but the nodes' ports, and tries every named node even if another one
+//! fails.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -45,7 +46,8 @@ pub(super) async fn inject(
 }
 
 async fn inject_into(admin: &Admin<'_>, node: &Node, order: &Value) -> anyhow::Result<Done> {
-    let (name, until) = (&node.name, Instant::now() + WHOLE_MAX);
+    let name = &node.name;
+    let until = Instant::now() + WHOLE_MAX;
     let status = loop {
         match admin.impose(node, order).await {
             Err(error) if error.is::<NotNow>() && Instant::now() < until => {
@@ -99,7 +101,8 @@ async fn halt(admin: &Admin<'_>, node: &Node, fault: &Value) {
     }
 }
 
-/// Ends the halts of the named nodes or of all, and waits until they respond. `only` selects one kind of halt.
+/// Ends the halts of the named nodes or of all, and waits until they respond. `only` selects one
+/// kind of halt.
 pub(super) async fn end_halts(
     admin: &Admin<'_>,
     names: &[String],

@@ -1,7 +1,8 @@
-//! Lets the console of a node pause, kill and wipe the nodes of the `tristream up` that it belongs to.
+//! Lets the console of a node pause, kill and wipe the nodes of the `tristream up` that it belongs
+//! to.
 //!
-//! Invariant: a halt is the very command that the console shows, in a process of its own, which ends the fault also
-//! when it has hit this node. Must not know who may ask for one.
+//! Invariant: a halt is the very command that the console shows, in a process of its own, which
+//! ends the fault also when it has hit this node. Must not know who may ask for one.
 
 use std::path::Path;
 use std::process::Stdio;

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn nodes_that_start_together_get_one_token() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (file, start) = (dir.path().join("new/token"), std::sync::Barrier::new(8));
+        let file = dir.path().join("new/token");
+        let start = std::sync::Barrier::new(8);
         let node = || (start.wait(), FaultToken::ensure(&file).expect("a token")).1;
         let tokens = std::thread::scope(|scope| {
             [(); 8].map(|()| scope.spawn(node)).map(|it| it.join().expect("no panic"))

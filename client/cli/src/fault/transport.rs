@@ -47,8 +47,8 @@ pub(super) async fn gray(
     impose(admin, between, json!({ "fault": "gray_link", "bytes_max": bytes_max })).await
 }
 
-/// Imposes the fault on one node after the other. If a node refuses, the earlier ones keep theirs, which end by
-/// themselves.
+/// Imposes the fault on one node after the other. If a node refuses, the earlier ones keep theirs,
+/// which end by themselves.
 async fn impose(
     admin: &Admin<'_>,
     between: Between,
@@ -103,12 +103,14 @@ pub(super) async fn list(admin: &Admin<'_>) -> anyhow::Result<Vec<Done>> {
     Ok(done)
 }
 
-/// Heals the named nodes, or all. Returns what was healed, and an error for each node that did not answer.
+/// Heals the named nodes, or all. Returns what was healed, and an error for each node that did not
+/// answer.
 pub(super) async fn heal(
     admin: &Admin<'_>,
     names: &[String],
 ) -> anyhow::Result<(Vec<Done>, Vec<String>)> {
-    let (mut done, mut unreached) = (Vec::new(), Vec::new());
+    let mut done = Vec::new();
+    let mut unreached = Vec::new();
     for node in admin.named(names).await? {
         let answer = match admin.heal(&node).await {
             Ok(answer) => answer,
@@ -126,7 +128,8 @@ pub(super) async fn heal(
     Ok((done, unreached))
 }
 
-/// The JSON of a fault for the output: `name` and `az` tell the node that has it, `about` are the zones that it affects.
+/// The JSON of a fault for the output: `name` and `az` tell the node that has it, `about` are the
+/// zones that it affects.
 pub(super) fn with_zone(node: &Node, what: &str, mut fault: Value) -> Value {
     let about = fault["az"].take();
     fault["about"] = about;

@@ -1,8 +1,8 @@
-//! Reaches a node that has halted itself. Its TCP ports must stay closed or silent, so it listens for UDP datagrams at
-//! the number of its peer port, and only while it is halted.
+//! Reaches a node that has halted itself. Its TCP ports must stay closed or silent, so it listens
+//! for UDP datagrams at the number of its peer port, and only while it is halted.
 //!
-//! Invariants: a datagram can only ask about the halt or end it; it needs the token, or on an open cluster a loopback
-//! address; others get no response.
+//! Invariants: a datagram can only ask about the halt or end it; it needs the token, or on an open
+//! cluster a loopback address; others get no response.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -109,7 +109,8 @@ pub async fn halt_of(peer: &str, token: Option<&str>) -> Option<Halt> {
     Some(ask(peer, token, false).await?.fault)
 }
 
-/// Ends the pause or downtime of the node at this peer address. Returns whether the node confirmed that.
+/// Ends the pause or downtime of the node at this peer address. Returns whether the node confirmed
+/// that.
 pub async fn end_halt(peer: &str, token: Option<&str>) -> bool {
     ask(peer, token, true).await.is_some()
 }

@@ -1,7 +1,8 @@
-//! `tristream fault wipe`: deletes the data of one node of a `tristream up`, which then replaces the node.
+//! `tristream fault wipe`: deletes the data of one node of a `tristream up`, which then replaces
+//! the node.
 //!
-//! Invariants: it deletes only within that node's directory, only if the node allows faults, and only while the other two
-//! zones of the same cluster are whole.
+//! Invariants: it deletes only within that node's directory, only if the node allows faults, and
+//! only while the other two zones of the same cluster are whole.
 
 use std::fs::{self, File};
 use std::io;
@@ -52,7 +53,8 @@ pub(super) async fn run(
 async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Result<String> {
     let mut waiting = Waiting::begin(endpoints, Some(WHOLE_MAX)).await?;
     let node = waiting.node(node)?;
-    let (name, cluster) = (node.name().to_owned(), waiting.status.cluster.clone());
+    let name = node.name().to_owned();
+    let cluster = waiting.status.cluster.clone();
     folder.check(std::slice::from_ref(&name))?;
     ensure!(
         node.alive,
@@ -80,16 +82,18 @@ async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Re
     Ok(name)
 }
 
-/// Follows no symbolic link. The identity goes last, so that what remains after a failure is never taken for a new node.
+/// Follows no symbolic link. The identity goes last, so that what remains after a failure is never
+/// taken for a new node.
 fn delete_data(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if KEPT.iter().chain([&IDENTITY]).any(|name| entry.file_name() == *name) {
             continue;
         }
-        match entry.file_type()?.is_dir() {
-            true => fs::remove_dir_all(entry.path())?,
-            false => fs::remove_file(entry.path())?,
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?
+        } else {
+            fs::remove_file(entry.path())?
         }
     }
     fs::remove_file(dir.join(IDENTITY))

@@ -26,11 +26,14 @@ pub(crate) fn lines(group: &GroupLag, colours: Colours) -> Vec<String> {
         ),
     ];
     if let Some(record) = &report.blocking {
-        let (time, shard, number) = (age(record.since_ms), &record.shard, &record.sequence_number);
+        let time = age(record.since_ms);
+        let shard = &record.shard;
+        let number = &record.sequence_number;
         lines.push(harmless(&format!("  blocked for {time} in {shard} at {number}")));
     }
     if let Some(error) = &report.last_error {
-        let (time, message) = (age(error.time_ms), error.message.replace('\n', " "));
+        let time = age(error.time_ms);
+        let message = error.message.replace('\n', " ");
         lines.push(harmless(&format!("  last error, {time} ago: {}: {message}", error.code)));
     }
     // Records are removed some time after they expire, so the lag can exceed the retention period.

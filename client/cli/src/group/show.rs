@@ -42,7 +42,8 @@ pub(super) fn groups(groups: &[GroupLag]) -> Table {
 pub(super) fn headline(group: &GroupLag) -> String {
     let kind = if group.kind == "kcl" { "KCL application" } else { "native group" };
     let stream = present(&group.stream).unwrap_or("an unknown stream");
-    let (name, owners) = (harmless(&group.name), several(group.owners as usize, "owner"));
+    let name = harmless(&group.name);
+    let owners = several(group.owners as usize, "owner");
     format!("{name}: {kind} on {stream}, {owners}, lag {}", highest_lag(group))
 }
 
@@ -191,6 +192,7 @@ mod tests {
             ]
         );
         let list = groups(&[group]).lines(WIDTH);
-        assert!(list[1].chars().count() == WIDTH && list[1].ends_with(">=3 min"), "{list:?}");
+        assert!(list[1].chars().count() == WIDTH, "{list:?}");
+        assert!(list[1].ends_with(">=3 min"), "{list:?}");
     }
 }

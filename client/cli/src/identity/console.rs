@@ -1,4 +1,5 @@
-//! `tristream console`: prints the link to the web console, which on a secured cluster also logs in.
+//! `tristream console`: prints the link to the web console, which on a secured cluster also logs
+//! in.
 
 use std::net::IpAddr;
 use std::process::ExitCode;
@@ -19,8 +20,8 @@ On a secured cluster, open the link within a minute. The session has the permiss
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct Args {
-    /// URL at which a browser reaches the cluster, such as that of its load balancer. By default, the
-    /// address of a node.
+    /// URL at which a browser reaches the cluster, such as that of its load balancer. By default,
+    /// the address of a node.
     #[arg(long, env = "TRISTREAM_PUBLIC_URL", value_name = "URL")]
     public_url: Option<String>,
     #[command(flatten)]
@@ -47,12 +48,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             Some((link, is_private)) => (format!("{link}#login={}", issued.token), is_private),
             None => login(&issued),
         };
-        screen::say(match is_private {
-            true => "open this link within a minute; it logs in with your key",
-            false => {
-                "warning: this link does not use TLS, and a login needs TLS or loopback: forward \
+        screen::say(if is_private {
+            "open this link within a minute; it logs in with your key"
+        } else {
+            "warning: this link does not use TLS, and a login needs TLS or loopback: forward \
                  its port to localhost, and open the link there within a minute"
-            }
         });
         link
     } else {
@@ -82,9 +82,10 @@ fn login(
 ) -> (String, bool) {
     let host = kinesis.rsplit_once(':').map_or(&**kinesis, |(host, _)| host);
     let is_loopback = is_loopback(host);
-    match is_loopback || *tls_port == 0 {
-        true => (format!("http://{kinesis}/console/#login={token}"), is_loopback),
-        false => (format!("https://{host}:{tls_port}/console/#login={token}"), true),
+    if is_loopback || *tls_port == 0 {
+        (format!("http://{kinesis}/console/#login={token}"), is_loopback)
+    } else {
+        (format!("https://{host}:{tls_port}/console/#login={token}"), true)
     }
 }
 
@@ -119,7 +120,8 @@ mod tests {
             ("[fd00::1]:1", 2, "https://[fd00::1]:2", true),
             ("node:1", 0, "http://node:1", false),
         ] {
-            let (token, kinesis) = ("T".to_owned(), kinesis.to_owned());
+            let token = "T".to_owned();
+            let kinesis = kinesis.to_owned();
             let issued = IssueTokenResponse { token, kinesis, tls_port, ..Default::default() };
             assert_eq!(login(&issued), (format!("{origin}/console/#login=T"), is_private));
         }

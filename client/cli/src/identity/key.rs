@@ -80,7 +80,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn create(session: &Session, user: String) -> anyhow::Result<()> {
     session.list().await?.user(&user)?;
     let created = session.change(Change::CreateKey(user.clone())).await?;
-    let (access_key_id, secret_access_key) = (created.access_key_id, created.secret_access_key);
+    let access_key_id = created.access_key_id;
+    let secret_access_key = created.secret_access_key;
     let json = json!({
         "user": user,
         "access_key_id": access_key_id,

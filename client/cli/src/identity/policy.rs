@@ -162,7 +162,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
-    let (name, listing) = (&args.name, session.list().await?);
+    let name = &args.name;
+    let listing = session.list().await?;
     let has_it = |user: &&User| args.attach.contains(&user.name) || user.policies.contains(name);
     let users = Vec::from_iter(listing.0.users.iter().filter(has_it));
     let shared = users.first().filter(|first| users.iter().all(|it| it.account == first.account));
@@ -190,9 +191,10 @@ async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
             format!("policy {name} was saved, but `tristream policy attach {user} {name}` failed")
         })?;
     }
-    let words = match args.attach.is_empty() {
-        true => format!("policy {name} is saved"),
-        false => format!("policy {name} is saved, and attached to {}", listed(&args.attach)),
+    let words = if args.attach.is_empty() {
+        format!("policy {name} is saved")
+    } else {
+        format!("policy {name} is saved, and attached to {}", listed(&args.attach))
     };
     session.confirm(json!({ "lagging": changed.lagging }), words)
 }
@@ -204,9 +206,11 @@ pub(crate) fn warn(policy: &Policy) {
     }
 }
 
-/// A template that was made for the cluster's account does not cover the streams of a user of another one.
+/// A template that was made for the cluster's account does not cover the streams of a user of
+/// another one.
 fn warn_if_foreign(document: &str, User { name, account, .. }: &User, listing: &Listing) {
-    let (home, covers) = (&listing.0.account, |it| document.contains(&format!(":*:{it}:stream/")));
+    let home = &listing.0.account;
+    let covers = |it| document.contains(&format!(":*:{it}:stream/"));
     if covers(home) && !covers(account) {
         screen::say(format!(
             "warning: the policy names streams of account {home}, but {name} belongs to {account}"
@@ -242,7 +246,8 @@ fn stream_arn(stream: &str, own_account: &str) -> anyhow::Result<String> {
 }
 
 fn list(session: &Session, Listing(listing): &Listing) -> anyhow::Result<()> {
-    let (mut table, mut all) = (Table::new(&[("NAME", Left), ("USERS", Left)], 1), Vec::new());
+    let mut table = Table::new(&[("NAME", Left), ("USERS", Left)], 1);
+    let mut all = Vec::new();
     for NamedPolicy { name, .. } in &listing.policies {
         let users = listing.users.iter().filter(|user| user.policies.contains(name));
         let users: Vec<&String> = users.map(|user| &user.name).collect();
@@ -255,7 +260,9 @@ fn list(session: &Session, Listing(listing): &Listing) -> anyhow::Result<()> {
 async fn check(session: &Session, request: CheckAccessRequest) -> anyhow::Result<ExitCode> {
     let subject = format!("{} by {}", request.action, request.user);
     let checked = session.client.check_access(request).await.map_err(|it| session.explain(it))?;
-    let (is_allowed, resource, why) = (checked.is_allowed, checked.resource, checked.explanation);
+    let is_allowed = checked.is_allowed;
+    let resource = checked.resource;
+    let why = checked.explanation;
     let verdict = if is_allowed { "allowed" } else { "denied" };
     let reasons = why.iter().map(|sentence| format!("  {sentence}"));
     let lines = [format!("{verdict}: {subject} on {resource}")].into_iter().chain(reasons);

@@ -95,7 +95,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn create(session: &Session, user: NewUser, policies: Vec<String>) -> anyhow::Result<()> {
-    let (name, listing) = (user.name.clone(), session.list().await?);
+    let name = user.name.clone();
+    let listing = session.list().await?;
     policies.iter().try_for_each(|policy| listing.policy(policy).map(drop))?;
     let mut changed = session.change(Change::CreateUser(user)).await?;
     for policy in policies {
@@ -104,11 +105,10 @@ async fn create(session: &Session, user: NewUser, policies: Vec<String>) -> anyh
             format!("user {name} was created, but `tristream policy attach {name} {policy}` failed")
         })?;
     }
-    let words = match name.starts_with(tristream_security::directory::ROLE_PREFIX) {
-        true => format!("{name} is created; deliveries and functions can now name it"),
-        false => {
-            format!("user {name} is created; give it a key with `tristream key create {name}`")
-        }
+    let words = if name.starts_with(tristream_security::directory::ROLE_PREFIX) {
+        format!("{name} is created; deliveries and functions can now name it")
+    } else {
+        format!("user {name} is created; give it a key with `tristream key create {name}`")
     };
     session.confirm(json!({ "lagging": changed.lagging }), words)
 }

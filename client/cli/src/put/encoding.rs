@@ -1,7 +1,8 @@
 //! Tells from the first bytes of an input how its text is encoded, or that it is no text.
 //!
-//! Invariant: nothing is guessed. Only a byte-order mark changes how an input is read; what is certainly no lines of
-//! text is refused with the way to get at its lines. Text in an older encoding, such as Latin-1, stays as it is.
+//! Invariant: nothing is guessed. Only a byte-order mark changes how an input is read; what is
+//! certainly no lines of text is refused with the way to get at its lines. Text in an older
+//! encoding, such as Latin-1, stays as it is.
 
 use std::io;
 use std::path::Path;
@@ -57,8 +58,8 @@ const FORMATS: [(&[u8], &str, Remedy); 11] = [
 const OFFICE: [&[u8]; 6] =
     [b"[Content_Types].xml", b"_rels/", b"docProps/", b"xl/", b"word/", b"mimetype"];
 
-/// The encoding of an input that begins with `head`, and the length of its byte-order mark. `head` ends after the first
-/// line end, if there is one near.
+/// The encoding of an input that begins with `head`, and the length of its byte-order mark. `head`
+/// ends after the first line end, if there is one near.
 pub(crate) fn detect(head: &[u8]) -> Result<(Encoding, usize), NotLines> {
     if head.starts_with(b"PK\x03\x04")
         && head.get(30..).is_some_and(|name| OFFICE.iter().any(|known| name.starts_with(known)))
@@ -212,7 +213,8 @@ mod tests {
             (b"\xef\xbb\xbfa\rb", "carriage returns", "--binary"),
         ] {
             let text = refusal(head).unwrap_or_default();
-            assert!(text.contains(format) && text.contains(command), "{format}: {text:?}");
+            assert!(text.contains(format), "{format}: {text:?}");
+            assert!(text.contains(command), "{format}: {text:?}");
         }
     }
 
@@ -238,7 +240,8 @@ mod tests {
     #[test]
     fn damaged_utf16_is_an_error_that_names_the_place() {
         let decode = |bytes: &[u8]| {
-            let (mut utf16, mut text) = (Utf16::new(u16::from_le_bytes), vec![]);
+            let mut utf16 = Utf16::new(u16::from_le_bytes);
+            let mut text = vec![];
             let read = utf16.decode(bytes, &mut text).and_then(|()| utf16.end());
             read.map(|()| text).map_err(|error| error.to_string())
         };

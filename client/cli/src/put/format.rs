@@ -1,7 +1,7 @@
 //! The input formats of `tristream put`: how lines become records, and where their keys come from.
 //!
-//! Pure. Invariant: a line that is not blank becomes a record, is refused, or is named in a note; none is dropped
-//! silently. Must not know where lines come from or how records are sent.
+//! Pure. Invariant: a line that is not blank becomes a record, is refused, or is named in a note;
+//! none is dropped silently. Must not know where lines come from or how records are sent.
 
 mod csv_header;
 mod csv_rows;
@@ -64,7 +64,8 @@ impl fmt::Display for KeyField {
 /// What the parser makes of the input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Item {
-    /// A record, or the reason why it is refused. It begins at `line` and takes `bytes` of the input.
+    /// A record, or the reason why it is refused. It begins at `line` and takes `bytes` of the
+    /// input.
     Record { line: u64, bytes: usize, content: Result<Content, String> },
     /// A message for the user.
     Note(String),

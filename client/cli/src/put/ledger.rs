@@ -1,7 +1,7 @@
 //! The ledger of `tristream put`: counts, prints and records the outcome of every line.
 //!
-//! Invariant: if an outcome can no longer be printed or recorded, the command sends no more records, but still waits
-//! for those that it sent.
+//! Invariant: if an outcome can no longer be printed or recorded, the command sends no more
+//! records, but still waits for those that it sent.
 
 use std::time::Duration;
 

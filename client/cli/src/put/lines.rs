@@ -1,7 +1,8 @@
-//! Reads an input as lines of bytes, and keeps at most the size of a record of each, so that a long line cannot fill
-//! the memory.
+//! Reads an input as lines of bytes, and keeps at most the size of a record of each, so that a long
+//! line cannot fill the memory.
 //!
-//! Invariant: no line is returned before the beginning of the input has shown that it consists of lines.
+//! Invariant: no line is returned before the beginning of the input has shown that it consists of
+//! lines.
 
 use std::io;
 
@@ -23,7 +24,8 @@ pub(super) struct Lines {
     encoding: Option<Encoding>,
     /// What was read and is not part of a line yet.
     text: BytesMut,
-    /// The part of the next line that was read. Kept here, so that a dropped call of `next` loses nothing.
+    /// The part of the next line that was read. Kept here, so that a dropped call of `next` loses
+    /// nothing.
     begun: Option<Line>,
 }
 
@@ -102,7 +104,8 @@ impl Lines {
         Lines { input, binary, at_end: false, encoding, text: BytesMut::new(), begun: None }
     }
 
-    /// The next line; the last one needs no end. A call that is dropped before it returns loses nothing.
+    /// The next line; the last one needs no end. A call that is dropped before it returns loses
+    /// nothing.
     pub(super) async fn next(&mut self) -> Result<Option<Line>, Error> {
         loop {
             if !self.fill().await? {
@@ -252,10 +255,12 @@ mod tests {
         let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03K\xe4J\xe2\n\x02\0";
         for size in [1, 1000] {
             let (lines, error) = read_in_pieces(gzip, size, false).await;
-            assert!(lines.is_empty() && matches!(error, Some(Error::NotLines(_))), "{lines:?}");
+            assert!(lines.is_empty(), "{lines:?}");
+            assert!(matches!(error, Some(Error::NotLines(_))), "{lines:?}");
         }
         let (lines, error) = read_in_pieces(gzip, 5, true).await;
-        assert!(lines.len() == 2 && error.is_none(), "{lines:?}");
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert!(error.is_none(), "{lines:?}");
         let (lines, _) = read_in_pieces(b"\xef\xbb\xbfa\r\nb\rc\r", 5, true).await;
         assert_eq!(lines, [r"\xef\xbb\xbfa\r", r"b\rc\r"]);
     }

@@ -1,7 +1,8 @@
 //! `tristream queue receive` and `restore`.
 //!
-//! Invariants: a record is acknowledged only after it was written to standard output. Dead letters that were only looked
-//! at are visible again afterwards. A restore ends even if its records keep failing.
+//! Invariants: a record is acknowledged only after it was written to standard output. Dead letters
+//! that were only looked at are visible again afterwards. A restore ends even if its records keep
+//! failing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +73,8 @@ impl Queue {
 
     pub(super) async fn print(mut self, args: Receive, json: bool) -> anyhow::Result<()> {
         let side = if args.dead { "DeadLetterQueue" } else { "Queue" };
-        // Records stay hidden until the end, so that one command does not use up all their receives.
+        // Records stay hidden until the end, so that one command does not use up all their
+        // receives.
         let holds = !args.ack && args.visibility.map_or(args.dead, |seconds| seconds == 0);
         let seconds = if holds { Some(HOLD_SECONDS) } else { args.visibility };
         let mut count = 0;
@@ -108,13 +110,15 @@ impl Queue {
         let dead =
             self.dead.context("nothing was restored: try again when the queue can be counted")?
                 as usize;
-        let (mut missing, mut seen) = (BTreeSet::from_iter(args.ids), BTreeSet::new());
+        let mut missing = BTreeSet::from_iter(args.ids);
+        let mut seen = BTreeSet::new();
         let mut count = 0;
         let restored = async {
             while seen.len() < dead && (args.all || !missing.is_empty()) {
                 let records = self.receive(SIDE, BATCH, 1, Some(HOLD_SECONDS)).await?;
                 let is_over = records.iter().all(|it| self.held.contains_key(&id(it)));
-                let (before, mut chosen) = (seen.len(), Vec::new());
+                let before = seen.len();
+                let mut chosen = Vec::new();
                 for record in &records {
                     if seen.insert(id(record)) && (args.all || missing.remove(&id(record))) {
                         chosen.push(entry(record));
@@ -133,9 +137,10 @@ impl Queue {
             anyhow::Ok(())
         };
         let restored = restored.await.and(self.release(SIDE).await);
-        screen::line(match json {
-            true => json!({ "restored": count }).to_string(),
-            false => format!("restored {}", several(count, "dead letter")),
+        screen::line(if json {
+            json!({ "restored": count }).to_string()
+        } else {
+            format!("restored {}", several(count, "dead letter"))
         })?;
         restored?;
         let missing = harmless(&Vec::from_iter(missing).join(", "));
@@ -202,7 +207,8 @@ fn line(record: &Value, json: bool) -> anyhow::Result<String> {
     let time = |name: &str| {
         when::show(Timestamp((record[name].as_f64().unwrap_or_default() * 1e3).round() as u64))
     };
-    let (count, key) = (&record["ReceiveCount"], &record["PartitionKey"]);
+    let count = &record["ReceiveCount"];
+    let key = &record["PartitionKey"];
     if !json {
         let data = str::from_utf8(&data).map_or_else(|_| data.escape_ascii().to_string(), harmless);
         return Ok(format!("{} {count} {} {data}", id(record), harmless(&text(key))));

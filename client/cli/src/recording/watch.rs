@@ -1,7 +1,7 @@
 //! Notes leaders, shards and faults in a recording, for as long as its command runs.
 //!
-//! Invariant: it only reads from the nodes, and whatever fails here, the command goes on. Must not know what the
-//! command does.
+//! Invariant: it only reads from the nodes, and whatever fails here, the command goes on. Must not
+//! know what the command does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -34,7 +34,8 @@ pub(super) async fn run(
     stream: &StreamName,
     first_look: oneshot::Sender<()>,
 ) -> anyhow::Result<()> {
-    let (client, addresses) = (endpoints.client()?, endpoints.endpoints.clone());
+    let client = endpoints.client()?;
+    let addresses = endpoints.endpoints.clone();
     let mut onlooker = Onlooker::connect_with(addresses, stream, client.access().cloned()).await?;
     let mut moves = Vec::new();
     if onlooker.wants_status()
@@ -44,14 +45,16 @@ pub(super) async fn run(
     }
     [onlooker.watching()].into_iter().chain(moves).try_for_each(|note| writer.note(note))?;
     let level = durability(writer, &client, onlooker.logs());
-    let (nodes, names) = (onlooker.nodes().to_vec(), onlooker.names().to_vec());
+    let nodes = onlooker.nodes().to_vec();
+    let names = onlooker.names().to_vec();
     let faults = nodes.iter().zip(&names).map(|(node, name)| faults(writer, &client, node, name));
     tokio::try_join!(leaders(writer, &client, onlooker, first_look), try_join_all(faults), level)?;
     Ok(())
 }
 
-/// Notes the initial durability and zone delay, if the cluster responds before the command ends. At a level that
-/// can lose records, goes on to note the `logs`, which cost the nodes more than the other requests.
+/// Notes the initial durability and zone delay, if the cluster responds before the command ends. At
+/// a level that can lose records, goes on to note the `logs`, which cost the nodes more than the
+/// other requests.
 async fn durability(
     writer: &Writer,
     client: &Client,
@@ -78,7 +81,8 @@ async fn leaders(
     mut onlooker: Onlooker,
     first_look: oneshot::Sender<()>,
 ) -> anyhow::Result<()> {
-    let (mut first_look, mut answers) = (Some(first_look), BTreeMap::new());
+    let mut first_look = Some(first_look);
+    let mut answers = BTreeMap::new();
     let mut statuses = pin!(stream::repeat(()).then(|()| async {
         tokio::time::sleep(STATUS_PAUSE).await;
         client.cluster_status().await
@@ -96,7 +100,8 @@ async fn leaders(
         let id = format!("{name}/silent");
         match (answers.insert(name.clone(), answered).unwrap_or(true), answered) {
             (true, false) => {
-                let (kind, what) = (FaultKind::Silent, format!("{name} does not answer"));
+                let kind = FaultKind::Silent;
+                let what = format!("{name} does not answer");
                 writer.note(Note::FaultBegins { id, kind, zones: vec![name], what })?;
             }
             (false, true) => writer.note(Note::FaultEnds { id })?,
@@ -114,7 +119,8 @@ async fn faults(
     node: &NodeAddress,
     name: &str,
 ) -> anyhow::Result<()> {
-    let (port, mut noted) = (Port::of(client, node.kinesis.clone()), BTreeSet::new());
+    let port = Port::of(client, node.kinesis.clone());
+    let mut noted = BTreeSet::new();
     loop {
         let listed = match fault::listed(&port).await {
             Ok(Some(listed)) => listed,

@@ -1,8 +1,10 @@
-//! The log of a process that must keep running when nobody reads it, such as a node, a worker or the agent.
+//! The log of a process that must keep running when nobody reads it, such as a node, a worker or
+//! the agent.
 //!
-//! After [`start`], log lines wait in a bounded queue, and one thread per standard stream writes them. Invariants: adding
-//! a line never waits for the reader, every line is either written or counted, and the newest lines are kept. The
-//! results of a command must not pass through here, because they may not be dropped.
+//! After [`start`], log lines wait in a bounded queue, and one thread per standard stream writes
+//! them. Invariants: adding a line never waits for the reader, every line is either written or
+//! counted, and the newest lines are kept. The results of a command must not pass through here,
+//! because they may not be dropped.
 
 mod backlog;
 #[cfg(test)]
@@ -63,8 +65,8 @@ impl Write for Stream {
     }
 }
 
-/// From now on, log lines, [`say`](super::say) and panics no longer wait for a reader. The process must call [`flush`]
-/// before it ends.
+/// From now on, log lines, [`say`](super::say) and panics no longer wait for a reader. The process
+/// must call [`flush`] before it ends.
 pub fn start() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
@@ -91,8 +93,9 @@ impl Drop for FlushOnDrop {
     }
 }
 
-/// Writes the only line that a process has for standard output, so that no other can displace it. If the stream is
-/// blocked, this returns after a bounded time, and the line appears when the reader continues.
+/// Writes the only line that a process has for standard output, so that no other can displace it.
+/// If the stream is blocked, this returns after a bounded time, and the line appears when the
+/// reader continues.
 pub fn announce(line: &str) -> io::Result<()> {
     // The waits keep the order of the two streams on a terminal.
     ERROR.wait(EXIT_WAIT);
@@ -117,13 +120,15 @@ impl Collector for DroppedLines {
 
 /// Replaces the default hook, which would wait for the reader.
 fn report_panic(panic: &PanicHookInfo) {
-    let (thread, backtrace) = (thread::current(), Backtrace::capture());
+    let thread = thread::current();
+    let backtrace = Backtrace::capture();
     let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
     if backtrace.status() == BacktraceStatus::Captured {
         text += &format!("stack backtrace:\n{backtrace}");
     }
     ERROR.push(text.as_bytes());
-    // The process may abort next. But panics that repeat must not each wait for a reader that is gone.
+    // The process may abort next. But panics that repeat must not each wait for a reader that is
+    // gone.
     let is_stuck = ERROR.state.lock().is_stuck;
     if !is_stuck {
         ERROR.flush(PANIC_WAIT);
@@ -154,7 +159,8 @@ impl Queue {
         Queue { file: OnceLock::new(), state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// The thread uses a copy of the descriptor, so that it never holds a lock of the standard library while it waits.
+    /// The thread uses a copy of the descriptor, so that it never holds a lock of the standard
+    /// library while it waits.
     fn start(&'static self, stream: BorrowedFd) -> io::Result<()> {
         let file = File::from(stream.try_clone_to_owned()?);
         thread::Builder::new().name("log-output".to_owned()).spawn(|| self.run())?;
@@ -163,7 +169,8 @@ impl Queue {
     }
 
     fn push(&self, text: &[u8]) {
-        let (text, mut state) = (text.to_vec(), self.state.lock());
+        let text = text.to_vec();
+        let mut state = self.state.lock();
         state.backlog.push(text);
         state.backlog.trim(QUEUE_BYTES_MAX);
         state.is_busy = true;
@@ -171,10 +178,12 @@ impl Queue {
     }
 
     fn run(&self) {
-        let (file, mut state) = (self.file.wait(), self.state.lock());
+        let file = self.file.wait();
+        let mut state = self.state.lock();
         loop {
             let Some(batch) = state.backlog.take() else {
-                (state.is_busy, state.is_stuck) = (false, false);
+                state.is_busy = false;
+                state.is_stuck = false;
                 self.changed.notify_all();
                 self.changed.wait(&mut state);
                 continue;
@@ -208,7 +217,8 @@ impl Queue {
     }
 }
 
-/// Makes room for the last lines, for a parent that reads its pipe only after this process has ended.
+/// Makes room for the last lines, for a parent that reads its pipe only after this process has
+/// ended.
 #[cfg(target_os = "linux")]
 fn enlarge_pipe(file: &File) {
     /// By default, the most that Linux grants without privileges.
@@ -221,7 +231,8 @@ fn enlarge_pipe(file: &File) {
 #[cfg(not(target_os = "linux"))]
 fn enlarge_pipe(_: &File) {}
 
-/// Like `Write::write_all`, but also waits for a stream that the parent process has made nonblocking.
+/// Like `Write::write_all`, but also waits for a stream that the parent process has made
+/// nonblocking.
 fn write_all(mut file: &File, mut text: &[u8]) -> io::Result<()> {
     while !text.is_empty() {
         match file.write(text) {

@@ -1,6 +1,7 @@
 //! The output of `tristream secure`. Pure.
 //!
-//! Invariant: callers choose the text of refused calls, so it is escaped before it reaches a terminal.
+//! Invariant: callers choose the text of refused calls, so it is escaped before it reaches a
+//! terminal.
 
 use std::cmp::Reverse;
 use std::path::Path;

@@ -1,6 +1,8 @@
-//! Decides whether `tristream secure` may begin, which nodes need the secrets, and when it is done. Pure.
+//! Decides whether `tristream secure` may begin, which nodes need the secrets, and when it is done.
+//! Pure.
 //!
-//! Invariant: a directory that is out of date, or of another cluster, never replaces a node's secrets.
+//! Invariant: a directory that is out of date, or of another cluster, never replaces a node's
+//! secrets.
 
 use anyhow::{bail, ensure};
 use tristream_proto::wire::{DescribeSecurityResponse as State, Posture, Stage};
@@ -20,7 +22,8 @@ pub(super) enum Goal {
 
 /// Refuses a run before it changes anything. `known` are the secrets in the directory.
 pub(super) fn check(goal: Goal, state: &State, known: Option<&Secrets>) -> anyhow::Result<()> {
-    let (is_open, is_rotation) = (state.stage() == Stage::Open, is_rotation(goal));
+    let is_open = state.stage() == Stage::Open;
+    let is_rotation = is_rotation(goal);
     ensure!(!(is_open && is_rotation), "the cluster is open: run `tristream secure` first");
     if is_open || is_rotation {
         ensure!(state.nodes.len() >= NODES, "a node is missing: see `tristream status`");
@@ -100,7 +103,8 @@ mod tests {
         Secrets::parse(&names.bytes().map(text).collect::<String>()).ok()
     }
 
-    /// A cluster with a current secret, or an open one, and nodes with these secrets. `-` is a node that is down.
+    /// A cluster with a current secret, or an open one, and nodes with these secrets. `-` is a node
+    /// that is down.
     fn state(current: &str, nodes: [&str; 3]) -> State {
         let ids = |names: &str| {
             Vec::from_iter(names.bytes().map(|it| Secret::new([it; 32]).id().to_owned()))

@@ -1,6 +1,7 @@
 //! The part of `tristream status` that is about nodes: the summary and the first table. Pure.
 //!
-//! Invariant: a cluster with one node in each zone, named after it, is shown without names and sizes.
+//! Invariant: a cluster with one node in each zone, named after it, is shown without names and
+//! sizes.
 
 use std::collections::BTreeSet;
 
@@ -26,19 +27,21 @@ pub(super) fn summary(status: &wire::ClusterStatusResponse, colours: Colours) ->
         BTreeSet::from_iter(status.nodes.iter().filter(|it| it.alive).map(|it| &it.az));
     // A node that has not reported gets a warning only if it is known to be running.
     let is_one_late = status.nodes.iter().any(|it| !it.alive && !it.warnings.is_empty());
-    let trouble = match 2 * zones_alive.len() <= zones.len() {
-        true if leaderless == 0 || is_one_late && status.outages.is_empty() => {
-            Some(": no majority responds to this node in time, so ask another one".to_owned())
-        }
-        true => Some(": no majority, so nothing can be stored".to_owned()),
-        false => unmoved(status),
+    let has_majority = 2 * zones_alive.len() > zones.len();
+    let trouble = if has_majority {
+        unmoved(status)
+    } else if leaderless == 0 || (is_one_late && status.outages.is_empty()) {
+        Some(": no majority responds to this node in time, so ask another one".to_owned())
+    } else {
+        Some(": no majority, so nothing can be stored".to_owned())
     };
     let good = alive == status.nodes.len() && leaderless == 0 && trouble.is_none();
     let health = format!("{nodes}, {groups}{}", trouble.unwrap_or_default());
     format!("cluster {}: {}", status.cluster, if good { health } else { colours.bad(&health) })
 }
 
-/// The end of the summary while a replaced node is still a voter. Such groups need both of their other voters.
+/// The end of the summary while a replaced node is still a voter. Such groups need both of their
+/// other voters.
 fn unmoved(status: &wire::ClusterStatusResponse) -> Option<String> {
     let nodes = || status.nodes.iter();
     let is_replaced = |id: &u64| nodes().all(|node| node.id != *id);
@@ -53,11 +56,13 @@ fn unmoved(status: &wire::ClusterStatusResponse) -> Option<String> {
     let needing = |id| unmoved.iter().filter(|group| group.members.contains(&id)).count();
     Some(match nodes().find(|it| !it.alive && it.id != successor.id && needing(it.id) > 0) {
         Some(down) => {
-            let (count, name) = (needing(down.id), down.name());
+            let count = needing(down.id);
+            let name = down.name();
             format!("\n  no majority in {count} of {all} groups until {name} is back")
         }
         None => {
-            let (count, name) = (unmoved.len(), successor.name());
+            let count = unmoved.len();
+            let name = successor.name();
             format!("\n  {count} of {all} groups have only two copies until {name} has them")
         }
     })

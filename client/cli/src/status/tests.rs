@@ -125,7 +125,8 @@ fn a_node_whose_peers_are_only_late_does_not_claim_an_outage() {
 /// Node 4 has replaced node 3, and votes only in the metadata group so far.
 fn moving() -> wire::ClusterStatusResponse {
     let mut status = status("orders");
-    (status.nodes[2].id, status.nodes[2].alive) = (4, true);
+    status.nodes[2].id = 4;
+    status.nodes[2].alive = true;
     status.nodes[2].cluster_version_max = 2;
     status.groups[0].members = vec![1, 2, 4];
     status.groups[1].replicas.push(wire::ReplicaStatus { node: 4, matched: 100, lag: 900 });
@@ -159,14 +160,16 @@ fn moves_and_drains_are_shown_and_a_replaced_node_is_not() {
             "az-a is drained for another 90 s",
         ]
     );
-    assert!(shown[13].ends_with("1000  az-c 900") && shown[14].ends_with("  -"), "{shown:#?}");
+    assert!(shown[13].ends_with("1000  az-c 900"), "{shown:#?}");
+    assert!(shown[14].ends_with("  -"), "{shown:#?}");
 }
 
 #[test]
 fn a_successor_counts_only_where_it_votes() {
     let mut status = moving();
     let line = summary(&status, Colours::on());
-    assert!(line.contains("\x1b[31m") && line.contains("2 of 3 groups have only two"), "{line}");
+    assert!(line.contains("\x1b[31m"), "{line}");
+    assert!(line.contains("2 of 3 groups have only two"), "{line}");
     status.nodes[1].alive = false;
     let line = summary(&status, Colours::off());
     assert!(line.ends_with("no majority in 2 of 3 groups until az-b is back"), "{line}");
@@ -177,7 +180,8 @@ fn a_disk_that_is_nearly_full_has_a_line() {
     let mut status = status("orders");
     let lines = show(&status, &Faults::new(), Colours::off()).len();
     let storage = status.nodes[1].storage.as_mut().expect("it is alive");
-    (storage.free_bytes, storage.low) = (812 << 20, true);
+    storage.free_bytes = 812 << 20;
+    storage.low = true;
     let shown = show(&status, &Faults::new(), Colours::off());
     assert_eq!(shown.len(), lines + 1);
     assert_eq!(
@@ -261,8 +265,11 @@ fn the_json_has_the_fields_of_the_admin_port() {
 #[test]
 fn a_grown_cluster_shows_its_zones_with_their_nodes_and_the_routes_of_moves() {
     let mut status = six_nodes();
-    (status.nodes[0].is_leaving, status.nodes[4].alive) = (true, false);
-    let (from, to, reason) = ("az-a".to_owned(), "az-a-2".to_owned(), "removal".to_owned());
+    status.nodes[0].is_leaving = true;
+    status.nodes[4].alive = false;
+    let from = "az-a".to_owned();
+    let to = "az-a-2".to_owned();
+    let reason = "removal".to_owned();
     let routes = vec![wire::MoveRoute { from, to, reason, groups: 1 }];
     status.moves =
         Some(wire::MoveStatus { groups: 3, groups_left: 1, routes, ..Default::default() });
@@ -294,7 +301,8 @@ fn the_majority_is_one_of_zones() {
 #[test]
 fn a_dead_node_costs_a_replaced_group_its_majority_only_if_it_is_a_member() {
     let mut status = six_nodes();
-    (status.nodes[2].id, status.nodes[4].alive) = (7, false);
+    status.nodes[2].id = 7;
+    status.nodes[4].alive = false;
     assert!(summary(&status, Colours::off()).ends_with("only two copies until az-c has them"));
     status.nodes[1].alive = false;
     assert!(summary(&status, Colours::off()).ends_with("in 1 of 1 groups until az-b is back"));

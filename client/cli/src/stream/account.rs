@@ -1,4 +1,5 @@
-//! `tristream stream account`: shows the limits of an account in a region, and changes its throughput commitment.
+//! `tristream stream account`: shows the limits of an account in a region, and changes its
+//! throughput commitment.
 
 use serde_json::json;
 use tristream_client::Client;

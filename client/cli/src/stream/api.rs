@@ -1,6 +1,7 @@
 //! Calls the Kinesis API, for the settings that the native protocol does not have.
 //!
-//! Invariant: a call is repeated only if it certainly had no effect. Must not know what an operation means.
+//! Invariant: a call is repeated only if it certainly had no effect. Must not know what an
+//! operation means.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use crate::http::{Connection, Limits, Port, Region, kinesis};
 const CONNECT: Limits = Limits::new(Duration::from_secs(5), 0);
 /// A queue can deliver 10 MiB, which Base64 makes larger.
 const RESPONSE: Limits = Limits::new(Duration::from_secs(60), 16 << 20);
-/// How long a call is repeated while the nodes refuse it because of a rate limit or a missing quorum.
+/// How long a call is repeated while the nodes refuse it because of a rate limit or a missing
+/// quorum.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -99,8 +101,8 @@ impl Api {
         Api { scope: scope.map(|(account, region)| (account.into(), region.into())), ..self }
     }
 
-    /// An open cluster reads the account and region from a placeholder signature. With a key, the connection replaces
-    /// that by a real one, which cannot name an account.
+    /// An open cluster reads the account and region from a placeholder signature. With a key, the
+    /// connection replaces that by a real one, which cannot name an account.
     fn head(&self, operation: &str) -> Builder {
         let Some((account, region)) = &self.scope else { return kinesis(operation) };
         let placeholder = format!(
@@ -186,7 +188,8 @@ impl Stream {
         Stream { api: api.within(name.scope()), name }
     }
 
-    /// The existing stream that the user means: a plain name also finds the only such stream of any account and region.
+    /// The existing stream that the user means: a plain name also finds the only such stream of any
+    /// account and region.
     pub(super) async fn find(client: &Client, name: &StreamName) -> anyhow::Result<Stream> {
         let meant = match name.scope() {
             Some(_) => name.clone(),

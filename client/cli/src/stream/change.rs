@@ -1,4 +1,5 @@
-//! `tristream stream split`, `merge`, `scale` and `mode`: begin a change, and wait until it is done.
+//! `tristream stream split`, `merge`, `scale` and `mode`: begin a change, and wait until it is
+//! done.
 //!
 //! Must not decide whether a change is allowed: the cluster does.
 
@@ -156,7 +157,8 @@ fn begun(answer: Result<(), Error>, stream: &StreamName) -> anyhow::Result<()> {
     Err(anyhow!("{} ({advice})", why.trim_end_matches('.')))
 }
 
-/// Waits until the stream is ACTIVE and `done`, and returns it. Returns `None` at once with `--no-wait`.
+/// Waits until the stream is ACTIVE and `done`, and returns it. Returns `None` at once with
+/// `--no-wait`.
 async fn wait(
     client: &Client,
     stream: &StreamName,
@@ -175,7 +177,8 @@ async fn wait(
             Ok(now) => now,
             Err(error) => break Err(error.into()),
         };
-        // A node that does not know of the change yet still reports ACTIVE, so `done` must hold too.
+        // A node that does not know of the change yet still reports ACTIVE, so `done` must hold
+        // too.
         if now.status == StreamStatus::Active && done(&now) {
             break Ok(Some(now));
         }

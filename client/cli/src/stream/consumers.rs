@@ -1,4 +1,5 @@
-//! `tristream stream consumers`: lists, registers and deregisters the consumers of a stream (enhanced fan-out).
+//! `tristream stream consumers`: lists, registers and deregisters the consumers of a stream
+//! (enhanced fan-out).
 
 use serde_json::{Value, json};
 use tristream_client::Client;
@@ -41,7 +42,8 @@ pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
             stream.api.call(operation, json!({ "StreamARN": arn, "ConsumerName": name })).await?;
         }
     }
-    let (mut consumers, mut input) = (Vec::new(), json!({ "StreamARN": arn }));
+    let mut consumers = Vec::new();
+    let mut input = json!({ "StreamARN": arn });
     loop {
         let page = stream.api.call("ListStreamConsumers", input.clone()).await?;
         consumers.extend(items(&page["Consumers"]).iter().map(as_json));

@@ -106,8 +106,8 @@ async fn await_active(client: &Client, name: &StreamName) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Creates a stream, which is on-demand if `shards` is `None`. With `if_missing`, returns `false` if it exists. One that
-/// is being deleted does not count: it is created again once it is gone.
+/// Creates a stream, which is on-demand if `shards` is `None`. With `if_missing`, returns `false`
+/// if it exists. One that is being deleted does not count: it is created again once it is gone.
 async fn create(
     stream: &Stream,
     shards: Option<u32>,
@@ -163,8 +163,9 @@ impl InitialStreams {
         self.0.is_empty()
     }
 
-    /// Creates the missing streams through the Kinesis port at `address`, and waits until all accept records. Fails only
-    /// if the cluster refuses a stream for good; `retrying` receives every other error. `credentials` sign the calls.
+    /// Creates the missing streams through the Kinesis port at `address`, and waits until all
+    /// accept records. Fails only if the cluster refuses a stream for good; `retrying` receives
+    /// every other error. `credentials` sign the calls.
     pub async fn create(
         &self,
         address: &str,

@@ -1,7 +1,9 @@
-//! The lineage of a stream: which shards came from which. `tristream stream shards` prints and draws it.
+//! The lineage of a stream: which shards came from which. `tristream stream shards` prints and
+//! draws it.
 //!
-//! Pure: made from the description of a stream and the status of the cluster. Invariant: it has every shard of the
-//! map once, and every parent that a shard names. Of an expired parent only the id is known.
+//! Pure: made from the description of a stream and the status of the cluster. Invariant: it has
+//! every shard of the map once, and every parent that a shard names. Of an expired parent only the
+//! id is known.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +99,8 @@ impl Lineage {
                 node.children.push(shard.id);
             }
         }
-        let (status, version) = (stream.status, stream.map.version());
+        let status = stream.status;
+        let version = stream.map.version();
         Lineage { stream: stream.name.clone(), status, version, nodes }
     }
 

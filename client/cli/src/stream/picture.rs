@@ -1,8 +1,8 @@
 //! Draws a lineage as an SVG picture: which shard had which hash keys at what time.
 //!
-//! Pure. Time runs from left to right, with one column for each second in which shards were created; the key space
-//! from top to bottom. A shard is a field from its creation to its end, so that splits and merges can be seen. Must
-//! not know files.
+//! Pure. Time runs from left to right, with one column for each second in which shards were
+//! created; the key space from top to bottom. A shard is a field from its creation to its end, so
+//! that splits and merges can be seen. Must not know files.
 
 use std::fmt::Write;
 
@@ -17,7 +17,8 @@ const LEFT: f64 = 96.0;
 const TOP: f64 = 92.0;
 const RIGHT: f64 = 36.0;
 const BOTTOM: f64 = 74.0;
-/// Least and greatest height of all fields together. Within these, the narrowest field gets room for a label.
+/// Least and greatest height of all fields together. Within these, the narrowest field gets room
+/// for a label.
 const HEIGHT: [f64; 2] = [420.0, 1400.0];
 const LABEL_HEIGHT: f64 = 18.0;
 /// Least and greatest width of a column, which grows with its duration.
@@ -122,7 +123,8 @@ impl Frame {
     }
 
     fn head(&self, lineage: &Lineage, now: Timestamp) -> String {
-        let (width, height) = (self.right() + RIGHT, TOP + self.height + BOTTOM);
+        let width = self.right() + RIGHT;
+        let height = TOP + self.height + BOTTOM;
         let [open, closed, expired] = lineage.counts();
         let mut counts = format!("{open} open");
         for (count, word) in [(closed, "closed"), (expired, "expired")] {
@@ -161,7 +163,8 @@ impl Frame {
                 4 => "ffff…".to_owned(),
                 at => format!("{:x}000…", at * 4),
             };
-            let (line_end, text_x) = (LEFT - 6.0, LEFT - 12.0);
+            let line_end = LEFT - 6.0;
+            let text_x = LEFT - 12.0;
             let _ = writeln!(
                 svg,
                 "<line x1=\"{x1}\" y1=\"{y:.1}\" x2=\"{line_end}\" y2=\"{y:.1}\" stroke=\"{LINE}\"/>\n\
@@ -219,13 +222,15 @@ impl Frame {
     fn field(&self, svg: &mut String, node: &Node, shard: &Shard) {
         let area = self.area(shard);
         let hue = 360.0 * (fraction(shard.range.first.0) + part(shard.range) / 2.0);
-        let (fill, edge) = match shard.is_open() {
-            true => (colour(hue, 0.58, 0.76), colour(hue, 0.45, 0.45)),
-            false => (colour(hue, 0.38, 0.91), colour(hue, 0.30, 0.72)),
+        let (fill, edge) = if shard.is_open() {
+            (colour(hue, 0.58, 0.76), colour(hue, 0.45, 0.45))
+        } else {
+            (colour(hue, 0.38, 0.91), colour(hue, 0.30, 0.72))
         };
-        match shard.is_open() {
-            true => arrow(svg, area, &fill, &edge),
-            false => rectangle(svg, area, &fill, &edge),
+        if shard.is_open() {
+            arrow(svg, area, &fill, &edge)
+        } else {
+            rectangle(svg, area, &fill, &edge)
         }
         let ink = if shard.is_open() { INK } else { FAINT };
         let records = match node.records {
@@ -259,7 +264,8 @@ impl Frame {
             }
             free_from = *x + 72.0;
             let text = when::show(Timestamp(second * 1000));
-            let (day, time) = (&text[..10], &text[11..19]);
+            let day = &text[..10];
+            let time = &text[11..19];
             let time = if is_now { "now" } else { time };
             let anchor = if is_now { "end" } else { "start" };
             let _ = writeln!(
@@ -343,8 +349,10 @@ fn rectangle(svg: &mut String, area: Area, fill: &str, edge: &str) {
 /// Draws the field of an open shard.
 fn arrow(svg: &mut String, area: Area, fill: &str, edge: &str) {
     let Area { x, y, width, height } = area.inside();
-    let (end, tip) = (x + width, x + width + ARROW.min(height / 2.0));
-    let (middle, bottom) = (y + height / 2.0, y + height);
+    let end = x + width;
+    let tip = x + width + ARROW.min(height / 2.0);
+    let middle = y + height / 2.0;
+    let bottom = y + height;
     let _ = writeln!(
         svg,
         "<path d=\"M{x:.1} {y:.1} L{end:.1} {y:.1} L{tip:.1} {middle:.1} L{end:.1} {bottom:.1} \
@@ -368,7 +376,8 @@ fn label(svg: &mut String, area: Area, lines: &[(String, &str)]) {
     let x = area.x + area.width / 2.0;
     let first = area.y + area.height / 2.0 - top as f64 * STEP / 2.0 + 4.2;
     for (at, (text, ink)) in lines.iter().take(count).enumerate() {
-        let (y, size) = (first + at as f64 * STEP, if at == 0 { 13 } else { 11 });
+        let y = first + at as f64 * STEP;
+        let size = if at == 0 { 13 } else { 11 };
         let weight = if at == 0 { "600" } else { "400" };
         let _ = writeln!(
             svg,
@@ -408,13 +417,15 @@ mod tests {
         let of = |id: u32| areas.iter().find(|(known, _)| *known == id).expect("drawn").1;
         for (node, shard) in lineage.shards() {
             for child in &node.children {
-                let (parent, child) = (of(shard.id.index()), of(child.index()));
+                let parent = of(shard.id.index());
+                let child = of(child.index());
                 assert!((parent.x + parent.width - child.x).abs() < 0.01, "{parent:?} {child:?}");
             }
         }
         let right = of(6).x + of(6).width;
         assert!((of(2).x + of(2).width - right).abs() < 0.01, "open shards end together");
-        assert!((of(6).y - of(3).y).abs() < 0.01 && (of(6).height - 210.0).abs() < 0.01);
+        assert!((of(6).y - of(3).y).abs() < 0.01);
+        assert!((of(6).height - 210.0).abs() < 0.01);
     }
 
     #[test]
@@ -469,7 +480,8 @@ mod tests {
         assert!((frame.height - HEIGHT[0]).abs() < 0.01, "no height makes room for the tiny one");
         let tiny = lineage.get(ShardId::from(100)).and_then(|node| node.shard.clone());
         let area = frame.area(&tiny.expect("there")).inside();
-        assert!(area.height > 0.0 && area.width > 0.0, "{area:?}");
+        assert!(area.height > 0.0, "{area:?}");
+        assert!(area.width > 0.0, "{area:?}");
         assert!(!draw(&lineage, NOW).contains("NaN"));
     }
 

@@ -1,4 +1,5 @@
-//! `tristream stream policy`: shows, sets and deletes the resource policy of a stream or of one of its consumers.
+//! `tristream stream policy`: shows, sets and deletes the resource policy of a stream or of one of
+//! its consumers.
 
 use std::path::PathBuf;
 
@@ -36,7 +37,8 @@ pub(super) struct Args {
 pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
     let policy = args.set.as_deref().map(text_file::read).transpose()?;
     let stream = Stream::find(client, &args.name).await?;
-    let (api, arn) = (&stream.api, stream.arn(args.consumer.as_deref()).await?);
+    let api = &stream.api;
+    let arn = stream.arn(args.consumer.as_deref()).await?;
     if let Some(policy) = policy {
         api.call("PutResourcePolicy", json!({ "ResourceARN": arn, "Policy": policy })).await?;
         crate::identity::policy::warn(&Policy::parse_or_deny(&policy, Kind::Resource));

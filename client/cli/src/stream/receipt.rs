@@ -23,9 +23,10 @@ pub(super) async fn run(
              was acknowledged at reduced durability and is not committed"
         )
     })?;
-    screen::line(match json {
-        true => serde_json::to_string(&receipt)?,
-        false => show(&receipt, Colours::of_stdout()).join("\n"),
+    screen::line(if json {
+        serde_json::to_string(&receipt)?
+    } else {
+        show(&receipt, Colours::of_stdout()).join("\n")
     })?;
     Ok(())
 }

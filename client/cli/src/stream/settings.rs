@@ -1,6 +1,7 @@
 //! `tristream stream settings`: shows and changes the settings of a stream.
 //!
-//! Invariant: a setting that already has the requested value causes no call, because some changes are limited per day.
+//! Invariant: a setting that already has the requested value causes no call, because some changes
+//! are limited per day.
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
@@ -84,9 +85,10 @@ struct Metrics(Vec<&'static str>);
 
 pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
     let stream = Stream::find(client, &args.name).await?;
-    let summary = match args.settings.is_empty() {
-        true => stream.summary().await?,
-        false => args.settings.apply(&stream).await?,
+    let summary = if args.settings.is_empty() {
+        stream.summary().await?
+    } else {
+        args.settings.apply(&stream).await?
     };
     let fields = [
         ("name", json!(stream.name.as_str())),
@@ -110,7 +112,8 @@ impl Settings {
         *self == Settings::default()
     }
 
-    /// Makes the changes, each once the stream is ACTIVE. Returns the summary of the stream after the last one.
+    /// Makes the changes, each once the stream is ACTIVE. Returns the summary of the stream after
+    /// the last one.
     pub(super) async fn apply(&self, stream: &Stream) -> anyhow::Result<Value> {
         let mut summary = stream.wait(&["ACTIVE"]).await?;
         for (operation, mut input) in self.calls(&summary) {
@@ -129,9 +132,10 @@ impl Settings {
         let mut calls = Vec::new();
         let hours_now = now["RetentionPeriodHours"].as_u64().unwrap_or_default();
         if let Some(hours) = self.retention.filter(|hours| *hours != hours_now) {
-            let operation = match hours > hours_now {
-                true => "IncreaseStreamRetentionPeriod",
-                false => "DecreaseStreamRetentionPeriod",
+            let operation = if hours > hours_now {
+                "IncreaseStreamRetentionPeriod"
+            } else {
+                "DecreaseStreamRetentionPeriod"
             };
             calls.push((operation, json!({ "RetentionPeriodHours": hours })));
         }

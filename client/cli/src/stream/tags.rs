@@ -33,7 +33,8 @@ pub(super) struct Args {
 
 pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
     let stream = Stream::find(client, &args.name).await?;
-    let (api, arn) = (&stream.api, stream.arn(args.consumer.as_deref()).await?);
+    let api = &stream.api;
+    let arn = stream.arn(args.consumer.as_deref()).await?;
     if !args.remove.is_empty() {
         api.call("UntagResource", json!({ "ResourceARN": arn, "TagKeys": args.remove })).await?;
     }
@@ -79,7 +80,8 @@ mod tests {
         #[test]
         fn a_tag_is_split_at_its_first_equals_sign(key in "[^=]{1,9}", value in "[=a ]{0,4}|\\PC*") {
             let without_key = format!("={value}");
-            prop_assert!(pair(&key).is_err() && pair(&without_key).is_err());
+            prop_assert!(pair(&key).is_err());
+            prop_assert!(pair(&without_key).is_err());
             prop_assert_eq!(pair(&format!("{key}={value}")), Ok((key, value)));
         }
     }

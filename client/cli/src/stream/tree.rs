@@ -1,7 +1,7 @@
 //! Draws a lineage as a tree of text, at most 100 columns wide.
 //!
-//! Pure. A shard stands below its parent. The child of a merge stands below the parent with the lower keys, and the
-//! other parent has a pointer to it.
+//! Pure. A shard stands below its parent. The child of a merge stands below the parent with the
+//! lower keys, and the other parent has a pointer to it.
 
 use std::collections::HashSet;
 
@@ -52,10 +52,7 @@ pub(super) fn draw(lineage: &Lineage, colours: Colours) -> Vec<String> {
     out.extend(drawn.next().map(|head| colours.bold(&head)));
     for (text, line) in drawn.zip(&lines) {
         let open = lineage.get(line.shard).is_some_and(Node::is_open);
-        out.push(match open && !line.is_pointer {
-            true => colours.good(&text),
-            false => colours.dim(&text),
-        });
+        out.push(if open && !line.is_pointer { colours.good(&text) } else { colours.dim(&text) });
     }
     out
 }
@@ -158,7 +155,8 @@ fn cut(branches: &str) -> String {
 fn bar(range: HashKeyRange, is_open: bool) -> String {
     let cells = u128::from(BAR_CELLS);
     let cell = u128::MAX / cells;
-    let (full, empty) = (if is_open { '█' } else { '▒' }, '·');
+    let full = if is_open { '█' } else { '▒' };
+    let empty = '·';
     let middle = range.first.0 + (range.last.0 - range.first.0) / 2;
     (0..cells)
         .map(|at| {
@@ -170,8 +168,8 @@ fn bar(range: HashKeyRange, is_open: bool) -> String {
         .collect()
 }
 
-/// The ends of the range, with as many leading hex digits as distinguish them, at least four; where that
-/// would be too many, where it begins and about how many keys it has.
+/// The ends of the range, with as many leading hex digits as distinguish them, at least four; where
+/// that would be too many, where it begins and about how many keys it has.
 fn hex(range: HashKeyRange) -> String {
     let [first, last] = [range.first.0, range.last.0].map(|key| format!("{key:032x}"));
     let same = first.bytes().zip(last.bytes()).take_while(|(a, b)| a == b).count();
@@ -242,7 +240,8 @@ SHARD            KEYS                     RECORDS  FIRST        LAST         LEA
         let mut shards = vec![sample::shard(0, [0, u128::MAX], (1, Some(1)), &[])];
         let mut high = u128::MAX;
         for level in 0..levels {
-            let (parent, middle) = (level * 2, high / 2);
+            let parent = level * 2;
+            let middle = high / 2;
             let parent = if level == 0 { 0 } else { parent - 1 };
             let second = u64::from(level) + 2;
             let closed = (level + 1 < levels).then_some(second);
@@ -269,7 +268,8 @@ SHARD            KEYS                     RECORDS  FIRST        LAST         LEA
             }
         }
         let drawn = text(&deep(40));
-        assert!(drawn.contains("…") && drawn.contains("● 79"), "{drawn}");
+        assert!(drawn.contains("…"), "{drawn}");
+        assert!(drawn.contains("● 79"), "{drawn}");
     }
 
     #[test]

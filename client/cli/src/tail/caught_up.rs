@@ -21,7 +21,8 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// The records that are stored now. It fails at once if the caller may not see the group's checkpoints.
+    /// The records that are stored now. It fails at once if the caller may not see the group's
+    /// checkpoints.
     pub(super) async fn find(client: &Client, args: &Args, name: &str) -> Result<Backlog, Error> {
         let rest = StopAt::find(client, args).await?;
         if let Some(shard) = rest.stale.first() {
@@ -67,7 +68,8 @@ impl Backlog {
         if row.lag_ms.is_some_and(|lag| lag > 0) {
             return Ok(false);
         }
-        // The tip may lie beyond the last record, and the lag may come from a replica that is behind.
+        // The tip may lie beyond the last record, and the lag may come from a replica that is
+        // behind.
         let start = Start::At(SequenceNumber::of_place(tip.shard, tip.creation_second, next));
         let mut events = self.client.subscribe(&self.stream, tip.shard, start).await?;
         while let Some(event) = events.next().await? {

@@ -1,6 +1,7 @@
 //! `tristream tail --group`: prints the batches of a member of a consumer group.
 //!
-//! Invariant: a batch is committed only after all its lines are written and flushed. Must not know how a line looks.
+//! Invariant: a batch is committed only after all its lines are written and flushed. Must not know
+//! how a line looks.
 
 use std::io;
 use std::process::ExitCode;
@@ -19,7 +20,8 @@ use crate::endpoints::explain;
 use crate::screen;
 use crate::stop_signals::StopSignals;
 
-/// How long printing and committing may each still take after Ctrl-C. The output may be blocked, or the cluster down.
+/// How long printing and committing may each still take after Ctrl-C. The output may be blocked, or
+/// the cluster down.
 const STOP_TIME: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Result<ExitCode> {
@@ -40,7 +42,8 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
         end.spawn(Box::pin(backlog.committed()));
     }
     let mut signals = StopSignals::listen()?;
-    let (mut show, mut warned) = (Show::of(args), Warned::default());
+    let mut show = Show::of(args);
+    let mut warned = Warned::default();
     // At most one per shard. They overlap, so that no shard waits for the commits of the others.
     let mut commits = JoinSet::<Result<Commit, Error>>::new();
     let outcome = loop {
@@ -104,7 +107,8 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
 /// Returns the batch once its lines are flushed.
 async fn print(batch: Batch, show: &mut Show) -> io::Result<Batch> {
     if batch.expired > 0 {
-        let (count, shard) = (batch.expired, batch.shard);
+        let count = batch.expired;
+        let shard = batch.shard;
         screen::say(format!(
             "tristream: {count} records of a repeated batch of {shard} have expired"
         ));

@@ -1,6 +1,8 @@
-//! Turns a stored record into the lines that `tristream tail` prints, and into notes about aggregated records.
+//! Turns a stored record into the lines that `tristream tail` prints, and into notes about
+//! aggregated records.
 //!
-//! Pure. Invariant: without `--unpack`, every stored record is exactly one line. Must not know where output goes.
+//! Pure. Invariant: without `--unpack`, every stored record is exactly one line. Must not know
+//! where output goes.
 
 use std::io;
 
@@ -124,7 +126,8 @@ impl Show {
                 } else if self.unpack {
                     head += "    -";
                 }
-                let (head, key) = (colours.dim(&head), colours.bold(&harmless(key)));
+                let head = colours.dim(&head);
+                let key = colours.bold(&harmless(key));
                 format!("{head} {key} {data}").into_bytes()
             }
         }

@@ -1,4 +1,5 @@
-//! Access keys, roles and the region where AWS's tools keep them: in variables, or in the shared files.
+//! Access keys, roles and the region where AWS's tools keep them: in variables, or in the shared
+//! files.
 //!
 //! Invariant: no error quotes a secret.
 
@@ -29,7 +30,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 type Values = BTreeMap<String, String>;
 
-/// AWS's variables, of which an empty one counts as unset, and the shared files in order of precedence.
+/// AWS's variables, of which an empty one counts as unset, and the shared files in order of
+/// precedence.
 #[derive(Clone)]
 pub struct Environment {
     variables: BTreeMap<&'static str, String>,
@@ -88,7 +90,9 @@ impl Environment {
         if let Some(key) = self.key_in_variables()? {
             return Ok(Proof::Key(key).into());
         }
-        let (mut name, mut seen, mut roles) = (self.profile(), Vec::new(), Vec::new());
+        let mut name = self.profile();
+        let mut seen = Vec::new();
+        let mut roles = Vec::new();
         let proof = loop {
             let (key, mut values) = self.read(&name);
             // In a source profile, a key precedes a role, so a profile can be its own source.
@@ -132,9 +136,12 @@ impl Environment {
 
     /// A profile's key, whose parts all come from one file, and its other settings.
     fn read(&self, name: &str) -> (anyhow::Result<Key>, Values) {
-        let (mut key, mut all, mut reasons) = (None, Values::new(), Vec::new());
+        let mut key = None;
+        let mut all = Values::new();
+        let mut reasons = Vec::new();
         for file in &self.files {
-            let (path, headers) = (file.path.display(), file.headers(name));
+            let path = file.path.display();
+            let headers = file.headers(name);
             match file.text() {
                 Ok(None) => reasons.push(format!("{path} does not exist")),
                 Ok(Some(text)) => {
@@ -210,7 +217,8 @@ fn take_key(values: &mut Values) -> Option<Credentials> {
 
 /// The settings in the sections that have one of these headers.
 fn values(text: &str, headers: &[String]) -> Values {
-    let (mut is_inside, mut values) = (false, BTreeMap::new());
+    let mut is_inside = false;
+    let mut values = BTreeMap::new();
     for line in text.lines() {
         // No key and no name of a user has a character that begins a comment.
         let line = line.split(['#', ';']).next().unwrap_or_default().trim();

@@ -61,8 +61,8 @@ impl Sts {
         Sts { url: Some(url), region: region.to_owned(), web }
     }
 
-    /// For the service at `endpoint`: at `AWS_ENDPOINT_URL_STS`, or else at AWS if the service is there, or else at the
-    /// service's own server.
+    /// For the service at `endpoint`: at `AWS_ENDPOINT_URL_STS`, or else at AWS if the service is
+    /// there, or else at the service's own server.
     pub fn beside(aws: &Environment, endpoint: Option<&str>, region: &str, web: Web) -> Sts {
         let is_aws = |url: Uri| {
             let domains = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
@@ -72,7 +72,8 @@ impl Sts {
         Sts::at(aws.text("AWS_ENDPOINT_URL_STS").or(own), region, web)
     }
 
-    /// For a cluster: where the AWS CLI is configured to find STS. Without that, each native call names the role.
+    /// For a cluster: where the AWS CLI is configured to find STS. Without that, each native call
+    /// names the role.
     pub fn of_cluster(aws: &Environment) -> Sts {
         let url = aws.text("AWS_ENDPOINT_URL_STS").or_else(|| aws.text("AWS_ENDPOINT_URL"));
         let url = url.or_else(|| aws.setting("endpoint_url"));
@@ -128,7 +129,8 @@ impl Sts {
     async fn call(&self, request: Request<String>) -> anyhow::Result<(Key, Duration)> {
         let (parts, body) = request.into_parts();
         let response = self.web.fetch(parts, body.into(), LIMITS).await?;
-        let (status, xml) = (response.status(), String::from_utf8_lossy(response.body()));
+        let status = response.status();
+        let xml = String::from_utf8_lossy(response.body());
         let [Some(id), Some(secret), Some(token)] =
             ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|it| element(&xml, it))
         else {

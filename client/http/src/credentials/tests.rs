@@ -40,11 +40,13 @@ async fn a_file_is_followed_and_a_broken_one_keeps_the_key() {
 
 #[tokio::test]
 async fn a_session_is_renewed_early_and_outlasts_an_outage_of_sts() {
-    let (listener, status) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), AtomicU16::new(200));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let status = AtomicU16::new(200);
     let url = format!("http://{}", listener.local_addr().unwrap());
     let serve = async {
         for call in 1..20 {
-            let (mut stream, mut request) = (listener.accept().await.unwrap().0, vec![]);
+            let mut stream = listener.accept().await.unwrap().0;
+            let mut request = vec![];
             while !request.ends_with(b"RoleArn=r") {
                 assert!(stream.read_buf(&mut request).await.unwrap() > 0);
             }
@@ -82,7 +84,8 @@ async fn a_session_is_renewed_early_and_outlasts_an_outage_of_sts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_valid_session_does_not_wait_for_a_renewal_that_hangs() {
-    let (key, now) = (Key::new("A".into(), "a".into(), None).unwrap(), Instant::now());
+    let key = Key::new("A".into(), "a".into(), None).unwrap();
+    let now = Instant::now();
     let sts = Sts::at(Some("http://127.0.0.1:0".into()), "r", crate::Web::default());
     let source = Source::fixed(key.clone()).assuming(Role::default(), sts);
     source.state.lock().session =
@@ -101,9 +104,11 @@ proptest! {
     fn a_chain_of_profiles_ends_at_the_first_key_or_is_refused(
         profiles in prop::array::uniform4((0..4_usize, any::<bool>())),
     ) {
-        let (file, names) = (tempfile::NamedTempFile::new().unwrap(), ["default", "a", "b", "c"]);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let names = ["default", "a", "b", "c"];
         let text = names.iter().zip(profiles).map(|(name, (source, has_key))| {
-            let (source, key) = (names[source], if has_key { key(name) } else { String::new() });
+            let source = names[source];
+            let key = if has_key { key(name) } else { String::new() };
             format!("[profile {name}]\nrole_arn = {name}\nsource_profile = {source}\n{key}")
         });
         std::fs::write(&file, String::from_iter(text)).unwrap();

@@ -1,7 +1,8 @@
 //! Runs the unmodified AWS CLI against a node.
 //!
-//! Finds the CLI on the path, or else installs it with pip into a folder below `target/`, and parses its answers.
-//! Invariant: one call is one attempt (`AWS_MAX_ATTEMPTS=1`), so a test can count attempts.
+//! Finds the CLI on the path, or else installs it with pip into a folder below `target/`, and
+//! parses its answers. Invariant: one call is one attempt (`AWS_MAX_ATTEMPTS=1`), so a test can
+//! count attempts.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,7 +30,8 @@ pub struct AwsCli {
     program: PathBuf,
     /// `aws --version`, for example `aws-cli/1.45.11`.
     pub version: String,
-    /// The file with profiles. It is empty by default, so that the user's own settings do not matter.
+    /// The file with profiles. It is empty by default, so that the user's own settings do not
+    /// matter.
     pub config_file: PathBuf,
     /// The region of commands that name none.
     pub region: String,

@@ -15,7 +15,8 @@ use crate::clients::aws_cli;
 use crate::command;
 
 const PROGRAM: &str = include_str!("boto3_client.py");
-/// The interpreter; `TRISTREAM_PYTHON` names another one, of a virtual environment with boto3 for example.
+/// The interpreter; `TRISTREAM_PYTHON` names another one, of a virtual environment with boto3 for
+/// example.
 const PYTHON: &str = "python3";
 /// To import boto3 on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -44,7 +45,8 @@ pub struct Boto3 {
 }
 
 impl Boto3 {
-    /// One that begins at the node `first` of those at `addresses` (host:port), and sends a call up to `attempts` times.
+    /// One that begins at the node `first` of those at `addresses` (host:port), and sends a call up
+    /// to `attempts` times.
     pub async fn start(addresses: &[String], first: usize, attempts: u32) -> anyhow::Result<Boto3> {
         let mut command = Command::new(python());
         // boto3 counts the retries.

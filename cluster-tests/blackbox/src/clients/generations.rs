@@ -1,4 +1,5 @@
-//! Lists the shards of all generations of a stream through the AWS SDK, and reads them as `tristream chaos` does.
+//! Lists the shards of all generations of a stream through the AWS SDK, and reads them as
+//! `tristream chaos` does.
 
 use anyhow::{Context, ensure};
 use aws_sdk_kinesis::Client;
@@ -37,8 +38,8 @@ fn seen(shard: &Shard) -> anyhow::Result<ShardSeen> {
     })
 }
 
-/// Reads the whole stream from one node, as the reader of this name, after the last put. The history gets the records
-/// once all are read.
+/// Reads the whole stream from one node, as the reader of this name, after the last put. The
+/// history gets the records once all are read.
 pub async fn read_all(
     address: &str,
     stream: &str,

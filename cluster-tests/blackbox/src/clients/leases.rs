@@ -19,7 +19,8 @@ pub async fn attempt(
 ) -> anyhow::Result<Answer> {
     let target = format!("DynamoDB_20120810.{operation}");
     let own = [("content-type", "application/x-amz-json-1.0"), ("x-amz-target", &target)];
-    let (headers, body) = ([&own, headers].concat(), serde_json::to_vec(body)?);
+    let headers = [&own, headers].concat();
+    let body = serde_json::to_vec(body)?;
     raw_http::send(address, "POST", "/", &headers, &body, PATIENCE).await
 }
 
@@ -59,8 +60,8 @@ pub async fn create(address: &str) -> anyhow::Result<()> {
     call(address, "CreateTable", table).await.map(drop)
 }
 
-/// The input of an UpdateItem that sets the checkpoint of a lease and raises its counter, if that is `counter`. A lease
-/// that does not exist has the counter 0.
+/// The input of an UpdateItem that sets the checkpoint of a lease and raises its counter, if that
+/// is `counter`. A lease that does not exist has the counter 0.
 pub fn renewal(key: &str, counter: u64, checkpoint: &str) -> Value {
     json!({
         "TableName": TABLE,

@@ -1,5 +1,5 @@
-//! The clients through which producers put records. Each repeats a call as its kind does, and reports the outcome of
-//! every record.
+//! The clients through which producers put records. Each repeats a call as its kind does, and
+//! reports the outcome of every record.
 //!
 //! The producers, the native client and plain HTTP are those of `tristream chaos`.
 //!

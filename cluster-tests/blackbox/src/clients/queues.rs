@@ -7,7 +7,8 @@ use crate::clusters::admin::{self, PATIENCE};
 use crate::clusters::processes::Cluster;
 use crate::command;
 
-/// Creates the queue `tasks`, whose records are received only once, on the new stream `work`. Returns its ARN.
+/// Creates the queue `tasks`, whose records are received only once, on the new stream `work`.
+/// Returns its ARN.
 pub async fn create(cluster: &Cluster) -> anyhow::Result<Value> {
     command::stdout(&mut cluster.tristream("stream create work --mode on-demand --wait"), PATIENCE)
         .await?;

@@ -1,7 +1,8 @@
-//! Breaks a connection when the answer to a put arrives: the put has happened, and its client does not know.
+//! Breaks a connection when the answer to a put arrives: the put has happened, and its client does
+//! not know.
 //!
-//! Invariant: an armed cutter cuts one answer. It holds the answer until the test releases it, so that anything can
-//! happen between the put and its retry. Must not know what a retry does.
+//! Invariant: an armed cutter cuts one answer. It holds the answer until the test releases it, so
+//! that anything can happen between the put and its retry. Must not know what a retry does.
 //!
 //! | part | file |
 //! |---|---|

@@ -17,7 +17,8 @@ pub struct RustSdk {
 }
 
 impl RustSdk {
-    /// One that begins at the node `first` of those at `addresses` (host:port), and sends a call up to `attempts` times.
+    /// One that begins at the node `first` of those at `addresses` (host:port), and sends a call up
+    /// to `attempts` times.
     pub fn new(addresses: &[String], first: usize, attempts: u32) -> RustSdk {
         let clients = addresses.iter().map(|address| sdk::client(address, attempts)).collect();
         RustSdk { clients, turn: first }

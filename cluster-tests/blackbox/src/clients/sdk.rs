@@ -23,13 +23,14 @@ const STREAM_LIMIT: Duration = Duration::from_secs(30);
 /// Most empty answers in a row that say that more records follow.
 const EMPTY_ANSWERS_MAX: u32 = 100;
 
-/// A client of the node at `address` (host:port). `attempts` is how often one call may be sent in all: 1 where a
-/// test counts attempts itself, the SDK's usual 3 elsewhere.
+/// A client of the node at `address` (host:port). `attempts` is how often one call may be sent in
+/// all: 1 where a test counts attempts itself, the SDK's usual 3 elsewhere.
 pub fn client(address: &str, attempts: u32) -> Client {
     Client::from_conf(config(&format!("http://{address}"), "test", "test", attempts).build())
 }
 
-/// A client of the node at `url` that signs with `key`. For an `https` URL, `authority` is the PEM file that it trusts.
+/// A client of the node at `url` that signs with `key`. For an `https` URL, `authority` is the PEM
+/// file that it trusts.
 pub fn client_with(
     url: &str,
     key: &tristream_client::Credentials,

@@ -1,6 +1,8 @@
-//! Asks a node for the state of the cluster (`/admin/v1/cluster`, `/metrics`, `/readyz`), and waits for a state.
+//! Asks a node for the state of the cluster (`/admin/v1/cluster`, `/metrics`, `/readyz`), and waits
+//! for a state.
 //!
-//! Invariant: every wait has a time limit and says what it waited for. Must not know how the nodes were started.
+//! Invariant: every wait has a time limit and says what it waited for. Must not know how the nodes
+//! were started.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Finds the program `tristream` of this build, and builds it if it is missing or older than its sources.
+//! Finds the program `tristream` of this build, and builds it if it is missing or older than its
+//! sources.
 //!
-//! Invariant: a test never runs a program that is older than the sources. Cargo does not tell one package the path of
-//! another's program, so it is looked for beside the running one.
+//! Invariant: a test never runs a program that is older than the sources. Cargo does not tell one
+//! package the path of another's program, so it is looked for beside the running one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,8 +14,8 @@ use anyhow::{Context, anyhow, bail};
 /// The sources of the program, as paths below the workspace root.
 const SOURCES: [&str; 6] = ["Cargo.toml", "Cargo.lock", "proto", "client", "node", "worker"];
 
-/// Path of an up-to-date `tristream`. The environment variable `TRISTREAM_BIN` names another one, which is then
-/// taken as it is. Builds at most once per process.
+/// Path of an up-to-date `tristream`. The environment variable `TRISTREAM_BIN` names another one,
+/// which is then taken as it is. Builds at most once per process.
 pub fn tristream() -> anyhow::Result<PathBuf> {
     static FOUND: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     FOUND
@@ -48,7 +49,8 @@ fn find() -> anyhow::Result<PathBuf> {
     Ok(binary)
 }
 
-/// `target/debug/deps/failover-0123` and `target/debug/tristream-lab` both belong to `target/debug`.
+/// `target/debug/deps/failover-0123` and `target/debug/tristream-lab` both belong to
+/// `target/debug`.
 fn profile_folder(executable: &Path) -> anyhow::Result<PathBuf> {
     let folder = executable.parent().context("an executable without a folder")?;
     if folder.ends_with("deps") || folder.ends_with("examples") {
@@ -81,12 +83,13 @@ fn newest(path: &Path) -> anyhow::Result<SystemTime> {
     Ok(newest_seen)
 }
 
-/// `--workspace` makes cargo pick the same features of the dependencies as `cargo test --workspace` does, so that
-/// nothing is compiled twice.
+/// `--workspace` makes cargo pick the same features of the dependencies as `cargo test --workspace`
+/// does, so that nothing is compiled twice.
 fn build(folder: &Path) -> anyhow::Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // The build script of `ring` watches what cargo has set for this program, and all above it would be compiled again.
+    // The build script of `ring` watches what cargo has set for this program, and all above it
+    // would be compiled again.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"]
             .iter()

@@ -1,7 +1,8 @@
 //! The cluster of `docker-compose.yml`, from the existing image `tristream:latest`.
 //!
-//! Works with `docker compose` (version 2) and with docker-compose 1.29. Invariant: dropping a `Containers` removes its
-//! containers, volumes and network; its project name is unique, so it touches no other project.
+//! Works with `docker compose` (version 2) and with docker-compose 1.29. Invariant: dropping a
+//! `Containers` removes its containers, volumes and network; its project name is unique, so it
+//! touches no other project.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ pub struct Containers {
 }
 
 impl Containers {
-    /// Starts three nodes on empty volumes, with variables for the compose file, and waits until their health checks pass.
+    /// Starts three nodes on empty volumes, with variables for the compose file, and waits until
+    /// their health checks pass.
     pub async fn start(variables: &[(&str, &str)]) -> anyhow::Result<Containers> {
         let compose = compose().await?;
         let containers =

@@ -1,8 +1,9 @@
 //! Finds free ports on the loopback for clusters of tests.
 //!
-//! Invariants: the ports lie below the range that the system assigns to outgoing connections, since such a connection
-//! could take the port of a node that is down. A process hands out a port again only after all others, and never one of a
-//! block that another process uses. Must not know who listens.
+//! Invariants: the ports lie below the range that the system assigns to outgoing connections, since
+//! such a connection could take the port of a node that is down. A process hands out a port again
+//! only after all others, and never one of a block that another process uses. Must not know who
+//! listens.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -15,12 +16,13 @@ use anyhow::bail;
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 
-/// The range of the ports. Linux assigns outgoing connections ports from 32768 on, macOS and Windows from 49152 on.
+/// The range of the ports. Linux assigns outgoing connections ports from 32768 on, macOS and
+/// Windows from 49152 on.
 const RANGE: Range<u16> = 10_000..32_000;
 const BLOCK: u16 = 200;
 
-/// The blocks of this process. A probe cannot tell that a port belongs to a node that is down, so a process claims a block
-/// by binding its first port for UDP.
+/// The blocks of this process. A probe cannot tell that a port belongs to a node that is down, so a
+/// process claims a block by binding its first port for UDP.
 static CLAIMS: Mutex<BTreeMap<u16, UdpSocket>> = Mutex::new(BTreeMap::new());
 /// A long run reuses its blocks once it has this many, and leaves the rest to other processes.
 const CLAIMS_MAX: usize = 40;
@@ -28,7 +30,8 @@ const CLAIMS_MAX: usize = 40;
 /// The offset of the next port in the range. It begins at random, so that processes rarely meet.
 static NEXT: LazyLock<AtomicUsize> = LazyLock::new(|| rand::random_range(0..RANGE.len()).into());
 
-/// The first of `count` neighbouring free ports, none of which is among the `count` ports from `taken` on.
+/// The first of `count` neighbouring free ports, none of which is among the `count` ports from
+/// `taken` on.
 ///
 /// # Errors
 /// When none were found.
@@ -58,8 +61,8 @@ fn claim(port: u16) -> bool {
     }
 }
 
-/// Waits up to ten seconds until a port that this process has closed is free: a child process may hold a copy of the
-/// listener until it calls `exec`.
+/// Waits up to ten seconds until a port that this process has closed is free: a child process may
+/// hold a copy of the listener until it calls `exec`.
 pub async fn released(port: u16) {
     for _ in 0..1_000 {
         if probe(port).is_ok() {
@@ -69,8 +72,9 @@ pub async fn released(port: u16) {
     }
 }
 
-/// Binds a port without listening. A child process that another thread is starting holds a copy of the socket until it
-/// calls `exec`, and a listening copy would keep the port in use after the probe.
+/// Binds a port without listening. A child process that another thread is starting holds a copy of
+/// the socket until it calls `exec`, and a listening copy would keep the port in use after the
+/// probe.
 fn probe(port: u16) -> std::io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

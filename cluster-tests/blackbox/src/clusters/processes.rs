@@ -1,7 +1,8 @@
-//! A cluster of three processes on the loopback, started by `tristream up`, and the signals that tests send to them.
+//! A cluster of three processes on the loopback, started by `tristream up`, and the signals that
+//! tests send to them.
 //!
-//! Owns the processes and their folder. Invariant: dropping a `Cluster` ends all of its processes. Must not know what
-//! is stored.
+//! Owns the processes and their folder. Invariant: dropping a `Cluster` ends all of its processes.
+//! Must not know what is stored.
 
 mod added;
 mod compose;
@@ -37,7 +38,8 @@ pub struct Options {
     pub up_arguments: Vec<String>,
     /// Environment variables of `tristream up` and its nodes.
     pub variables: Vec<(&'static str, &'static str)>,
-    /// Run each node by itself with the variables of `docker-compose.yml`, instead of `tristream up`.
+    /// Run each node by itself with the variables of `docker-compose.yml`, instead of
+    /// `tristream up`.
     pub as_compose: bool,
     /// Where to create the cluster's directory; by default in the temporary directory.
     pub parent: Option<PathBuf>,
@@ -106,7 +108,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Runs `tristream up` on the folder, which may hold everything of an earlier run, and waits until it is ready.
+    /// Runs `tristream up` on the folder, which may hold everything of an earlier run, and waits
+    /// until it is ready.
     pub async fn up(&mut self) -> anyhow::Result<()> {
         if self.as_compose {
             ZONES.into_iter().try_for_each(|zone| self.restart(zone))?;
@@ -268,9 +271,10 @@ impl Cluster {
         let log = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(&self.binary);
         command.arg("node").args(flags).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        match self.as_compose {
-            true => command.envs(compose::environment(self, zone)?),
-            false => command.arg("--config").arg(self.data_dir().join(zone).join("node.toml")),
+        if self.as_compose {
+            command.envs(compose::environment(self, zone)?)
+        } else {
+            command.arg("--config").arg(self.data_dir().join(zone).join("node.toml"))
         };
         let child = command.spawn().context("cannot run `tristream node`")?;
         self.by_hand[usize::from(number(zone)?)] = Some(child);
@@ -287,7 +291,8 @@ impl Cluster {
         .with_context(|| self.last_words())
     }
 
-    /// Waits until a zone's node answers `/healthz`. It may not be ready yet: a node that is cut off finds no leaders.
+    /// Waits until a zone's node answers `/healthz`. It may not be ready yet: a node that is cut
+    /// off finds no leaders.
     pub async fn wait_serving(&self, zone: &str) -> anyhow::Result<()> {
         let kinesis = self.kinesis(zone)?;
         admin::wait(&format!("{zone} to serve"), PROCESS_LIMIT, async || {
@@ -313,7 +318,8 @@ impl Cluster {
         self.signal(zone, Signal::CONT)
     }
 
-    /// Ctrl-C, and waits until all three have ended. The folder stays: [`Cluster::up`] starts on it again.
+    /// Ctrl-C, and waits until all three have ended. The folder stays: [`Cluster::up`] starts on it
+    /// again.
     pub async fn stop(&mut self) -> anyhow::Result<()> {
         for zone in ZONES {
             if let Some(child) = &self.by_hand[usize::from(number(zone)?)] {
@@ -409,8 +415,8 @@ impl Cluster {
         self.wait_ports_free(zone).await
     }
 
-    /// A process that `up` started counts as gone once its first thread has ended; other threads may still hold its
-    /// ports.
+    /// A process that `up` started counts as gone once its first thread has ended; other threads
+    /// may still hold its ports.
     async fn wait_ports_free(&self, zone: &str) -> anyhow::Result<()> {
         for address in [self.kinesis(zone)?, self.peer(zone)?] {
             admin::wait(&format!("{address} to be free"), PROCESS_LIMIT, async || {
@@ -440,7 +446,8 @@ impl Drop for Cluster {
             end(child);
         }
         self.kill_by_file();
-        // `up` also ends nodes that have not written their process id yet, so it gets a signal first.
+        // `up` also ends nodes that have not written their process id yet, so it gets a signal
+        // first.
         if let Some(up) = &mut self.up {
             let _ = kill_process(Pid::from_child(up), Signal::TERM);
             for _ in 0..400 {

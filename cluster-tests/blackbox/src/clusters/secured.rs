@@ -1,7 +1,8 @@
-//! The administrator of a cluster that `tristream up --secure` has started: its root key, its users and its audit logs.
+//! The administrator of a cluster that `tristream up --secure` has started: its root key, its users
+//! and its audit logs.
 //!
-//! Invariant: users, keys and policies are created with the commands that an operator uses. [`sdk()`], [`view`] and
-//! [`call`] also serve an open cluster, so that one scenario runs on both.
+//! Invariant: users, keys and policies are created with the commands that an operator uses.
+//! [`sdk()`], [`view`] and [`call`] also serve an open cluster, so that one scenario runs on both.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -107,7 +108,8 @@ async fn send(
     }
     let headers = head.headers.iter().map(|(name, value)| Ok((name.as_str(), value.to_str()?)));
     let headers = headers.collect::<anyhow::Result<Vec<_>>>()?;
-    let (address, path) = (head.uri.authority().context("no address")?.as_str(), head.uri.path());
+    let address = head.uri.authority().context("no address")?.as_str();
+    let path = head.uri.path();
     let response =
         raw_http::send(address, head.method.as_str(), path, &headers, &body, ASK_LIMIT).await?;
     let text = String::from_utf8_lossy(&response.body);
@@ -149,7 +151,8 @@ pub async fn create_user(
     })
 }
 
-/// The events in the audit logs of all nodes. Those of a running node include every kind of call that has ended.
+/// The events in the audit logs of all nodes. Those of a running node include every kind of call
+/// that has ended.
 pub async fn audit_events(cluster: &Cluster) -> anyhow::Result<Vec<Value>> {
     let mut events = Vec::new();
     for zone in ZONES {

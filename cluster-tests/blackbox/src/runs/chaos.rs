@@ -1,6 +1,8 @@
-//! `tristream chaos` on three processes of its own, with wipes, more load, and any of the lab's clients.
+//! `tristream chaos` on three processes of its own, with wipes, more load, and any of the lab's
+//! clients.
 //!
-//! A killed process leaves its page cache, so nothing is shown about fsync. The simulation covers that.
+//! A killed process leaves its page cache, so nothing is shown about fsync. The simulation covers
+//! that.
 
 pub mod calm;
 
@@ -43,7 +45,8 @@ pub struct Settings {
     pub history: Option<PathBuf>,
 }
 
-/// Runs it all, and writes the HTML report to `page` or beside the history. An error means that no fault came.
+/// Runs it all, and writes the HTML report to `page` or beside the history. An error means that no
+/// fault came.
 pub async fn run(
     settings: &Settings,
     page: Option<PathBuf>,
@@ -69,8 +72,10 @@ pub async fn run(
     let temporary = std::env::temp_dir().join(format!("tristream-chaos-{seed}.jsonl"));
     let mut load =
         Load::new("chaos".parse()?, settings.history.clone().unwrap_or(temporary), command);
-    (load.shards, load.pace) = (shards, settings.pace);
-    (load.keeps_history, load.report) = (settings.history.is_some(), page);
+    load.shards = shards;
+    load.pace = settings.pace;
+    load.keeps_history = settings.history.is_some();
+    load.report = page;
     let target = connect(&cluster).await?;
     let run = Run::new(&target, Plan::RandomWithWipes, seed, storm, progress);
     let mut report = run.under_load(&load, clients).await.with_context(|| cluster.last_words())?;

@@ -1,9 +1,11 @@
-//! Splits and merges the shards of one stream many times, and checks what the nodes keep of shards that are gone.
+//! Splits and merges the shards of one stream many times, and checks what the nodes keep of shards
+//! that are gone.
 //!
-//! A cycle doubles the number of shards and halves it again. Closed shards expire within seconds, and the nodes close
-//! their groups. Afterwards a node must have as many groups, threads and file descriptors as before. Disk and memory
-//! are reported and not judged, since the log frees whole segments and the allocator keeps reserves;
-//! `tests/in_process/reshard_churn.rs` judges live memory. Must not know how nodes are made.
+//! A cycle doubles the number of shards and halves it again. Closed shards expire within seconds,
+//! and the nodes close their groups. Afterwards a node must have as many groups, threads and file
+//! descriptors as before. Disk and memory are reported and not judged, since the log frees whole
+//! segments and the allocator keeps reserves; `tests/in_process/reshard_churn.rs` judges live
+//! memory. Must not know how nodes are made.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,18 +30,20 @@ pub const GROUPS_PER_CYCLE: u32 = 3 * SHARDS;
 const GROUPS: u32 = SHARDS + 1;
 /// Seconds until a closed shard expires: set it as `retention_override_seconds`.
 pub const RETENTION_SECONDS: u64 = 1;
-/// For one change of the number of shards, or all shards to expire, on a machine that is busy with everything else.
+/// For one change of the number of shards, or all shards to expire, on a machine that is busy with
+/// everything else.
 const STEP_LIMIT: Duration = Duration::from_secs(120);
 /// One call.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 /// Records of one put: a few for every shard.
 const RECORDS: u32 = 100;
-/// Cycles before the first measurement, so that everything exists that a node creates once and keeps.
+/// Cycles before the first measurement, so that everything exists that a node creates once and
+/// keeps.
 const WARM_UP: u32 = 2;
 /// Between two lines of progress, in cycles.
 const TELL_EVERY: u32 = 10;
-/// How many more threads and descriptors than before are no leak: connections come and go. Fewer than a cycle has
-/// groups.
+/// How many more threads and descriptors than before are no leak: connections come and go. Fewer
+/// than a cycle has groups.
 const SLACK: u64 = 8;
 
 /// Creates the stream, through the node at `address` (host:port).
@@ -98,7 +102,8 @@ async fn wait_active(address: &str, shards: u32) -> anyhow::Result<()> {
     .await
 }
 
-/// Requests the change whenever the stream is ACTIVE with another number of shards, since an earlier call may be lost.
+/// Requests the change whenever the stream is ACTIVE with another number of shards, since an
+/// earlier call may be lost.
 async fn scale(address: &str, shards: u32) -> anyhow::Result<()> {
     let ask = || json!({ "StreamName": STREAM, "TargetShardCount": shards, "ScalingType": "UNIFORM_SCALING" });
     admin::wait(&format!("{shards} open shards"), STEP_LIMIT, async || {
@@ -149,14 +154,15 @@ pub struct Report {
     pub took_ms: u128,
     /// Of each node.
     pub before: Vec<Footprint>,
-    /// Of each node, once the groups are gone and threads and descriptors are back, or `STEP_LIMIT` later.
+    /// Of each node, once the groups are gone and threads and descriptors are back, or `STEP_LIMIT`
+    /// later.
     pub after: Vec<Footprint>,
     /// What did not come back.
     pub leaks: Vec<String>,
 }
 
-/// Runs so many cycles against three processes, telling `progress` what happens. An error means that it could not be
-/// tried, or that groups did not go.
+/// Runs so many cycles against three processes, telling `progress` what happens. An error means
+/// that it could not be tried, or that groups did not go.
 pub async fn run(cycles: u32, progress: &dyn Fn(&str)) -> anyhow::Result<Report> {
     let settings = |settings: &mut toml::Table| {
         settings.insert("quotas".to_owned(), false.into());
@@ -269,7 +275,8 @@ mod tests {
     use super::*;
 
     fn footprint(groups: u64, threads: u64, descriptors: u64) -> Footprint {
-        let (disk_bytes, anonymous_bytes) = (groups << 20, groups << 30);
+        let disk_bytes = groups << 20;
+        let anonymous_bytes = groups << 30;
         Footprint { zone: "az-a", groups, threads, descriptors, disk_bytes, anonymous_bytes }
     }
 

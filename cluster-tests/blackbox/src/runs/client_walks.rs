@@ -1,8 +1,9 @@
-//! Walks unmodified Kinesis clients through the life of a stream, against each node, and while a shard's leader dies.
+//! Walks unmodified Kinesis clients through the life of a stream, against each node, and while a
+//! shard's leader dies.
 //!
-//! Owns the order of the walks and their report. The walks themselves are programs in `cluster-tests/clients`, one
-//! folder a language, and know nothing of the cluster. Invariant: every client but the missing ones has a row for every
-//! way in which it was to walk.
+//! Owns the order of the walks and their report. The walks themselves are programs in
+//! `cluster-tests/clients`, one folder a language, and know nothing of the cluster. Invariant:
+//! every client but the missing ones has a row for every way in which it was to walk.
 //!
 //! | part | file |
 //! |---|---|
@@ -97,7 +98,8 @@ impl Report {
     }
 }
 
-/// One way to walk: through this node, and whether the leader of one of the stream's shards dies meanwhile.
+/// One way to walk: through this node, and whether the leader of one of the stream's shards dies
+/// meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Way {
     zone: &'static str,
@@ -114,8 +116,8 @@ fn ways(number: usize, quick: bool) -> Vec<Way> {
     calm.chain([Way { zone: own, kill: true }]).collect()
 }
 
-/// Installs the clients, starts a cluster, and lets every client walk. An error means that it could not be tried, or that
-/// a node did not come back.
+/// Installs the clients, starts a cluster, and lets every client walk. An error means that it could
+/// not be tried, or that a node did not come back.
 pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result<Report> {
     let clients = chosen(settings)?;
     let mut rows = Vec::new();
@@ -164,15 +166,19 @@ fn chosen(settings: &Settings) -> anyhow::Result<Vec<&'static Client>> {
         let known: Vec<&str> = catalog::CLIENTS.iter().map(|client| client.name).collect();
         bail!("no client is called {unknown}; there are {}", known.join(", "));
     }
-    let wanted = |client: &&Client| match names.is_empty() {
-        true => client.quick || !settings.quick,
-        false => names.iter().any(|name| name == client.name),
+    let wanted = |client: &&Client| {
+        if names.is_empty() {
+            client.quick || !settings.quick
+        } else {
+            names.iter().any(|name| name == client.name)
+        }
     };
     Ok(catalog::CLIENTS.iter().filter(wanted).collect())
 }
 
 fn not_tried(client: &Client, outcome: Outcome, why: String) -> Row {
-    let (version, node) = (String::new(), String::new());
+    let version = String::new();
+    let node = String::new();
     Row { client: client.name, version, node, outcome, why, seconds: 0 }
 }
 

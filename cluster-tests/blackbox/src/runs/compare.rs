@@ -1,7 +1,8 @@
 //! Measures the same loads on Tristream and on NATS JetStream, with the same durability.
 //!
-//! Invariant: every measurement has a new cluster to itself, and the systems take turns within each load, so that a
-//! change in the machine's speed affects them alike. This process generates no load, so its own build does not matter.
+//! Invariant: every measurement has a new cluster to itself, and the systems take turns within each
+//! load, so that a change in the machine's speed affects them alike. This process generates no
+//! load, so its own build does not matter.
 
 mod chart;
 mod nats;
@@ -143,7 +144,8 @@ pub struct Figures {
     pub cpu_us: f64,
     /// The median latency of a call.
     pub p50_ms: f64,
-    /// The resident memory of all servers at the end. It is measured only for queues, and is 0 otherwise.
+    /// The resident memory of all servers at the end. It is measured only for queues, and is 0
+    /// otherwise.
     pub memory_mib: f64,
     /// The same 30 seconds later.
     pub rested_mib: f64,
@@ -190,7 +192,8 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             (0..binaries.len()).map(Some).chain(load.on_nats.then_some(None)).map(row).collect(),
         );
     }
-    let (total, mut done) = (table.iter().flatten().count() * *runs as usize, 0);
+    let total = table.iter().flatten().count() * *runs as usize;
+    let mut done = 0;
     for rows in &mut table {
         let count = rows.len();
         for turn in 0..count * *runs as usize {

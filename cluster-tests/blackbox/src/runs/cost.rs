@@ -1,8 +1,9 @@
-//! Counts the work of a put in three nodes that run under callgrind: instructions, system calls, allocations and messages.
+//! Counts the work of a put in three nodes that run under callgrind: instructions, system calls,
+//! allocations and messages.
 //!
-//! Invariant: the counts depend little on the speed of the machine. Calls come one at a time or in waves, the nodes'
-//! timers are slowed more than callgrind slows the nodes, and the remaining idle work is measured and subtracted. Must
-//! not know how a put is stored.
+//! Invariant: the counts depend little on the speed of the machine. Calls come one at a time or in
+//! waves, the nodes' timers are slowed more than callgrind slows the nodes, and the remaining idle
+//! work is measured and subtracted. Must not know how a put is stored.
 
 mod callgrind;
 mod counts;
@@ -21,8 +22,9 @@ use self::workloads::{WORKLOADS, Workload};
 use crate::clusters::processes::{Cluster, Options, ZONES};
 use crate::clusters::{admin, binary, secured};
 
-/// The factor by which the timers of consensus are slowed. A held commit notice must outlast a round over all keys on busy
-/// cores, or it is sent and counted. A larger factor delays the start, which waits for pulses.
+/// The factor by which the timers of consensus are slowed. A held commit notice must outlast a
+/// round over all keys on busy cores, or it is sent and counted. A larger factor delays the start,
+/// which waits for pulses.
 const SLOWDOWN: i64 = 300;
 /// A wave takes seconds under callgrind, and must not time out or be retried.
 const PUT_DEADLINE_MS: i64 = 100_000;
@@ -78,7 +80,8 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         Some(path) => std::path::absolute(path)?,
         None => tokio::task::spawn_blocking(binary::tristream).await??,
     };
-    let (mut chosen, names) = (WORKLOADS.to_vec(), &settings.workloads);
+    let mut chosen = WORKLOADS.to_vec();
+    let names = &settings.workloads;
     chosen.retain(|workload| names.is_empty() || names.iter().any(|name| name == workload.name));
     let mut costs = Vec::new();
     for group in chosen.chunk_by(|a, b| (a.shards, a.is_secured) == (b.shards, b.is_secured)) {
@@ -130,8 +133,9 @@ async fn measure(
     Ok(costs)
 }
 
-/// Samples the idle work until it is steady. Once counting begins, valgrind translates all code again, and nodes on busy
-/// cores fall behind their timers. Idle work that a sample lacks would be charged to the puts.
+/// Samples the idle work until it is steady. Once counting begins, valgrind translates all code
+/// again, and nodes on busy cores fall behind their timers. Idle work that a sample lacks would be
+/// charged to the puts.
 async fn steady_idle_work<F: Future<Output = anyhow::Result<Profile>>>(
     mut sample: impl FnMut() -> F,
 ) -> anyhow::Result<Profile> {
@@ -146,7 +150,8 @@ async fn steady_idle_work<F: Future<Output = anyhow::Result<Profile>>>(
     bail!("the idle work of the nodes did not become steady: retry when the machine is less busy")
 }
 
-/// `tristream up` writes the settings. The nodes then found a new cluster, which needs no election timeout.
+/// `tristream up` writes the settings. The nodes then found a new cluster, which needs no election
+/// timeout.
 async fn start(
     binary: &Path,
     callgrind: &Callgrind,

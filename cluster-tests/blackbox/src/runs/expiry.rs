@@ -1,7 +1,8 @@
-//! Puts records without pause for many retention periods, and measures the disk space of the nodes' logs.
+//! Puts records without pause for many retention periods, and measures the disk space of the nodes'
+//! logs.
 //!
-//! Records of one period expire soon after the next one, so after a few periods the logs must stop growing. Invariant:
-//! every wait has a time limit. Must not know how a log frees space.
+//! Records of one period expire soon after the next one, so after a few periods the logs must stop
+//! growing. Invariant: every wait has a time limit. Must not know how a log frees space.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ pub struct Report {
     pub flat: bool,
 }
 
-/// Runs it, telling `progress` each period's peaks. An error means that it could not be tried, or that puts failed.
+/// Runs it, telling `progress` each period's peaks. An error means that it could not be tried, or
+/// that puts failed.
 pub async fn run(
     settings: &Settings,
     progress: &dyn Fn(usize, [u64; 3]),
@@ -129,7 +131,8 @@ impl Load {
         let mut load = Load { stop: Arc::default(), acked: Arc::default(), tasks: JoinSet::new() };
         let every = RECORD_BYTES * PRODUCERS * 1_000_000 / bytes_per_second.max(1);
         for number in 0..PRODUCERS {
-            let (stop, acked) = (Arc::clone(&load.stop), Arc::clone(&load.acked));
+            let stop = Arc::clone(&load.stop);
+            let acked = Arc::clone(&load.acked);
             let client = Native(client.clone());
             let every = Duration::from_micros(every.max(1));
             load.tasks.spawn(produce(client, number, every, stop, acked));

@@ -1,7 +1,8 @@
-//! Three `tristream tail --group` processes share a stream while they and the nodes are killed and it is resharded.
+//! Three `tristream tail --group` processes share a stream while they and the nodes are killed and
+//! it is resharded.
 //!
-//! The members append to one file, so its lines are in the order in which they were printed. `output.rs` judges them.
-//! Must not know how a group coordinates.
+//! The members append to one file, so its lines are in the order in which they were printed.
+//! `output.rs` judges them. Must not know how a group coordinates.
 
 mod output;
 
@@ -48,7 +49,8 @@ const READ_PAUSE: Duration = Duration::from_millis(5);
 pub struct Settings {
     /// How often a member is killed in a calm cluster, to measure the take-over.
     pub takeovers: usize,
-    /// Rounds of faults. In each, the stream is resharded, a node and a member are killed, and a member is paused.
+    /// Rounds of faults. In each, the stream is resharded, a node and a member are killed, and a
+    /// member is paused.
     pub rounds: usize,
     /// Decides the victims, the moments and the shards.
     pub seed: u64,
@@ -63,7 +65,8 @@ pub struct Report {
     pub rounds: usize,
     /// Members that were killed.
     pub kills: usize,
-    /// For each kill in a calm cluster, the milliseconds until every key had a record printed that was put after it.
+    /// For each kill in a calm cluster, the milliseconds until every key had a record printed that
+    /// was put after it.
     pub takeover_ms: Vec<u128>,
     /// What the members printed.
     pub verdict: Verdict,
@@ -85,7 +88,8 @@ pub async fn run(cluster: &mut Cluster, settings: Settings) -> anyhow::Result<Re
     Ok(Report { seed, rounds, kills: run.kills, takeover_ms, verdict })
 }
 
-/// The items of all consumer groups in the cluster's own account and region, in DynamoDB's JSON. Reads one page.
+/// The items of all consumer groups in the cluster's own account and region, in DynamoDB's JSON.
+/// Reads one page.
 pub async fn items(address: &str) -> anyhow::Result<Vec<Value>> {
     let headers = [
         ("content-type", "application/x-amz-json-1.0"),
@@ -139,12 +143,13 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn start(cluster: &mut Cluster, seed: u64) -> anyhow::Result<Run<'_>> {
-        let (client, stream) =
-            (Client::connect(cluster.peers(), Options::default())?, STREAM.parse()?);
+        let client = Client::connect(cluster.peers(), Options::default())?;
+        let stream = STREAM.parse()?;
         client.create_stream(&stream, Some(SHARDS)).await?;
         let path = cluster.data_dir().join("members.jsonl");
         File::create(&path)?;
-        let (output, random) = (Output::of(File::open(&path)?), SmallRng::seed_from_u64(seed));
+        let output = Output::of(File::open(&path)?);
+        let random = SmallRng::seed_from_u64(seed);
         let (members, kills, load, producer) = Default::default();
         let mut run =
             Run { cluster, client, stream, random, path, output, members, kills, load, producer };
@@ -170,7 +175,8 @@ impl Run<'_> {
     async fn take_over(&mut self) -> anyhow::Result<Duration> {
         self.wait_balanced().await?;
         self.wait_delivery().await?;
-        let (victim, begun) = (self.random.random_range(0..MEMBERS), Instant::now());
+        let victim = self.random.random_range(0..MEMBERS);
+        let begun = Instant::now();
         self.kill(victim).await?;
         self.wait_delivery().await?;
         let took = begun.elapsed();
@@ -181,7 +187,8 @@ impl Run<'_> {
     /// Three rounds kill each node once, and so the tables' leader too.
     async fn faults(&mut self, round: usize) -> anyhow::Result<()> {
         self.wait_balanced().await?;
-        let (zone, victim) = (ZONES[round % ZONES.len()], self.random.random_range(0..MEMBERS));
+        let zone = ZONES[round % ZONES.len()];
+        let victim = self.random.random_range(0..MEMBERS);
         let sleeper = (victim + 1) % MEMBERS;
         self.reshard(round.is_multiple_of(2)).await?;
         sleep(Duration::from_millis(self.random.random_range(0..300))).await;
@@ -203,9 +210,10 @@ impl Run<'_> {
         let stream = self.client.describe_stream(&self.stream).await?;
         let open = stream.map.by_range();
         let at = self.random.random_range(1..open.len());
-        Ok(match is_split {
-            true => self.client.split_shard(&self.stream, open[at].id, None).await,
-            false => self.client.merge_shards(&self.stream, open[at - 1].id, open[at].id).await,
+        Ok(if is_split {
+            self.client.split_shard(&self.stream, open[at].id, None).await
+        } else {
+            self.client.merge_shards(&self.stream, open[at - 1].id, open[at].id).await
         }?)
     }
 

@@ -1,7 +1,9 @@
-//! Gives every shard of a stream many entries, and measures the memory that its replicas keep at rest.
+//! Gives every shard of a stream many entries, and measures the memory that its replicas keep at
+//! rest.
 //!
-//! Invariant: what a node keeps regardless of its shards is not counted. Its caches are small and were used before the
-//! measurement, and the puts have no call ids, whose windows share one budget per node. Must not know what a replica holds.
+//! Invariant: what a node keeps regardless of its shards is not counted. Its caches are small and
+//! were used before the measurement, and the puts have no call ids, whose windows share one budget
+//! per node. Must not know what a replica holds.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -93,7 +95,8 @@ async fn load(cluster: &Cluster, stream: &StreamDescription, entries: u64) -> an
     let connect = |peer| Ok(Channel::from_shared(format!("http://{peer}"))?.connect_lazy());
     let nodes = cluster.peers().into_iter().map(connect).collect::<anyhow::Result<Vec<_>>>()?;
     let fill = async |shard: &Shard| {
-        let (request, mut node) = (request(stream, shard), 0);
+        let request = request(stream, shard);
+        let mut node = 0;
         for _ in 0..entries {
             let until = Instant::now() + PROCESS_LIMIT;
             while let Some(refusal) = TristreamClient::new(nodes[node].clone())

@@ -1,7 +1,9 @@
-//! `kill -9` of all three nodes at random moments, again and again, while producers write without pause.
+//! `kill -9` of all three nodes at random moments, again and again, while producers write without
+//! pause.
 //!
-//! Owns the deaths; `scenario.rs` does the rest. A node has nothing but its folder after such a death, and no other
-//! node to ask, so every acknowledged record must be in the files. Must not know how a node stores.
+//! Owns the deaths; `scenario.rs` does the rest. A node has nothing but its folder after such a
+//! death, and no other node to ask, so every acknowledged record must be in the files. Must not
+//! know how a node stores.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -35,7 +37,8 @@ pub struct Settings {
     pub binary: Option<PathBuf>,
     /// How often all nodes die.
     pub rounds: usize,
-    /// How many producers: every second one uses the AWS SDK for Rust, the others the native client.
+    /// How many producers: every second one uses the AWS SDK for Rust, the others the native
+    /// client.
     pub producers: usize,
     /// Shards of the stream.
     pub shards: usize,
@@ -233,7 +236,8 @@ mod tests {
         assert!(report(&["a", "b"]).replicas_agree);
         for third in [&["b", "a"][..], &["a"], &["a", "b", "b"], &[]] {
             let report = report(third);
-            assert!(!report.replicas_agree && !report.is_clean(), "{third:?}");
+            assert!(!report.replicas_agree, "{third:?}");
+            assert!(!report.is_clean(), "{third:?}");
         }
     }
 }

@@ -3,8 +3,8 @@
 /// The highest peak of the second half that counts as flat, in hundredths of the first half's.
 const FLAT_PERCENT: u64 = 125;
 
-/// Whether no node takes clearly more in the second half than in the first. `peaks` has the most that each node took in
-/// every period; the first `warm_up` ones do not count.
+/// Whether no node takes clearly more in the second half than in the first. `peaks` has the most
+/// that each node took in every period; the first `warm_up` ones do not count.
 pub fn is_flat(peaks: &[[u64; 3]], warm_up: usize) -> bool {
     let settled = peaks.get(warm_up..).unwrap_or_default();
     let (first, second) = settled.split_at(settled.len() / 2);

@@ -1,7 +1,8 @@
-//! Offers the shards of a stream more than their limit per second, or just less, and counts what they take.
+//! Offers the shards of a stream more than their limit per second, or just less, and counts what
+//! they take.
 //!
-//! Owns the load and the phases. Invariant: each shard is offered the same, at a steady rate, whatever the nodes answer.
-//! Must not know how a node counts.
+//! Owns the load and the phases. Invariant: each shard is offered the same, at a steady rate,
+//! whatever the nodes answer. Must not know how a node counts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -80,7 +81,8 @@ impl Report {
     }
 }
 
-/// Runs it all. An error means that it could not be tried, or that a call got an answer that cannot be right.
+/// Runs it all. An error means that it could not be tried, or that a call got an answer that cannot
+/// be right.
 pub async fn run(settings: &Settings, progress: &dyn Fn(&Phase)) -> anyhow::Result<Report> {
     ensure!((1..=500 / PER_CALL).contains(&settings.shards), "1 to {} shards", 500 / PER_CALL);
     let quotas = tempfile::NamedTempFile::with_suffix(".toml")?;
@@ -99,7 +101,8 @@ async fn phases(
     settings: &Settings,
     progress: &dyn Fn(&Phase),
 ) -> anyhow::Result<Vec<Phase>> {
-    let (nodes, shards) = (cluster.addresses(), settings.shards);
+    let nodes = cluster.addresses();
+    let shards = settings.shards;
     sdk::create_stream(&sdk::client(&nodes[0], 3), STREAM, i32::try_from(shards)?).await?;
     admin::wait_all_led(&nodes[0], STREAM, shards, PROCESS_LIMIT).await?;
     let mut phases = Vec::new();
@@ -120,7 +123,8 @@ async fn phases(
         cluster.kill(ZONES[2]).await
     };
     let (taken, ()) = tokio::try_join!(offer(&nodes[..2], shards, much, PHASE), killing)?;
-    // While it has no leader, a shard takes nothing; of that time one second at most is granted later.
+    // While it has no leader, a shard takes nothing; of that time one second at most is granted
+    // later.
     note(taken.judge("the same while a third of the leaders die", much, TOLERANCE));
     cluster.restart(ZONES[2])?;
     cluster.wait_ready(ZONES[2]).await?;
@@ -168,7 +172,8 @@ async fn offer(
         if begun.elapsed() >= WARM_UP + time {
             break;
         }
-        let (node, call) = (nodes[number % nodes.len()].clone(), Arc::clone(&call));
+        let node = nodes[number % nodes.len()].clone();
+        let call = Arc::clone(&call);
         calls.spawn(async move {
             (counts, raw_http::kinesis(&node, "PutRecords", &call, CALL_LIMIT).await)
         });
@@ -224,8 +229,8 @@ impl Taken {
 
     fn judge(&self, load: &'static str, offered: u64, below: f64) -> Phase {
         let per_second = |count: Option<&u64>| *count.unwrap_or(&0) as f64 / self.seconds;
-        let (least, most) =
-            (per_second(self.shards.iter().min()), per_second(self.shards.iter().max()));
+        let least = per_second(self.shards.iter().min());
+        let most = per_second(self.shards.iter().max());
         let limit = LIMIT as f64;
         let right =
             most <= limit * (1.0 + TOLERANCE / 100.0) && least >= limit * (1.0 - below / 100.0);

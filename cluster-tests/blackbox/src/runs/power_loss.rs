@@ -1,7 +1,8 @@
-//! The disk of `tristream-lab power-loss`: an ext4 image that loses what was not synced whenever the nodes die.
+//! The disk of `tristream-lab power-loss`: an ext4 image that loses what was not synced whenever
+//! the nodes die.
 //!
-//! Invariant: only an image that this module has created, in a private directory, is ever mounted or shut down.
-//! `kill_all.rs` runs the load and chooses the moments.
+//! Invariant: only an image that this module has created, in a private directory, is ever mounted
+//! or shut down. `kill_all.rs` runs the load and chooses the moments.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -17,7 +18,8 @@ use crate::command;
 
 /// The file is sparse.
 const IMAGE_BYTES: u64 = 16 << 30;
-/// A start would replace these if they were empty, so only a comparison shows that they were durable.
+/// A start would replace these if they were empty, so only a comparison shows that they were
+/// durable.
 const START_FILES: [&str; 6] = [
     "az-c/node.toml",
     "az-c/tls.toml",
@@ -41,7 +43,8 @@ impl Image {
         let mut builder = tempfile::Builder::new();
         builder.prefix("tristream-image-").permissions(Permissions::from_mode(0o700));
         let dir = builder.tempdir()?;
-        let (file, mount_point) = (dir.path().join("ext4"), dir.path().join("mount"));
+        let file = dir.path().join("ext4");
+        let mount_point = dir.path().join("mount");
         File::create_new(&file)?.set_len(IMAGE_BYTES)?;
         fs::create_dir(&mount_point)?;
         let image = Image { file, mount_point, _dir: dir };

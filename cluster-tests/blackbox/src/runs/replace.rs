@@ -1,8 +1,9 @@
-//! Nodes lose their data directories and are replaced, one after the other, while producers write without pause. A
-//! rolling restart or an upgrade may come first.
+//! Nodes lose their data directories and are replaced, one after the other, while producers write
+//! without pause. A rolling restart or an upgrade may come first.
 //!
-//! Owns the order of these steps; `scenario.rs` does the rest. Invariants: it uses only the commands and pages that an
-//! operator has; no client that repeats its calls may see an error. Must not know how replicas are moved.
+//! Owns the order of these steps; `scenario.rs` does the rest. Invariants: it uses only the
+//! commands and pages that an operator has; no client that repeats its calls may see an error. Must
+//! not know how replicas are moved.
 
 mod bulk;
 
@@ -38,7 +39,8 @@ const ACKS_BETWEEN: usize = 100;
 const STEP_LIMIT: Duration = Duration::from_secs(180);
 /// For the moves to one node.
 const MOVES_LIMIT: Duration = Duration::from_secs(3_600);
-/// Splits during one replacement, and the pause between two. They outlast the admission of the new node.
+/// Splits during one replacement, and the pause between two. They outlast the admission of the new
+/// node.
 const SPLITS_MAX: usize = 8;
 const SPLIT_PAUSE: Duration = Duration::from_secs(2);
 /// Errors that the report shows.
@@ -61,7 +63,8 @@ pub struct Settings {
     pub restart: bool,
     /// Whether the nodes have the settings of `docker-compose.yml`.
     pub compose: bool,
-    /// Bytes to store first, in a second stream. If there are any, the first replacement is measured.
+    /// Bytes to store first, in a second stream. If there are any, the first replacement is
+    /// measured.
     pub preload_bytes: u64,
     /// Decides the records.
     pub seed: u64,
@@ -127,7 +130,8 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         stream: STREAM,
         shards: settings.shards,
         producers: settings.producers,
-        // Both try another node after a failure. A new node serves nothing for 10 s, which outlasts an SDK's retries.
+        // Both try another node after a failure. A new node serves nothing for 10 s, which outlasts
+        // an SDK's retries.
         clients: [Kind::PatientNative, Kind::PatientHttp],
         pace: Pace { batch_max: 10, pause: Duration::from_millis(20), again: false },
         seed: settings.seed,
@@ -157,8 +161,10 @@ async fn steps(
     report: &mut Report,
     progress: &dyn Fn(&str),
 ) -> anyhow::Result<()> {
-    let (client, stream) = (patient(&run.cluster)?, STREAM.parse()?);
-    let (consumed, mut consumer) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+    let client = patient(&run.cluster)?;
+    let stream = STREAM.parse()?;
+    let consumed = Arc::new(AtomicUsize::new(0));
+    let mut consumer = JoinSet::new();
     let records = patient(&run.cluster)?.consumer(&stream, Start::TrimHorizon).await?;
     consumer.spawn(consume(records, run.history.clone(), consumed.clone()));
     let rounds = [("upgrading", settings.from.is_some()), ("restarting", settings.restart)];
@@ -244,9 +250,11 @@ async fn replace(cluster: &mut Cluster, zone: &'static str) -> anyhow::Result<Re
     Ok(Replaced { zone, node, join_ms, move_ms: wait_moved(cluster, zone).await? })
 }
 
-/// Deletes a node's directory and starts its successor. Gives the new id, and the time until its admission.
+/// Deletes a node's directory and starts its successor. Gives the new id, and the time until its
+/// admission.
 async fn rejoin(cluster: &mut Cluster, zone: &str) -> anyhow::Result<(u64, u128)> {
-    let (address, lost) = (cluster.kinesis(zone)?, Instant::now());
+    let address = cluster.kinesis(zone)?;
+    let lost = Instant::now();
     cluster.wipe(zone).await?;
     cluster.join(zone)?;
     let node = admin::wait_id(&address, zone, STEP_LIMIT).await?;

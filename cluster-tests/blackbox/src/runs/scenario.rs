@@ -1,8 +1,9 @@
-//! Runs the phases of `tristream chaos` around faults that need the lab's own processes, such as another binary.
+//! Runs the phases of `tristream chaos` around faults that need the lab's own processes, such as
+//! another binary.
 //!
-//! Owns the cluster and the history. A scenario (`calm`, `soak`, `kill_all`) adds its clients, faults and bounds.
-//! Invariant: from the first fault on, an error is noted and the run still goes on to the last reading. Must not know
-//! which faults come.
+//! Owns the cluster and the history. A scenario (`calm`, `soak`, `kill_all`) adds its clients,
+//! faults and bounds. Invariant: from the first fault on, an error is noted and the run still goes
+//! on to the last reading. Must not know which faults come.
 
 use std::time::Duration;
 
@@ -80,8 +81,9 @@ impl Run {
         })
     }
 
-    /// Runs `faults` to their end, waits until the cluster has recovered, stops the clients, reads everything back from
-    /// each node and stops the cluster. Gives what `faults` gave, unless they failed.
+    /// Runs `faults` to their end, waits until the cluster has recovered, stops the clients, reads
+    /// everything back from each node and stops the cluster. Gives what `faults` gave, unless they
+    /// failed.
     pub async fn finish<T>(
         &mut self,
         progress: &dyn Fn(&str),
@@ -115,7 +117,8 @@ impl Run {
         })
     }
 
-    /// Fails with all that went wrong besides the promises, for a scenario whose report has no place for it.
+    /// Fails with all that went wrong besides the promises, for a scenario whose report has no
+    /// place for it.
     pub fn demand_recovery(&self) -> anyhow::Result<()> {
         let wrong = &self.failures;
         ensure!(wrong.is_empty(), "{}\n{}", wrong.join("\n"), self.cluster.last_words());
@@ -142,7 +145,8 @@ impl Run {
 }
 
 async fn start(cluster: &Cluster, load: &Load) -> anyhow::Result<(Shared, Producers, Live)> {
-    let (addresses, stream) = (cluster.addresses(), load.stream);
+    let addresses = cluster.addresses();
+    let stream = load.stream;
     let shards = i32::try_from(load.shards)?;
     sdk::create_stream(&sdk::client(&addresses[0], 3), stream, shards).await?;
     admin::wait_all_led(&addresses[0], stream, load.shards, CALM_LIMIT).await?;

@@ -36,7 +36,8 @@ const SIP_PAUSE: Duration = Duration::from_millis(500);
 pub struct Settings {
     /// The binary; by default the one of this build.
     pub binary: Option<PathBuf>,
-    /// Slow callers of GetRecords, spread over the nodes. A fifth as many native subscribers read nothing.
+    /// Slow callers of GetRecords, spread over the nodes. A fifth as many native subscribers read
+    /// nothing.
     pub readers: usize,
     /// Callers that put batches of 1 MB without a pause.
     pub writers: usize,
@@ -96,9 +97,11 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
         ZONES.into_iter().try_for_each(|zone| cluster.restart(zone))?;
         try_join_all(ZONES.map(|zone| cluster.wait_ready(zone))).await?;
     }
-    let (addresses, counts) = (cluster.addresses(), Counts::default());
+    let addresses = cluster.addresses();
+    let counts = Counts::default();
     let native = || Client::connect(cluster.peers(), tristream_client::Options::default());
-    let (client, stalled) = (native()?, native()?);
+    let client = native()?;
+    let stalled = native()?;
     let iterator = fill(&client, &addresses[0]).await?;
     let mut subscriptions = vec![];
     for _ in 0..settings.readers / 5 {
@@ -150,7 +153,8 @@ async fn fill(client: &Client, address: &str) -> anyhow::Result<serde_json::Valu
 }
 
 async fn write(client: &Client, counts: &Counts) -> anyhow::Result<()> {
-    let (stream, records): (StreamName, _) = (WRITTEN.parse()?, batch(500, 2_000));
+    let stream: StreamName = WRITTEN.parse()?;
+    let records = batch(500, 2_000);
     loop {
         let puts = client.put_batch(&stream, records.clone()).await;
         counts.acked.fetch_add(puts.iter().flatten().count() as u64, Relaxed);

@@ -1,8 +1,9 @@
-//! Producers that write without pause while the number of shards goes up and down, with or without nodes that die.
+//! Producers that write without pause while the number of shards goes up and down, with or without
+//! nodes that die.
 //!
-//! Owns the changes, the deaths and the rule for client errors; `scenario.rs` does the rest. Without deaths no client
-//! may see an error. With them a call may fail that was under way at a death or began soon after it, if the client is
-//! told to try again.
+//! Owns the changes, the deaths and the rule for client errors; `scenario.rs` does the rest.
+//! Without deaths no client may see an error. With them a call may fail that was under way at a
+//! death or began soon after it, if the client is told to try again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -92,8 +93,8 @@ impl Report {
     }
 }
 
-/// Runs it all, telling `progress` what happens. An error means that it could not be tried, or that the stream did not
-/// get the number of shards that it was asked to have.
+/// Runs it all, telling `progress` what happens. An error means that it could not be tried, or that
+/// the stream did not get the number of shards that it was asked to have.
 pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result<Report> {
     let without_quotas = |settings: &mut toml::Table| {
         settings.insert("quotas".to_owned(), false.into());
@@ -140,7 +141,8 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     }))
 }
 
-/// Takes the stream through its numbers of shards while nodes die, if they shall. Gives the steps, and when nodes died.
+/// Takes the stream through its numbers of shards while nodes die, if they shall. Gives the steps,
+/// and when nodes died.
 async fn change(
     run: &mut Run,
     settings: &Settings,
@@ -161,7 +163,8 @@ async fn change(
         }
     };
     let (steps, kills) = tokio::join!(changes, deaths);
-    let (steps, kills) = (steps?, kills?);
+    let steps = steps?;
+    let kills = kills?;
     let last = steps.last().map_or(1, |step| step.shards);
     for address in addresses {
         sdk::wait_shards(&sdk::client(address, 3), stream, last, STEP_LIMIT).await?;
@@ -182,7 +185,8 @@ async fn steps(
         ask(addresses, stream, shards).await.with_context(|| format!("to {shards} shards"))?;
         let client = sdk::client(&addresses[number % addresses.len()], 3);
         sdk::wait_shards(&client, stream, shards, STEP_LIMIT).await?;
-        let (took_ms, acked) = (begun.elapsed().as_millis(), producers.acks());
+        let took_ms = begun.elapsed().as_millis();
+        let acked = producers.acks();
         let complaints = producers.complaints().len();
         progress(&format!(
             "{shards:>2} shards after {took_ms} ms, {acked} records acked, {complaints} errors seen"
@@ -193,7 +197,8 @@ async fn steps(
     Ok(done)
 }
 
-/// Asks one node after the other until one accepts. A call whose answer was lost may have been carried out.
+/// Asks one node after the other until one accepts. A call whose answer was lost may have been
+/// carried out.
 async fn ask(addresses: &[String], stream: &str, shards: i32) -> anyhow::Result<()> {
     let mut turn = 0;
     admin::wait(&format!("UpdateShardCount to {shards}"), STEP_LIMIT, || {
@@ -218,7 +223,8 @@ async fn ask(addresses: &[String], stream: &str, shards: i32) -> anyhow::Result<
     .await
 }
 
-/// A call may fail that was under way at a death or began soon after it, if the client is told to try again.
+/// A call may fail that was under way at a death or began soon after it, if the client is told to
+/// try again.
 fn is_allowed(complaint: &Complaint, kills: &[Instant], grace: Duration) -> bool {
     let near = |kill: &Instant| *kill <= complaint.ended && complaint.begun <= *kill + grace;
     complaint.failure.retryable && kills.iter().any(near)

@@ -1,7 +1,8 @@
 //! Many subscriptions of registered consumers, which stand while nodes are killed.
 //!
-//! Owns the consumers, their subscriptions and the deaths; `scenario.rs` does the rest. Each consumer is a reader of the
-//! history, so the promises judge it: every record, once, in its order. Must not know how a node pushes.
+//! Owns the consumers, their subscriptions and the deaths; `scenario.rs` does the rest. Each
+//! consumer is a reader of the history, so the promises judge it: every record, once, in its order.
+//! Must not know how a node pushes.
 
 mod reader;
 
@@ -60,8 +61,8 @@ pub struct Report {
     pub resumed: usize,
     /// Most anonymous memory of each node, in each minute.
     pub memory: Vec<[u64; 3]>,
-    /// Whether the nodes took no more memory at the end than at the beginning, the first minutes aside. None if the run was
-    /// too short to tell.
+    /// Whether the nodes took no more memory at the end than at the beginning, the first minutes
+    /// aside. None if the run was too short to tell.
     pub flat: Option<bool>,
     /// The promises.
     pub promises: Vec<Promise>,
@@ -135,7 +136,8 @@ async fn register(address: &str, count: usize) -> anyhow::Result<Vec<String>> {
     Ok(consumers)
 }
 
-/// Kills one node, brings it back, and gives the most memory that each took until the minute is over.
+/// Kills one node, brings it back, and gives the most memory that each took until the minute is
+/// over.
 async fn minute_of_deaths(run: &mut Run, minute: usize) -> anyhow::Result<[u64; 3]> {
     let begun = Instant::now();
     let mut most = [0; 3];

@@ -1,8 +1,8 @@
 //! A cluster of an older program is upgraded node by node, while producers write without pause.
 //!
-//! Owns the order of the restarts; `scenario.rs` does the rest. The first node is taken back to the older program once
-//! before the others follow. No client that repeats its calls may see an error. Must not know what changed between the
-//! programs.
+//! Owns the order of the restarts; `scenario.rs` does the rest. The first node is taken back to the
+//! older program once before the others follow. No client that repeats its calls may see an error.
+//! Must not know what changed between the programs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,11 +33,13 @@ pub struct Settings {
     pub from: PathBuf,
     /// The newer program; by default the one of this build.
     pub to: Option<PathBuf>,
-    /// How many producers: every second one uses the AWS SDK for Rust, the others the native client.
+    /// How many producers: every second one uses the AWS SDK for Rust, the others the native
+    /// client.
     pub producers: usize,
     /// Shards of the stream.
     pub shards: usize,
-    /// Whether three nodes are added after the upgrade. The records are then read back through these.
+    /// Whether three nodes are added after the upgrade. The records are then read back through
+    /// these.
     pub grows: bool,
     /// Decides the records.
     pub seed: u64,
@@ -144,7 +146,8 @@ async fn restart(
     run.producers.wait_acks(ACKS_BETWEEN, STEP_LIMIT).await
 }
 
-/// The cluster version, once it is the newest that all nodes speak; none if they know of no such thing.
+/// The cluster version, once it is the newest that all nodes speak; none if they know of no such
+/// thing.
 async fn cluster_version(address: &str) -> anyhow::Result<Option<u32>> {
     admin::wait("the cluster version to rise", STEP_LIMIT, async || {
         let view = admin::view(address).await?;

@@ -1,6 +1,8 @@
-//! Advice that works: each test causes a condition, takes the advised command from the message, runs it, and sees it help.
+//! Advice that works: each test causes a condition, takes the advised command from the message,
+//! runs it, and sees it help.
 //!
-//! `advice/tested.txt` names the test for each piece of advice, and `advice/inventory.rs` keeps that list complete.
+//! `advice/tested.txt` names the test for each piece of advice, and `advice/inventory.rs` keeps
+//! that list complete.
 
 mod commands;
 mod directories;

@@ -1,4 +1,5 @@
-//! Processes keep working, and can be stopped, while nobody reads their logs or while an audit file hangs.
+//! Processes keep working, and can be stopped, while nobody reads their logs or while an audit file
+//! hangs.
 
 #![cfg(target_os = "linux")]
 
@@ -24,8 +25,8 @@ use tristream_blackbox::command;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A Lambda runtime that prints more than any queue holds, and then appends the record to the file `handled`. With an
-/// argument, it prints only the record to standard output.
+/// A Lambda runtime that prints more than any queue holds, and then appends the record to the file
+/// `handled`. With an argument, it prints only the record to standard output.
 const HANDLER: &str = r#"
 import base64, http.client, json, os, sys
 api = http.client.HTTPConnection(os.environ["AWS_LAMBDA_RUNTIME_API"])
@@ -174,7 +175,8 @@ async fn a_metadata_leader_with_a_full_pipe_completes_a_reshard() -> anyhow::Res
 async fn a_node_counts_and_reports_the_lines_that_it_drops() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(options(&[])).await?;
     cluster.terminate("az-a").await?;
-    let (pipe, address) = (Pipe::full()?, cluster.kinesis("az-a")?);
+    let pipe = Pipe::full()?;
+    let address = cluster.kinesis("az-a")?;
     let _node = pipe.spawn(node(&cluster, "az-a").env("TRISTREAM_LOG", "info,h2=trace"))?;
     let client = tristream_client::Client::connect([cluster.peer("az-a")?], Default::default())?;
     let counted = admin::wait("dropped lines", LIMIT, async || {
@@ -182,7 +184,8 @@ async fn a_node_counts_and_reports_the_lines_that_it_drops() -> anyhow::Result<(
         let count = admin::metric(&address, "tristream_dropped_log_lines_total").await?;
         Ok((count > 0.0).then_some(count))
     });
-    let (counted, mut log) = (counted.await?, String::new());
+    let counted = counted.await?;
+    let mut log = String::new();
     let reported = admin::wait("the notice", LIMIT, async || {
         log += &pipe.read()?;
         let notice = log.split_once("tristream: dropped ").map(|it| it.1);
@@ -196,9 +199,11 @@ async fn a_node_counts_and_reports_the_lines_that_it_drops() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fatal_error_reaches_a_pipe_that_is_read_only_after_the_exit() -> anyhow::Result<()> {
-    let (binary, dir) = (binary::tristream()?, tempfile::tempdir()?);
+    let binary = binary::tristream()?;
+    let dir = tempfile::tempdir()?;
     for name in ["node", "worker", "agent"] {
-        let (pipe, mut command) = (Pipe::full()?, Command::new(&binary));
+        let pipe = Pipe::full()?;
+        let mut command = Command::new(&binary);
         command.args([name, "--config", "missing"]).current_dir(dir.path());
         let status = timeout(LIMIT, pipe.spawn(&mut command)?.wait()).await.context(name)??;
         let log = pipe.read()?;
@@ -211,7 +216,8 @@ async fn a_fatal_error_reaches_a_pipe_that_is_read_only_after_the_exit() -> anyh
 async fn a_paused_node_with_a_full_pipe_is_resumed() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(options(&["--enable-faults"])).await?;
     cluster.terminate("az-a").await?;
-    let (pipe, address) = (Pipe::new()?, cluster.kinesis("az-a")?);
+    let pipe = Pipe::new()?;
+    let address = cluster.kinesis("az-a")?;
     let _node = pipe.spawn(&mut node(&cluster, "az-a"))?;
     cluster.wait_ready("az-a").await?;
     // The process that pauses the node wants this port, and complains on the node's standard error.
@@ -275,7 +281,8 @@ async fn a_hanging_audit_file_holds_up_neither_the_copy_nor_a_shutdown() -> anyh
     })
     .await?;
 
-    // When the write returns, the file gets the lines that have waited, and the stream does not get them again.
+    // When the write returns, the file gets the lines that have waited, and the stream does not get
+    // them again.
     let file = cluster.data_dir().join("az-b/audit/audit.jsonl");
     fs::remove_file(&file)?;
     wait_for("second-az-b", async || {
@@ -297,7 +304,8 @@ async fn a_hanging_audit_file_holds_up_neither_the_copy_nor_a_shutdown() -> anyh
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_with_a_full_pipe_sends_its_lines() -> anyhow::Result<()> {
     let cluster = Cluster::start(options(&["--stream=s:1"])).await?;
-    let (dir, pipe) = (tempfile::tempdir()?, Pipe::full()?);
+    let dir = tempfile::tempdir()?;
+    let pipe = Pipe::full()?;
     fs::write(dir.path().join("log"), "the only line\n")?;
     let address = format!("127.0.0.1:{}", ports::free(1, None)?);
     let mut agent = cluster.tristream(&format!("agent s log --state state --metrics {address}"));
@@ -310,13 +318,15 @@ async fn an_agent_with_a_full_pipe_sends_its_lines() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A cluster with the record `order` in the stream `s`, and a directory with the handler. `None` without Python.
+/// A cluster with the record `order` in the stream `s`, and a directory with the handler. `None`
+/// without Python.
 async fn with_handler() -> anyhow::Result<Option<(Cluster, tempfile::TempDir)>> {
     if !command::is_installed("python3") {
         command::skip("the handler needs python3")?;
         return Ok(None);
     }
-    let (cluster, dir) = (Cluster::start(options(&["--stream=s:1"])).await?, tempfile::tempdir()?);
+    let cluster = Cluster::start(options(&["--stream=s:1"])).await?;
+    let dir = tempfile::tempdir()?;
     fs::write(dir.path().join("handler.py"), HANDLER)?;
     run(&cluster, "put s order").await?;
     Ok(Some((cluster, dir)))
@@ -327,14 +337,16 @@ async fn a_worker_with_a_full_pipe_does_not_stall_its_handler() -> anyhow::Resul
     let Some((cluster, dir)) = with_handler().await? else { return Ok(()) };
     let settings = "[functions.f]\ncommand = ['python3', 'handler.py']\n";
     fs::write(dir.path().join("worker.toml"), settings)?;
-    let (pipe, address) = (Pipe::full()?, cluster.kinesis("az-a")?);
+    let pipe = Pipe::full()?;
+    let address = cluster.kinesis("az-a")?;
     let worker = pipe.spawn(cluster.tristream("worker").current_dir(dir.path()))?;
     let mapping = json!({
         "EventSourceArn": "arn:aws:kinesis:us-east-1:000000000000:stream/s",
         "FunctionName": "f",
         "StartingPosition": "TRIM_HORIZON",
     });
-    let (path, body) = ("/2015-03-31/event-source-mappings", mapping.to_string());
+    let path = "/2015-03-31/event-source-mappings";
+    let body = mapping.to_string();
     admin::wait("a mapping", LIMIT, async || {
         let response = raw_http::send(&address, "POST", path, &[], body.as_bytes(), LIMIT).await?;
         ensure!(response.status < 300, "{}", String::from_utf8_lossy(&response.body));
@@ -350,7 +362,8 @@ async fn a_worker_with_a_full_pipe_does_not_stall_its_handler() -> anyhow::Resul
 #[tokio::test(flavor = "multi_thread")]
 async fn consume_drops_the_log_of_its_handler_but_not_the_results() -> anyhow::Result<()> {
     let Some((cluster, dir)) = with_handler().await? else { return Ok(()) };
-    let (log, results) = (Pipe::full()?, Pipe::full()?);
+    let log = Pipe::full()?;
+    let results = Pipe::full()?;
     let line = "consume s --group g --from trim-horizon -- python3 handler.py quiet";
     let mut consume = cluster.tristream(line);
     consume.current_dir(dir.path()).kill_on_drop(true);

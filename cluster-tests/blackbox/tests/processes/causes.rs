@@ -1,4 +1,5 @@
-//! Lasting failures, as clients and operators see them: each message names the cause and the remedy.
+//! Lasting failures, as clients and operators see them: each message names the cause and the
+//! remedy.
 
 use std::time::Duration;
 
@@ -78,8 +79,8 @@ async fn an_application_that_fills_the_tables_is_named_and_stops_no_other() -> a
     leases::call(address, "UpdateItem", leases::renewal("shard", 1, &"9".repeat(56))).await?;
     let options =
         tristream_client::Options { deadline: Duration::from_secs(3), ..Default::default() };
-    let (client, stream) =
-        (tristream_client::Client::connect(cluster.peers(), options)?, "orders".parse()?);
+    let client = tristream_client::Client::connect(cluster.peers(), options)?;
+    let stream = "orders".parse()?;
     let join = async || Ok(Some(client.group(&stream, "readers").await?));
     let mut member = admin::wait("a new group", LIMIT, join).await?;
 
@@ -133,8 +134,8 @@ async fn a_group_without_a_majority_names_its_missing_nodes() -> anyhow::Result<
     lost.iter().try_for_each(|name| kill(name))?;
 
     let who = format!("{} does not respond and {} does not respond", lost[0], lost[1]);
-    let (words, remove) =
-        (["no majority", &who, RECOVER], format!("node remove {} --timeout 1s", lost[0]));
+    let words = ["no majority", &who, RECOVER];
+    let remove = format!("node remove {} --timeout 1s", lost[0]);
     prints(&cluster, "status", &[&who, "shards of orders", RECOVER]).await?;
     let record = json!({ "StreamName": "orders", "PartitionKey": "k", "Data": "" });
     tokio::try_join!(
@@ -172,7 +173,8 @@ async fn a_node_with_swapped_addresses_is_not_ready_and_names_them() -> anyhow::
     run(&cluster, "stream create orders --shards 1").await?;
     cluster.kill("az-b").await?;
     let file = cluster.data_dir().join("az-b/node.toml");
-    let (a, c) = (cluster.peer("az-a")?, cluster.peer("az-c")?);
+    let a = cluster.peer("az-a")?;
+    let c = cluster.peer("az-c")?;
     let settings = std::fs::read_to_string(&file)?;
     std::fs::write(file, settings.replace(&a, "<>").replace(&c, &a).replace("<>", &c))?;
     cluster.restart("az-b")?;
@@ -225,7 +227,8 @@ async fn a_log_without_its_identity_is_refused_and_can_be_restored() -> anyhow::
     run(&cluster, "put orders kept").await?;
     run(&cluster, "moves --wait").await?;
     cluster.stop().await?;
-    let (data, old) = (cluster.data_dir(), cluster.data_dir().with_file_name("old"));
+    let data = cluster.data_dir();
+    let old = cluster.data_dir().with_file_name("old");
     let identity = data.join("az-a/identity.toml");
     let start = format!("node --config {}/az-a/node.toml", data.display());
     let words = ["holds a log, but no identity", "--join", "tristream restore"];

@@ -1,5 +1,5 @@
-//! Runs `tristream-lab chaos` for half a minute: every kind of fault hits real processes, no promise breaks, and
-//! `verify` judges the recording of the run in the same way.
+//! Runs `tristream-lab chaos` for half a minute: every kind of fault hits real processes, no
+//! promise breaks, and `verify` judges the recording of the run in the same way.
 
 #![allow(clippy::print_stdout)]
 
@@ -51,7 +51,9 @@ async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report>
 #[ignore = "slow: .ci/run processes"]
 async fn no_promise_breaks_for_an_sdk_without_retries() -> anyhow::Result<()> {
     let change = |settings: &mut Settings| {
-        (settings.shards, settings.producers, settings.clients) = (3, 6, [Kind::RustSdk(1); 2]);
+        settings.shards = 3;
+        settings.producers = 6;
+        settings.clients = [Kind::RustSdk(1); 2];
         settings.pace = Pace { batch_max: 20, pause: Duration::ZERO, again: true };
     };
     run_clean(change).await.map(drop)

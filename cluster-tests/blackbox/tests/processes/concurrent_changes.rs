@@ -1,6 +1,8 @@
-//! What a call has checked still holds when it takes effect, and `LATEST` never points into the past.
+//! What a call has checked still holds when it takes effect, and `LATEST` never points into the
+//! past.
 //!
-//! Each race runs for several rounds, with its calls on different nodes. The assertions hold for every order of the calls.
+//! Each race runs for several rounds, with its calls on different nodes. The assertions hold for
+//! every order of the calls.
 
 use std::time::Duration;
 
@@ -90,7 +92,8 @@ async fn start() -> Result<(Cluster, [Node; 3])> {
     Ok((cluster, nodes))
 }
 
-/// Runs two calls at once. The second one starts later in each round, so that the rounds cover several orders.
+/// Runs two calls at once. The second one starts later in each round, so that the rounds cover
+/// several orders.
 async fn race<T>(
     round: u32,
     first: impl Future<Output = T>,
@@ -132,7 +135,8 @@ async fn a_change_of_retention_never_goes_the_wrong_way() -> Result<()> {
     let arn = nodes[0].create_stream("orders").await?;
     let period = |hours: u32| json!({"StreamARN": arn, "RetentionPeriodHours": hours});
     for round in 0..ROUNDS as usize {
-        let (one, other) = (&nodes[round % 3], &nodes[(round + 1) % 3]);
+        let one = &nodes[round % 3];
+        let other = &nodes[(round + 1) % 3];
         for (operation, far) in
             [("IncreaseStreamRetentionPeriod", 8_760), ("DecreaseStreamRetentionPeriod", 24)]
         {
@@ -156,7 +160,8 @@ async fn a_change_of_retention_never_goes_the_wrong_way() -> Result<()> {
 async fn a_deletion_that_is_not_enforced_deletes_no_consumer() -> Result<()> {
     let (_cluster, nodes) = start().await?;
     for round in 0..ROUNDS as usize {
-        let (one, other) = (&nodes[round % 3], &nodes[(round + 1) % 3]);
+        let one = &nodes[round % 3];
+        let other = &nodes[(round + 1) % 3];
         let arn = one.create_stream(&format!("orders-{round}")).await?;
         let register =
             one.kinesis("RegisterStreamConsumer", json!({"StreamARN": arn, "ConsumerName": "c"}));
@@ -174,7 +179,8 @@ async fn a_deletion_that_is_not_enforced_deletes_no_consumer() -> Result<()> {
 async fn a_new_channel_and_a_change_that_it_prevents_never_both_succeed() -> Result<()> {
     let (_cluster, nodes) = start().await?;
     for round in 0..ROUNDS {
-        let (one, other) = (&nodes[round as usize % 3], &nodes[(round as usize + 1) % 3]);
+        let one = &nodes[round as usize % 3];
+        let other = &nodes[(round as usize + 1) % 3];
         let name = format!("orders-{round}");
         let arn = one.create_stream(&name).await?;
         let mode = |mode| json!({"StreamARN": arn, "StreamModeDetails": {"StreamMode": mode}});
@@ -210,7 +216,8 @@ async fn a_channel_that_has_lost_its_stream_fails_and_does_not_read_its_namesake
     let arn = on_demand().await?;
     let lost =
         node.must("CreateChannel", channel("lost", &arn)).await?["ChannelDescription"].take();
-    // The command of release 0.8.0, which could be committed after the creation. Only the leader accepts it.
+    // The command of release 0.8.0, which could be committed after the creation. Only the leader
+    // accepts it.
     let delete = json!({"command": "delete_stream", "name": "orders"}).to_string();
     let is_deleted = async || {
         for peer in cluster.peers() {
@@ -372,7 +379,8 @@ async fn latest_needs_a_quorum() -> Result<()> {
     c.must("PutRecord", put("a2VwdA==")).await?;
     c.must("GetRecords", c.must("GetShardIterator", from("TRIM_HORIZON")).await?).await?;
     admin::wait_caught_up(&a.0, "az-c", LIMIT).await?;
-    let (peers, stream) = (cluster.peers(), "orders".parse()?);
+    let peers = cluster.peers();
+    let stream = "orders".parse()?;
     let options =
         tristream_client::Options { deadline: Duration::from_secs(3), ..Default::default() };
     let client = Client::connect(peers, options)?;

@@ -1,7 +1,8 @@
-//! The answer to a put is lost, and the client repeats the put: boto3, the AWS SDK for Rust and the native client.
+//! The answer to a put is lost, and the client repeats the put: boto3, the AWS SDK for Rust and the
+//! native client.
 //!
-//! Between put and retry nothing happens, or the shard's leader dies, or the shard is split. The record is stored once,
-//! and the retry gets the sequence number that the first attempt got.
+//! Between put and retry nothing happens, or the shard's leader dies, or the shard is split. The
+//! record is stored once, and the retry gets the sequence number that the first attempt got.
 
 #![allow(clippy::print_stdout)]
 
@@ -139,7 +140,8 @@ impl Ground {
             generations::read_all(address, self.stream, reader, &self.history).await?;
         }
         history::with(&self.history, |history| {
-            let (acked, expected) = (history.acked(), 1 + ALL.len() * 4);
+            let acked = history.acked();
+            let expected = 1 + ALL.len() * 4;
             ensure!(acked == expected, "{acked} of {expected} acked");
             promises::demand(history)
         })
@@ -213,7 +215,8 @@ async fn happen(
             let zone = admin::wait_leader(&address, stream, &own.shard, None, CALM_LIMIT).await?;
             cluster.kill(&zone).await?;
             cluster.restart(&zone)?;
-            // Ready on this node before the client finds it: otherwise it is about starting, not about answers.
+            // Ready on this node before the client finds it: otherwise it is about starting, not
+            // about answers.
             cluster.wait_ready(&zone).await
         }
         Between::SplitBegins | Between::Split => {

@@ -1,5 +1,5 @@
-//! Every node of a secured cluster serves its clients while one link is cut or gray, and a gray node gives way.
-//! `cluster-tests/matrix` cuts each link in the kernel, also with six nodes.
+//! Every node of a secured cluster serves its clients while one link is cut or gray, and a gray
+//! node gives way. `cluster-tests/matrix` cuts each link in the kernel, also with six nodes.
 
 use std::time::Duration;
 
@@ -64,7 +64,8 @@ async fn serves(cluster: &Cluster) -> anyhow::Result<()> {
         }
     }
     for zone in ZONES {
-        let (client, mut count) = (secured::sdk(cluster, zone)?, 0);
+        let client = secured::sdk(cluster, zone)?;
+        let mut count = 0;
         for shard in sdk::shards(&client, STREAM).await? {
             let oldest = sdk::oldest(&client, STREAM, &shard).await?;
             count += sdk::read_on(&client, &shard, oldest).await?.len();
@@ -111,8 +112,8 @@ async fn a_gray_link_is_relayed_and_used_again_after_the_heal() -> anyhow::Resul
         run(&cluster, "fault gray-link --az az-a --from az-c --for 10m").await?;
         put_large(&cluster, &ZONES).await?;
         wait_relays(&cluster, 2).await?;
-        let (status, reason) =
-            (run(&cluster, "status").await?, "began using a relay to az-c (az-b), because ");
+        let status = run(&cluster, "status").await?;
+        let reason = "began using a relay to az-c (az-b), because ";
         ensure!(status.contains(&format!(" ago, az-a {reason}")), status);
         let list = run(&cluster, "fault list").await?;
         ensure!(list.contains("az-a: no message of more than 1400 bytes to and from az-c;"), list);

@@ -1,4 +1,5 @@
-//! Durability on a real cluster: how a lower level is marked, what one node with another setting does, and receipts.
+//! Durability on a real cluster: how a lower level is marked, what one node with another setting
+//! does, and receipts.
 
 use std::time::Duration;
 
@@ -78,8 +79,8 @@ async fn wait_level(cluster: &Cluster, level: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Puts records until every node says of one that it was acked at `level`, with a fitting number of disks. That is the
-/// first, unless the leader changes meanwhile.
+/// Puts records until every node says of one that it was acked at `level`, with a fitting number of
+/// disks. That is the first, unless the leader changes meanwhile.
 async fn put_until(
     cluster: &Cluster,
     level: &str,

@@ -1,4 +1,5 @@
-//! Encryption at rest on a secured cluster: what its files hold, what clients are told, and what a restore needs.
+//! Encryption at rest on a secured cluster: what its files hold, what clients are told, and what a
+//! restore needs.
 
 mod kms;
 
@@ -60,7 +61,8 @@ async fn stop(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Puts a record whose data and key derive from `name`. Returns whether the response calls it encrypted.
+/// Puts a record whose data and key derive from `name`. Returns whether the response calls it
+/// encrypted.
 async fn put(client: &Client, name: &str) -> anyhow::Result<bool> {
     let put = client.put_record().stream_name(STREAM).partition_key(format!("key-of-{name}"));
     let response = put.data(Blob::new(format!("data-of-{name}"))).send().await?;
@@ -137,7 +139,8 @@ fn contents(dir: &Path, all: &mut Vec<Vec<u8>>) -> anyhow::Result<()> {
 
 /// Checks that the files below `dir` show exactly the records that are not encrypted.
 fn check_files(dir: &Path, expected: &Expected) -> anyhow::Result<()> {
-    let (mut files, mut found) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut found = Vec::new();
     contents(dir, &mut files)?;
     for file in &files {
         let around = |at: usize| &file[at.saturating_sub(4)..file.len().min(at + 40)];
@@ -158,7 +161,8 @@ fn check_files(dir: &Path, expected: &Expected) -> anyhow::Result<()> {
 async fn encrypted_records_are_in_no_file_and_are_restored_only_with_the_secret()
 -> anyhow::Result<()> {
     let mut cluster = Cluster::start(options(&["--secure"])).await?;
-    let (first, mut expected) = (root(&cluster, 0)?, Expected::new());
+    let first = root(&cluster, 0)?;
+    let mut expected = Expected::new();
     sdk::create_stream(&first, STREAM, 1).await?;
     put_everywhere(&cluster, "before", false, &mut expected).await?;
     start(&first, "a").await?;

@@ -1,4 +1,5 @@
-//! The one endpoint of `tristream up`: it survives each kind of failure of a node, and hides no client's address.
+//! The one endpoint of `tristream up`: it survives each kind of failure of a node, and hides no
+//! client's address.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -130,12 +131,13 @@ async fn policies_see_the_client_and_a_taken_port_is_skipped() -> anyhow::Result
     let denied = Some("AccessDeniedException".to_owned());
     assert_eq!(refusal(format!("https://{endpoint}")).await?, None);
     assert_eq!(refusal(format!("http://{endpoint}")).await?, denied);
-    // The SDK cannot choose its own address, so a relay does. Only Linux has more than one for loopback.
+    // The SDK cannot choose its own address, so a relay does. Only Linux has more than one for
+    // loopback.
     if cfg!(target_os = "linux") {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let relay = async {
-            let (mut client, socket) =
-                (listener.accept().await?.0, tokio::net::TcpSocket::new_v4()?);
+            let mut client = listener.accept().await?.0;
+            let socket = tokio::net::TcpSocket::new_v4()?;
             socket.bind("127.0.0.2:0".parse()?)?;
             let mut server = socket.connect(endpoint.parse()?).await?;
             let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
@@ -155,7 +157,8 @@ async fn policies_see_the_client_and_a_taken_port_is_skipped() -> anyhow::Result
         .strip_prefix(&format!("http://{endpoint}/console/#login="))
         .context(link.clone())?;
     let get = async |address: &str, page: &str, token: &str| {
-        let (path, bearer) = (format!("/console/api/{page}"), format!("Bearer {token}"));
+        let path = format!("/console/api/{page}");
+        let bearer = format!("Bearer {token}");
         raw_http::send(address, "GET", &path, &[("authorization", &bearer)], b"", LIMIT).await
     };
     for address in cluster.addresses() {

@@ -1,5 +1,5 @@
-//! One, two and all three nodes die: every acknowledged record is still there, and a node without a quorum refuses puts
-//! at once and serves what it knows to be committed.
+//! One, two and all three nodes die: every acknowledged record is still there, and a node without a
+//! quorum refuses puts at once and serves what it knows to be committed.
 
 #![allow(clippy::print_stdout)]
 
@@ -100,7 +100,8 @@ async fn a_dead_leader_is_replaced(cluster: &mut Cluster, history: &Shared) -> a
 async fn catches_up(cluster: &Cluster, zone: &str, other: &str) -> anyhow::Result<()> {
     let address = cluster.kinesis(zone)?;
     admin::wait(&format!("{zone} to catch up"), CALM_LIMIT, async || {
-        let (behind, ahead) = (admin::view(&address).await?, admin::view(other).await?);
+        let behind = admin::view(&address).await?;
+        let ahead = admin::view(other).await?;
         let committed = |view: &admin::View| {
             let groups = view.groups.iter().filter(|g| g.stream.as_deref() == Some(STREAM));
             groups.map(|group| (group.shard.clone(), group.committed)).collect::<Vec<_>>()
@@ -159,7 +160,8 @@ async fn a_survivor_refuses_puts_and_serves_reads(
     put_some(cluster, history).await
 }
 
-/// Reads every record that the only node left knows to be committed. Its answers say that records may be missing.
+/// Reads every record that the only node left knows to be committed. Its answers say that records
+/// may be missing.
 async fn read_stale(survivor: &str, history: &Shared) -> anyhow::Result<()> {
     let mut count = 0;
     for number in 0..SHARDS {

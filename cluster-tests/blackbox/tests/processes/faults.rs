@@ -1,4 +1,5 @@
-//! The command `tristream fault` on a real cluster: it cuts off, pauses and kills nodes, and heals them.
+//! The command `tristream fault` on a real cluster: it cuts off, pauses and kills nodes, and heals
+//! them.
 
 mod calls;
 mod power;
@@ -57,13 +58,15 @@ async fn wait_relayed(cluster: &Cluster, counts: [f64; 3]) -> anyhow::Result<()>
     Ok(())
 }
 
-/// The zones that lead something of the stream, as the node in `zone` sees it; none while something is not led.
+/// The zones that lead something of the stream, as the node in `zone` sees it; none while something
+/// is not led.
 async fn leaders(cluster: &Cluster, zone: &str) -> anyhow::Result<Option<Vec<String>>> {
     let leaders = admin::view(&cluster.kinesis(zone)?).await?.leaders(STREAM);
     Ok(leaders.into_iter().map(|(_, zone)| zone).collect())
 }
 
-/// The zone is the preferred leader of one shard, and gets it back if another node was elected first.
+/// The zone is the preferred leader of one shard, and gets it back if another node was elected
+/// first.
 async fn wait_leads(cluster: &Cluster, zone: &str) -> anyhow::Result<()> {
     admin::wait(&format!("{zone} to lead something"), LIMIT, async || {
         let leaders = leaders(cluster, "az-a").await?;
@@ -136,8 +139,8 @@ async fn links(cluster: &Cluster) -> anyhow::Result<()> {
     wait_relayed(cluster, [1.0, 1.0, 0.0]).await?;
     run(cluster, "fault heal --az az-b").await?;
     wait_relayed(cluster, [0.0; 3]).await?;
-    // A heartbeat and its answer need both directions, so only an election shows which direction is cut: no follower
-    // gets messages of az-b, so they elect others.
+    // A heartbeat and its answer need both directions, so only an election shows which direction is
+    // cut: no follower gets messages of az-b, so they elect others.
     run(cluster, &format!("stream create {STREAM} --shards 4 --wait")).await?;
     wait_leads(cluster, "az-b").await?;
     run(cluster, "fault partition --az az-b --direction to --for 5m").await?;

@@ -1,4 +1,5 @@
-//! Runs `tristream-lab group-members` for three rounds, and checks how `tristream tail --group` ends.
+//! Runs `tristream-lab group-members` for three rounds, and checks how `tristream tail --group`
+//! ends.
 
 #![allow(clippy::print_stdout)]
 

@@ -1,4 +1,5 @@
-//! Clusters of real processes get additional nodes and lose one, through the commands of an operator.
+//! Clusters of real processes get additional nodes and lose one, through the commands of an
+//! operator.
 
 use std::fs::{self, File};
 use std::time::Duration;
@@ -36,7 +37,8 @@ async fn up_runs_six_nodes_and_does_not_restart_a_removed_one() -> anyhow::Resul
 }
 
 async fn six_nodes(cluster: &mut Cluster, first: u16) -> anyhow::Result<()> {
-    let (leaving, staying) = (local(first + 3), local(first + 5));
+    let leaving = local(first + 3);
+    let staying = local(first + 5);
     let status = run(cluster, "status").await?;
     for name in ["az-a-2", "az-b-2", "az-c-2"] {
         ensure!(status.contains(name), "{name} is missing: {status}");
@@ -51,7 +53,8 @@ async fn six_nodes(cluster: &mut Cluster, first: u16) -> anyhow::Result<()> {
     wait_records(&leaving, 20).await?;
 
     run(cluster, "node remove az-a-2").await?;
-    let (shared, words) = (&*cluster, "az-a-2 was removed from the cluster and has stopped");
+    let shared = &*cluster;
+    let words = "az-a-2 was removed from the cluster and has stopped";
     admin::wait("`up` to report the removal", LIMIT, async || {
         Ok(shared.last_words().contains(words).then_some(()))
     })
@@ -69,9 +72,11 @@ async fn six_nodes(cluster: &mut Cluster, first: u16) -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// The number of records that the node at `address` returns for a stream, whose shards may be closed.
+/// The number of records that the node at `address` returns for a stream, whose shards may be
+/// closed.
 async fn count(address: &str, stream: &str) -> anyhow::Result<usize> {
-    let (client, mut records) = (sdk::client(address, 5), 0);
+    let client = sdk::client(address, 5);
+    let mut records = 0;
     for shard in sdk::shards(&client, stream).await? {
         let mut iterator = Some(sdk::oldest(&client, stream, &shard).await?);
         while let Some(from) = iterator {
@@ -108,7 +113,8 @@ async fn a_cluster_of_0cdde0a_is_upgraded_and_grows_under_load() -> anyhow::Resu
     // The added processes outlive the steps, because the records are read back through them.
     let _added = run.finish(&|_| {}, async |run: &mut Run| grow(run, &expected).await).await;
     run.demand_recovery()?;
-    let (complaints, promises) = (run.producers.complaints(), run.promises());
+    let complaints = run.producers.complaints();
+    let promises = run.promises();
     let failures: Vec<&str> = complaints.iter().map(|it| it.failure.why.as_str()).collect();
     ensure!(failures.is_empty(), "{failures:#?}");
     ensure!(promises.iter().all(|promise| promise.holds), "{promises:#?}");
@@ -125,7 +131,8 @@ async fn upgraded() -> anyhow::Result<(Cluster, Value)> {
     let archive = File::open(concat!(env!("CARGO_MANIFEST_DIR"), "/../stored/0cdde0a.tar.gz"))?;
     tar::Archive::new(GzDecoder::new(archive)).unpack(stored.path())?;
     for zone in ZONES {
-        let (from, to) = (stored.path().join("data").join(zone), cluster.data_dir().join(zone));
+        let from = stored.path().join("data").join(zone);
+        let to = cluster.data_dir().join(zone);
         for settings in ["node.toml", "tls.toml"] {
             fs::copy(to.join(settings), from.join(settings))?;
         }
@@ -142,8 +149,8 @@ async fn grow(scenario: &mut Run, expected: &Value) -> anyhow::Result<Vec<Added>
     let added = scenario.cluster.grow(&["--retention-override", "3650d"]).await?;
     let addresses: Vec<String> = added.iter().map(|node| node.kinesis.clone()).collect();
     for (stream, records) in expected["records"].as_object().context("no records")? {
-        let (found, stored) =
-            (count(&addresses[0], stream).await?, records.as_array().map(Vec::len));
+        let found = count(&addresses[0], stream).await?;
+        let stored = records.as_array().map(Vec::len);
         ensure!(Some(found) == stored, "{stream} has {found} of {stored:?} records");
     }
     scenario.addresses = addresses;

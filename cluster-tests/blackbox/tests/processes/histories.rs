@@ -1,4 +1,5 @@
-//! After a disaster, backups and archives keep what the cluster has lost, and refused data directories stay refused.
+//! After a disaster, backups and archives keep what the cluster has lost, and refused data
+//! directories stay refused.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -68,7 +69,8 @@ async fn count(cluster: &Cluster, stream: &str) -> anyhow::Result<usize> {
     Ok(run(cluster, &line).await?.lines().count())
 }
 
-/// All nodes have 30 records of `orders`. Then az-c stops and misses 50 more, a split, and the stream `late` with 20.
+/// All nodes have 30 records of `orders`. Then az-c stops and misses 50 more, a split, and the
+/// stream `late` with 20.
 async fn with_lagging_node(options: Options) -> anyhow::Result<Cluster> {
     let mut cluster = Cluster::start(options).await?;
     create(&cluster, "orders", 30).await?;
@@ -89,11 +91,13 @@ async fn with_lagging_node(options: Options) -> anyhow::Result<Cluster> {
     Ok(cluster)
 }
 
-/// Loses az-a and az-b, whose directories move [`beside`] the cluster's, and recovers from az-c onto two empty nodes.
+/// Loses az-a and az-b, whose directories move [`beside`] the cluster's, and recovers from az-c
+/// onto two empty nodes.
 async fn recover(cluster: &mut Cluster) -> anyhow::Result<()> {
     for zone in LOST {
         cluster.kill(zone).await?;
-        let (dir, away) = (cluster.data_dir().join(zone), beside(cluster, zone));
+        let dir = cluster.data_dir().join(zone);
+        let away = beside(cluster, zone);
         if away.exists() {
             fs::remove_dir_all(&away)?;
         }
@@ -120,7 +124,8 @@ async fn recover(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the `tristream restore` that `message` advises, and checks that the new cluster has all 100 records.
+/// Runs the `tristream restore` that `message` advises, and checks that the new cluster has all 100
+/// records.
 async fn advice_gets_the_records_back(message: &str) -> anyhow::Result<()> {
     let advice = message.split('`').find(|part| part.starts_with("tristream restore "));
     let advice = advice.with_context(|| format!("no restore is advised: {message}"))?;
@@ -150,13 +155,15 @@ async fn a_backup_is_never_updated_across_a_recovery() -> anyhow::Result<()> {
 }
 
 async fn backups(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let (first, second) = (beside(cluster, "first"), beside(cluster, "second"));
+    let first = beside(cluster, "first");
+    let second = beside(cluster, "second");
     let backup = |dir: &Path| format!("backup {}", dir.display());
     run(cluster, &backup(&first)).await?;
     let files = names(&first)?;
     recover(cluster).await?;
     ensure!(count(cluster, "orders").await? == 30);
-    // After a restart the sealed shard is dormant, and its node no longer notices that the backup has more entries.
+    // After a restart the sealed shard is dormant, and its node no longer notices that the backup
+    // has more entries.
     cluster.stop().await?;
     cluster.up().await?;
     let said = refusal(cluster, &backup(&first), "was recovered").await?;
@@ -204,7 +211,8 @@ async fn a_partial_backup_is_not_replaced_by_one_from_a_lagging_node() -> anyhow
 #[ignore = "slow: .ci/run processes"]
 async fn a_backup_is_not_updated_by_a_cluster_that_was_reset() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
-    let (data, older) = (cluster.data_dir(), beside(&cluster, "older"));
+    let data = cluster.data_dir();
+    let older = beside(&cluster, "older");
     let [of_stream, of_records] =
         ["stream", "records"].map(|name| format!("backup {}", beside(&cluster, name).display()));
     create(&cluster, "orders", 1).await?;
@@ -292,7 +300,8 @@ async fn given_up(cluster: &mut Cluster) -> anyhow::Result<()> {
         refusal(cluster, &node(dir), "was replaced by").await?;
     }
     cluster.terminate("az-c").await?;
-    let (start_a, start_b) = (node(&a), node(&b));
+    let start_a = node(&a);
+    let start_b = node(&b);
     let words = "recovered without it";
     let (said, _) =
         tokio::try_join!(refusal(cluster, &start_a, words), refusal(cluster, &start_b, words))?;
@@ -325,7 +334,8 @@ async fn given_up(cluster: &mut Cluster) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_copy_stays_refused_without_a_witness() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
-    let (original, second) = (cluster.data_dir().join("az-c"), beside(&cluster, "second"));
+    let original = cluster.data_dir().join("az-c");
+    let second = beside(&cluster, "second");
     cluster.terminate("az-c").await?;
     copy(&original, &second).await?;
     cluster.restart("az-c")?;

@@ -1,6 +1,7 @@
 //! Every operation and every kind of refusal, through the AWS SDK against three real nodes.
 //!
-//! All tests of this file share one cluster, since starting one takes longer than all of these calls.
+//! All tests of this file share one cluster, since starting one takes longer than all of these
+//! calls.
 
 mod settings;
 

@@ -1,4 +1,5 @@
-//! Right after two of six nodes have failed, new shards and the tables are placed on the other four.
+//! Right after two of six nodes have failed, new shards and the tables are placed on the other
+//! four.
 
 use std::time::Duration;
 
@@ -50,9 +51,11 @@ fn metadata(view: &View) -> anyhow::Result<&Group> {
     view.groups.iter().find(|it| it.stream.is_none()).context("no metadata group")
 }
 
-/// Creates groups of every kind through the node at `address`, just after the nodes at `failed` have failed.
+/// Creates groups of every kind through the node at `address`, just after the nodes at `failed`
+/// have failed.
 async fn avoid(before: &View, failed: &[String], address: &str) -> anyhow::Result<()> {
-    let (since, client) = (Instant::now(), sdk::client(address, 10));
+    let since = Instant::now();
+    let client = sdk::client(address, 10);
     let failed = before.nodes.iter().filter(|node| failed.contains(&node.kinesis));
     let failed: Vec<u64> = failed.map(|node| node.id).collect();
     ensure!(failed.len() == 2 && before.tables.is_none(), "{before:?}");

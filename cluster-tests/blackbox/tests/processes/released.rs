@@ -1,7 +1,8 @@
-//! The binary still has the flags, variables, settings, routes, JSON keys and metrics of the last release.
+//! The binary still has the flags, variables, settings, routes, JSON keys and metrics of the last
+//! release.
 //!
-//! `released.txt` has one line for each. At a release, run this test with `TRISTREAM_RECORD_RELEASE=1`, which adds the new
-//! lines.
+//! `released.txt` has one line for each. At a release, run this test with
+//! `TRISTREAM_RECORD_RELEASE=1`, which adds the new lines.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -46,7 +47,8 @@ const VIEWS: [&str; 14] = [
     "queue list --json",
     "queue show q --json",
 ];
-/// Commands for a cluster with an archive and the queue `q`, in this order. The only record becomes a dead letter.
+/// Commands for a cluster with an archive and the queue `q`, in this order. The only record becomes
+/// a dead letter.
 const ARCHIVED: [&str; 6] = [
     "queue receive q --count 1 --wait 20 --visibility 0 --json",
     "queue receive q --dead --count 1 --wait 20 --json",
@@ -136,7 +138,8 @@ async fn flags(binary: &Path, lines: &mut Lines) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The keys of `node.toml` and `worker.toml`, as the binary lists them when it meets an unknown one.
+/// The keys of `node.toml` and `worker.toml`, as the binary lists them when it meets an unknown
+/// one.
 async fn settings(cluster: &Cluster, lines: &mut Lines) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     let valid = std::fs::read_to_string(cluster.data_dir().join("az-a/node.toml"))?;
@@ -192,7 +195,8 @@ fn metrics(text: &str, lines: &mut Lines) {
 }
 
 async fn views(cluster: &Cluster, lines: &mut Lines) -> anyhow::Result<()> {
-    // Keeps the delivery's on-demand stream awake, so that it reports its load. It fails until the delivery is active.
+    // Keeps the delivery's on-demand stream awake, so that it reports its load. It fails until the
+    // delivery is active.
     let put = json!({ "DeliveryStreamName": "d", "Record": { "Data": "eA==" } });
     let _ = secured::call(cluster, "az-a", "firehose", "Firehose_20150804.PutRecord", &put).await;
     for view in VIEWS {
@@ -266,7 +270,8 @@ async fn agent_metrics(cluster: &Cluster, dir: &Path, lines: &mut Lines) -> anyh
     Ok(())
 }
 
-/// Creates a job, which has metrics and JSON keys of its own. Its bucket is a directory of the cluster.
+/// Creates a job, which has metrics and JSON keys of its own. Its bucket is a directory of the
+/// cluster.
 async fn create_delivery(cluster: &Cluster) -> anyhow::Result<()> {
     let s3 =
         json!({ "BucketARN": "arn:aws:s3:::lake", "RoleARN": "arn:aws:iam::000000000000:role/r" });

@@ -1,4 +1,5 @@
-//! Real processes are drained, lose their data directories and are replaced, through the commands of an operator.
+//! Real processes are drained, lose their data directories and are replaced, through the commands
+//! of an operator.
 
 #![allow(clippy::print_stdout)]
 

@@ -1,4 +1,5 @@
-//! Runs a short `tristream-lab reshard-soak`: the number of shards goes up and down while producers write without pause.
+//! Runs a short `tristream-lab reshard-soak`: the number of shards goes up and down while producers
+//! write without pause.
 
 #![allow(clippy::print_stdout)]
 

@@ -6,7 +6,10 @@ use tristream_blackbox::runs::slow_readers::{Settings, run};
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: .ci/run processes"]
 async fn slow_readers_of_large_pages_stay_within_the_memory_limit() -> anyhow::Result<()> {
-    let (readers, writers, seconds, limit_mib) = (120, 1, 15, 384);
+    let readers = 120;
+    let writers = 1;
+    let seconds = 15;
+    let limit_mib = 384;
     let settings =
         Settings { binary: None, readers, writers, seconds, limit_mib, tells_limit: true };
     let report = run(&settings).await?;

@@ -1,9 +1,10 @@
 //! Data that released versions wrote opens whole: every shard, every record, on every node.
 //!
-//! `stored/COMMIT.tar.gz` holds the data folder of a cluster that the program of that commit stopped cleanly, and
-//! `expected.json`: the shards as `ListShards` told them, and each record's shard, sequence number, partition key and
-//! the start of its data's SHA-256. Newer archives also have the settings of each stream, and a record in another account
-//! and region. A new format on disk adds an archive; none is ever changed.
+//! `stored/COMMIT.tar.gz` holds the data folder of a cluster that the program of that commit
+//! stopped cleanly, and `expected.json`: the shards as `ListShards` told them, and each record's
+//! shard, sequence number, partition key and the start of its data's SHA-256. Newer archives also
+//! have the settings of each stream, and a record in another account and region. A new format on
+//! disk adds an archive; none is ever changed.
 
 mod archive;
 mod secured;
@@ -122,7 +123,8 @@ fn extract<T: DeserializeOwned>(name: &str) -> anyhow::Result<(tempfile::TempDir
 /// A stopped cluster without a data directory. It has ports for four nodes, and starts no worker.
 async fn without_data() -> anyhow::Result<Cluster> {
     let first = ports::free(8, None)?;
-    let (ports, up_arguments) = (Some((first, first + 4)), vec!["--no-worker".to_owned()]);
+    let ports = Some((first, first + 4));
+    let up_arguments = vec!["--no-worker".to_owned()];
     let mut cluster = Cluster::start(Options { ports, up_arguments, ..Options::default() }).await?;
     cluster.stop().await?;
     fs::remove_dir_all(cluster.data_dir())?;
@@ -181,11 +183,12 @@ async fn opens_whole(commit: &str) -> anyhow::Result<()> {
 /// The new cluster keeps its ports, and gets everything else of the stored node.
 fn replace(stored: &Path, node: &Path) -> anyhow::Result<()> {
     for name in STORED {
-        let (from, to) = (stored.join(name), node.join(name));
-        match to.is_dir() {
-            true => fs::remove_dir_all(&to)?,
-            false if to.exists() => fs::remove_file(&to)?,
-            false => {}
+        let from = stored.join(name);
+        let to = node.join(name);
+        if to.is_dir() {
+            fs::remove_dir_all(&to)?;
+        } else if to.exists() {
+            fs::remove_file(&to)?;
         }
         // Only older versions have `state`, and only newer ones have `ages`.
         if from.exists() {
@@ -214,7 +217,8 @@ async fn compare(cluster: &Cluster, expected: &Expected, is_restored: bool) -> a
             records.sort();
             let differ = records.iter().zip(&wanted).find(|(found, wanted)| found != wanted);
             ensure!(differ.is_none(), "{address}, {stream}: {differ:?}");
-            let (found, wanted) = (records.len(), wanted.len());
+            let found = records.len();
+            let wanted = wanted.len();
             ensure!(found == wanted, "{address}, {stream}: {found} of {wanted} records");
         }
         for (stream, wanted) in &expected.settings {

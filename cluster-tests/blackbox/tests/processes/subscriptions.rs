@@ -1,5 +1,6 @@
-//! Subscriptions of registered consumers, through the AWS SDK and over HTTP/1.1 by hand: one that stands does not notice
-//! that the shard's leader dies, and the shard's leader decides between two that come through different nodes.
+//! Subscriptions of registered consumers, through the AWS SDK and over HTTP/1.1 by hand: one that
+//! stands does not notice that the shard's leader dies, and the shard's leader decides between two
+//! that come through different nodes.
 
 use std::time::Duration;
 
@@ -107,7 +108,8 @@ async fn the_leader_dies_and_the_shard_is_split(cluster: &mut Cluster) -> anyhow
     let leader = leader.leader(STREAM, SHARD).context("no leader")?.to_owned();
     let survivor = ZONES.into_iter().find(|zone| **zone != *leader).context("no survivor")?;
     let survivor = cluster.kinesis(survivor)?;
-    let (by_sdk, by_hand) = (register(&survivor, "sdk").await?, register(&survivor, "hand").await?);
+    let by_sdk = register(&survivor, "sdk").await?;
+    let by_hand = register(&survivor, "hand").await?;
     let mut clients = vec![];
     for number in 0..2 {
         clients.push((format!("p{number}"), Kind::RustSdk(1).start(cluster, number).await?));

@@ -1,4 +1,5 @@
-//! `simulate --plant NAME` without other options: runs the bug's script over its seeds until one of them finds the bug.
+//! `simulate --plant NAME` without other options: runs the bug's script over its seeds until one of
+//! them finds the bug.
 //!
 //! Must not know what a bug does.
 
@@ -26,11 +27,12 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let mut hunt = Arguments { run, until_broken: true, ..arguments.clone() };
     let how = match script {
         Some(script) => {
-            // One seed at a time, since mostly the first one finds the bug. A script has few faults, so it is not
-            // shrunk.
+            // One seed at a time, since mostly the first one finds the bug. A script has few
+            // faults, so it is not shrunk.
             hunt.jobs.get_or_insert(1);
             hunt.tries = if hunt.save.is_some() { hunt.tries } else { 0 };
-            let (faults, seeds) = (script.events.len(), script.seeds.unwrap_or(1));
+            let faults = script.events.len();
+            let seeds = script.seeds.unwrap_or(1);
             format!("its pinned script runs: {faults} faults, {seeds} seeds at most")
         }
         None if super::model::planted(&name).is_ok() => {
@@ -54,9 +56,10 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
 
 /// With `--json` standard output has JSON lines only.
 fn tell(arguments: &Arguments, words: &str) -> anyhow::Result<()> {
-    match arguments.json {
-        true => complain(words),
-        false => say(words)?,
+    if arguments.json {
+        complain(words)
+    } else {
+        say(words)?
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `durability`: runs the same faults at each level of durability, and compares what the levels lose.
+//! `durability`: runs the same faults at each level of durability, and compares what the levels
+//! lose.
 //!
 //! Must not know what happens within a seed.
 
@@ -29,9 +30,11 @@ pub struct Arguments {
 
 /// Gives whether every level kept what it promises.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
-    let (mut table, mut is_clean) = ("LEVEL           ACKED   LOST  ALL ELSE".to_owned(), true);
+    let mut table = "LEVEL           ACKED   LOST  ALL ELSE".to_owned();
+    let mut is_clean = true;
     for level in Durability::ALL {
-        let (faults, durability) = (Faults::EarlyAcks, Some(level));
+        let faults = Faults::EarlyAcks;
+        let durability = Some(level);
         let run = Run { faults, durability, patience: PATIENCE, ..Run::default() };
         let report = in_a_process(arguments.seed, &run)?;
         let losses = report.losses.as_ref().with_context(|| report.violations.join("\n"))?;
@@ -39,9 +42,10 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         is_clean &= unexpected.is_empty();
         let rest = if unexpected.is_empty() { "holds" } else { "BROKEN" };
         table += &format!("\n{level:<14} {:>6} {:>6}  {rest}", losses.acked, losses.lost);
-        say(&match arguments.json {
-            true => serde_json::to_string(&report)?,
-            false => format!("{losses}{unexpected}\n  again: {}\n", run.command(arguments.seed)?),
+        say(&if arguments.json {
+            serde_json::to_string(&report)?
+        } else {
+            format!("{losses}{unexpected}\n  again: {}\n", run.command(arguments.seed)?)
         })?;
     }
     if !arguments.json {

@@ -22,7 +22,8 @@ const CRASH_MS: u64 = 3_000;
 
 #[derive(Args)]
 pub struct Arguments {
-    /// Switch on this planted bug; `list` names all. May be repeated. The bounds then default to ones that reach the first.
+    /// Switch on this planted bug; `list` names all. May be repeated. The bounds then default to
+    /// ones that reach the first.
     #[arg(long, value_name = "BUG")]
     plant: Vec<String>,
     #[command(flatten)]
@@ -33,13 +34,15 @@ pub struct Arguments {
     /// Give up after about so many states. A million take about 130 MB.
     #[arg(long, value_name = "N", default_value_t = 20_000_000)]
     max_states: usize,
-    /// Write the counterexample to this file, as a script for `simulate --script` and `model --replay`.
+    /// Write the counterexample to this file, as a script for `simulate --script` and
+    /// `model --replay`.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
     /// Draw the counterexample into this SVG file.
     #[arg(long, value_name = "FILE")]
     picture: Option<PathBuf>,
-    /// Take the steps of a saved counterexample instead of searching. Only the bugs of `--plant` are on.
+    /// Take the steps of a saved counterexample instead of searching. Only the bugs of `--plant`
+    /// are on.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["BoundFlags", "promise"])]
     replay: Option<PathBuf>,
     /// Serve a page on which you choose the steps yourself.
@@ -64,7 +67,8 @@ struct BoundFlags {
     /// The shards with which the stream begins: 1 to 3, by default 1.
     #[arg(long, value_name = "N")]
     shards: Option<u8>,
-    /// Records that are put: 1 (a1), 2 (also a2, with the same key) or by default 3 (also b1, in the call of a1).
+    /// Records that are put: 1 (a1), 2 (also a2, with the same key) or by default 3 (also b1, in
+    /// the call of a1).
     #[arg(long, value_name = "N")]
     records: Option<u8>,
     /// Add a consumer, which may start at any time.
@@ -131,7 +135,8 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         replayed.as_ref().err().map(|why| tell(why)).transpose()?;
         (None, replayed.ok())
     } else {
-        let (begun, mut shown) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut shown = 0;
         let verdict = tristream_model::search(bounds, &plants, only, &mut |states| {
             if begun.elapsed().as_secs() >= shown + PROGRESS_SECONDS {
                 shown = begun.elapsed().as_secs();
@@ -235,7 +240,8 @@ fn write_files(
 
 /// A script with the counterexample's reshards, and with its crashes at the nearest failpoints.
 fn script(bounds: Bounds, plant: Option<String>, found: &Counterexample) -> anyhow::Result<Script> {
-    let (mut events, mut reshards) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut reshards = 0;
     for step in &found.steps {
         let crash = |point: &str, victim| {
             let step = serde_json::from_value(point.trim_start_matches("reshard.").into())?;

@@ -1,4 +1,5 @@
-//! The pages of a seed that was recorded: its own, and that of the run with the fewest faults if it is broken.
+//! The pages of a seed that was recorded: its own, and that of the run with the fewest faults if it
+//! is broken.
 //!
 //! Must not know what a page shows.
 
@@ -10,7 +11,8 @@ use tristream_client::recording::{self, Note, Shortest};
 
 use super::run::{Run, in_a_process};
 
-/// Writes them beside the recording at `path`. `shrunk` is the same run with the fewest faults that were found.
+/// Writes them beside the recording at `path`. `shrunk` is the same run with the fewest faults that
+/// were found.
 pub(super) fn write(
     path: &Path,
     seed: u64,
@@ -27,9 +29,11 @@ pub(super) fn write(
     });
     append(path, [head])?;
     if let Some(shrunk) = shrunk {
-        let (faults, of) = (shrunk.faults(seed)?.len(), run.faults(seed)?.len());
+        let faults = shrunk.faults(seed)?.len();
+        let of = run.faults(seed)?.len();
         if faults < of {
-            let (command, page) = (shrunk.command(seed)?, shortest(path, seed, shrunk));
+            let command = shrunk.command(seed)?;
+            let page = shortest(path, seed, shrunk);
             let name =
                 page.as_ref().ok().and_then(|page| Some(page.file_name()?.to_str()?.to_owned()));
             report::mention(page);

@@ -87,9 +87,10 @@ impl Table<'_> {
         while let Some(row) = self.rows.get(self.shown)
             && row.seeds == self.arguments.seeds
         {
-            match self.arguments.json {
-                true => say(&serde_json::to_string(row)?)?,
-                false => say(&row.show())?,
+            if self.arguments.json {
+                say(&serde_json::to_string(row)?)?
+            } else {
+                say(&row.show())?
             }
             self.shown += 1;
         }
@@ -113,7 +114,8 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         say("| bug | found by | seeds that reached it | what broke, in how many seeds |")?;
         say("|---|---|---|---|")?;
     }
-    let (next, table) = (AtomicUsize::new(0), Mutex::new(Table { rows, shown: 0, arguments }));
+    let next = AtomicUsize::new(0);
+    let table = Mutex::new(Table { rows, shown: 0, arguments });
     let work = || -> anyhow::Result<()> {
         while let Some(&(at, seed)) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let report = in_a_process(seed, &settings(&plants[at], arguments))?;

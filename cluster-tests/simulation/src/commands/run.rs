@@ -37,27 +37,31 @@ pub(super) struct Run {
     /// Write the log to this file (one seed only).
     #[arg(long)]
     pub(super) log: Option<PathBuf>,
-    /// Write the history and the faults to this file, as a recording, and its page beside it (one seed only).
+    /// Write the history and the faults to this file, as a recording, and its page beside it (one
+    /// seed only).
     #[arg(long)]
     pub(super) history: Option<PathBuf>,
     /// Switch on this planted bug, which the run should find. `list` names all.
     #[arg(long)]
     pub(super) plant: Option<String>,
-    /// Take the faults from the planted bug's own script. `--plant` alone does this, with the seeds of the script.
+    /// Take the faults from the planted bug's own script. `--plant` alone does this, with the seeds
+    /// of the script.
     #[arg(long, requires = "plant", conflicts_with_all = ["script", "faults"])]
     pub(super) pinned: bool,
-    /// The durability of the cluster: quorum-fsync, quorum-memory, leader-fsync or leader-memory. The report then names
-    /// what is lost, and no record expires.
+    /// The durability of the cluster: quorum-fsync, quorum-memory, leader-fsync or leader-memory.
+    /// The report then names what is lost, and no record expires.
     #[arg(long, value_name = "LEVEL")]
     pub(super) durability: Option<Durability>,
-    /// Also write and read a second stream of so many shards. Then no record expires, and no node runs an older program.
+    /// Also write and read a second stream of so many shards. Then no record expires, and no node
+    /// runs an older program.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     pub(super) shards: Option<u32>,
-    /// How many nodes the cluster has when the faults begin; no fault then adds one. By default three, or as many as the
-    /// script says, and one seed of three adds up to six.
+    /// How many nodes the cluster has when the faults begin; no fault then adds one. By default
+    /// three, or as many as the script says, and one seed of three adds up to six.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=48), conflicts_with = "durability")]
     pub(super) nodes: Option<u8>,
-    /// Whether the cluster has an archive. By default one seed of three has, unless options fix the cluster or its faults.
+    /// Whether the cluster has an archive. By default one seed of three has, unless options fix the
+    /// cluster or its faults.
     #[arg(long, value_name = "BOOL", conflicts_with_all = ["durability", "script", "pinned"])]
     pub(super) archive: Option<bool>,
 }
@@ -191,7 +195,8 @@ impl Run {
     pub(super) fn workloads(&self, seed: u64) -> anyhow::Result<Vec<Workload>> {
         let mut workloads =
             self.script()?.map_or_else(|| crate::workloads(seed), |script| script.workloads);
-        // A group cannot be handed a record that its shard has lost. The tables are durable at every level.
+        // A group cannot be handed a record that its shard has lost. The tables are durable at
+        // every level.
         let loses_records = self.durability.is_some_and(|level| !level.is_full());
         workloads.retain(|workload| !(loses_records && *workload == Workload::Group));
         workloads.extend(self.has_archive(seed)?.then(|| crate::archive_workload(seed)));
@@ -239,7 +244,8 @@ impl Run {
         let options =
             [faults, script, plant, only, durability, shards, nodes, archive].into_iter().flatten();
         let options = options.map(|(name, value)| format!(" --{name} {value}"));
-        let (seconds, options) = (self.seconds()?, options.collect::<String>());
+        let seconds = self.seconds()?;
+        let options = options.collect::<String>();
         Ok(format!(
             "tristream-lab simulate --seed {seed} --seeds 1 --seconds {seconds}{options}{pinned}"
         ))
@@ -252,7 +258,8 @@ pub(super) const RUNS_DIFFER: &str = "runs_differ";
 /// Runs a seed in two processes, whose debug logs must be equal.
 pub(super) fn twice(seed: u64, run: &Run) -> anyhow::Result<Report> {
     let run = Run { full: true, ..run.clone() };
-    let (mut first, second) = (in_a_process(seed, &run)?, in_a_process(seed, &run)?);
+    let mut first = in_a_process(seed, &run)?;
+    let second = in_a_process(seed, &run)?;
     if first != second {
         first.violations.push(not_the_same(&first.hash, &second.hash));
     }

@@ -8,8 +8,8 @@ use super::run::{Only, RUNS_DIFFER, Run, in_a_process, twice};
 use super::{Arguments, SHRUNK_MAX, complain, say};
 use crate::{Report, Script, broken, shrink};
 
-/// Shrinks the first broken seeds, and prints how to repeat each with the faults that it needs. Gives the run of the
-/// first with these faults only.
+/// Shrinks the first broken seeds, and prints how to repeat each with the faults that it needs.
+/// Gives the run of the first with these faults only.
 pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<Option<Run>> {
     if arguments.tries == 0 {
         return Ok(None);
@@ -44,9 +44,10 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
         let count = script.events.len();
         let words = format!("seed {} breaks {breaks} with {count} faults: {again}", report.seed);
         // With `--json` standard output has JSON lines only.
-        match arguments.json {
-            true => complain(&words),
-            false => say(&format!("{words}\n{}", script.print()?))?,
+        if arguments.json {
+            complain(&words)
+        } else {
+            say(&format!("{words}\n{}", script.print()?))?
         }
         if let Some(path) = arguments.save.as_ref().filter(|_| number == 0) {
             std::fs::write(path, script.print()?)

@@ -1,4 +1,5 @@
-//! Under the same faults every lower level of durability loses records and goes on, and the default loses none.
+//! Under the same faults every lower level of durability loses records and goes on, and the default
+//! loses none.
 
 use std::process::Command;
 
@@ -8,13 +9,15 @@ use tristream_simulation::Report;
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn the_same_faults_take_records_at_every_level_but_the_default() {
-    // Every change of the node makes a seed another run, in which a fault may meet a leader without puts.
+    // Every change of the node makes a seed another run, in which a fault may meet a leader without
+    // puts.
     let mut missed = Vec::new();
     let is_shown = |seed| levels_lose_as_documented(seed).map_err(|run| missed.push(run)).is_ok();
     assert!(["3", "7", "11"].into_iter().any(is_shown), "{}", missed.join("\n"));
 }
 
-/// Panics if a level breaks a promise that it makes. The error is the report of a level with other losses than expected.
+/// Panics if a level breaks a promise that it makes. The error is the report of a level with other
+/// losses than expected.
 fn levels_lose_as_documented(seed: &str) -> Result<(), String> {
     let mut lab = Command::new(env!("CARGO_BIN_EXE_tristream-simulator"));
     let output =
@@ -27,14 +30,16 @@ fn levels_lose_as_documented(seed: &str) -> Result<(), String> {
         let took = |fault: &str, why: &str| {
             losses.by_fault.iter().any(|loss| loss.fault.contains(fault) && loss.why.contains(why))
         };
-        let (power, cut) = (took("loses power", "No disk"), took("cut off", "Only one disk"));
+        let power = took("loses power", "No disk");
+        let cut = took("cut off", "Only one disk");
         let is_as_documented = match level {
             Durability::QuorumFsync => losses.lost == 0 && report.violations.is_empty(),
             Durability::QuorumMemory => power && !took("cut off", ""),
             Durability::LeaderFsync => cut && !took("", "No disk"),
             Durability::LeaderMemory => power && cut,
         };
-        assert!(losses.durability == level && losses.acked > 100, "{losses}");
+        assert!(losses.durability == level, "{losses}");
+        assert!(losses.acked > 100, "{losses}");
         assert_eq!(losses.lost, losses.by_fault.iter().map(|it| it.records.len()).sum::<usize>());
         if !is_as_documented {
             return Err(losses.to_string());

@@ -1,4 +1,5 @@
-//! Runs `tristream-lab`, and keeps the scripted runs that several tests look at, so that each runs once.
+//! Runs `tristream-lab`, and keeps the scripted runs that several tests look at, so that each runs
+//! once.
 
 use std::process::{Command, Output};
 use std::sync::LazyLock;
@@ -26,7 +27,8 @@ pub(crate) static THREE_SIX_THREE: LazyLock<(Report, String)> =
 
 /// Seeds of one script, until they have shown every action of the model.
 pub(crate) static INTERRUPTED_RESHARDS: LazyLock<Vec<Report>> = LazyLock::new(|| {
-    let (script, mut reports) = (script("interrupted_reshards.json"), Vec::new());
+    let script = script("interrupted_reshards.json");
+    let mut reports = Vec::new();
     for seed in 1..=20 {
         reports.push(report(&["--script", &script, "--seed", &seed.to_string()]));
         if tristream_model::ACTIONS.iter().all(|it| count(&reports, &format!("model_{it}")) > 0) {
@@ -48,9 +50,11 @@ pub(crate) const OF_DISKS: [&str; 8] = [
     "refused_records",
 ];
 
-/// As many seeds as that takes, six at most. The disk is full only for a node that needs its next segment.
+/// As many seeds as that takes, six at most. The disk is full only for a node that needs its next
+/// segment.
 pub(crate) static DISKS: LazyLock<Vec<Report>> = LazyLock::new(|| {
-    let (script, mut reports) = (script("disks.json"), Vec::new());
+    let script = script("disks.json");
+    let mut reports = Vec::new();
     for seed in ["12", "13", "14", "15", "16", "17"] {
         reports.push(report(&["--seed", seed, "--seconds", "13", "--script", &script]));
         if OF_DISKS.iter().all(|what| count(&reports, what) > 0) {
@@ -82,7 +86,8 @@ pub(crate) fn reports(arguments: &[&str]) -> Vec<Report> {
     for Report { seed, violations, .. } in &reports {
         assert!(violations.is_empty(), "{arguments:?}, seed {seed}: {}", violations.join("\n"));
     }
-    assert!(output.status.success() && !reports.is_empty(), "{arguments:?}: {output:?}");
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    assert!(!reports.is_empty(), "{arguments:?}: {output:?}");
     reports
 }
 

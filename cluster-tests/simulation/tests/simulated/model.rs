@@ -1,4 +1,5 @@
-//! Every order of events in small reshards keeps the promises, and the model finds the planted bugs.
+//! Every order of events in small reshards keeps the promises, and the model finds the planted
+//! bugs.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
@@ -12,7 +13,8 @@ fn check(bounds: Bounds, plants: &[Plant], only: Option<&str>) -> Verdict {
     search(bounds, plants, only, &mut |_| true).expect("the bounds are valid")
 }
 
-/// The numbers of states are those that the manual lists, so a step that the model loses does not go unnoticed.
+/// The numbers of states are those that the manual lists, so a step that the model loses does not
+/// go unnoticed.
 #[test]
 fn every_order_within_the_small_bounds_keeps_every_promise() {
     let page = include_str!("../../../tests/manual/model-bounds.txt");
@@ -59,7 +61,8 @@ fn a_protection_and_its_backup_cannot_both_be_removed() {
 #[test]
 fn the_saved_counterexample_is_the_script_of_its_bug() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let (path, plant) = (file.path().to_str().unwrap(), "--plant=publish-before-open");
+    let path = file.path().to_str().unwrap();
+    let plant = "--plant=publish-before-open";
     assert_eq!(lab(&["model", plant, "--save", path]).status.code(), Some(1));
     let read = |path: &str| std::fs::read_to_string(path).unwrap();
     assert_eq!(read(path), read(&script("planted/publish-before-open.json")));

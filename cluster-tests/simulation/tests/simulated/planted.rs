@@ -1,7 +1,8 @@
-//! Each planted bug is found by the script that was written for it, and the unchanged node passes the same script.
+//! Each planted bug is found by the script that was written for it, and the unchanged node passes
+//! the same script.
 //!
-//! A script finds its bug with one of its few seeds. A change of the workload makes every seed another run, so a script
-//! may then need other seeds.
+//! A script finds its bug with one of its few seeds. A change of the workload makes every seed
+//! another run, so a script may then need other seeds.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,7 +28,8 @@ fn script(plant: &str) -> Script {
 
 /// One seed with the plant's script, with or without the bug.
 fn run(plant: &str, seed: u64, planted: bool) -> Report {
-    let (seed, path) = (seed.to_string(), path(plant));
+    let seed = seed.to_string();
+    let path = path(plant);
     let mut arguments = vec!["simulate", "--seed", &seed, "--seeds", "1", "--script", &path];
     arguments.extend(["--json", "--tries", "0"]);
     if planted {
@@ -105,13 +107,14 @@ pinned! {
     // The debug assertions of the Raft library stop such a leader before it can break a promise.
     resumed_leadership "resumed-leadership",
     skipped_apply "skipped-apply",
-    // The leader is cut off, and the syncs of a second node stall, so that this node votes for the third without having
-    // synced its vote. It loses power and the third is cut off: the first leads on with a voter that forgot its vote.
-    // When the third is back, elected by the lost vote, it overwrites what the other two acknowledged.
+    // The leader is cut off, and the syncs of a second node stall, so that this node votes for the
+    // third without having synced its vote. It loses power and the third is cut off: the first
+    // leads on with a voter that forgot its vote. When the third is back, elected by the lost vote,
+    // it overwrites what the other two acknowledged.
     vote_not_fsynced "vote-not-fsynced",
     no_crc "no-crc",
-    // Two nodes acknowledge records without the third. One of them is damaged and restarts while the other is away, and
-    // it and the third elect a leader.
+    // Two nodes acknowledge records without the third. One of them is damaged and restarts while
+    // the other is away, and it and the third elect a leader.
     truncation_at_bit_rot "truncation-at-bit-rot",
     // A node is cut off for longer than records are kept.
     snapshot_past_the_trim_point "snapshot-past-the-trim-point",
@@ -121,17 +124,17 @@ pinned! {
     one_record_lost_at_a_segments_border "one-record-lost-at-a-segments-border",
     iterator_off_by_one "iterator-off-by-one",
     empty_folder_that_votes "empty-folder-that-votes",
-    // Answers to clients are lost for 40 ms, again and again. Clients that waited for an answer repeat the call after 7
-    // s, when the stream has other shards.
+    // Answers to clients are lost for 40 ms, again and again. Clients that waited for an answer
+    // repeat the call after 7 s, when the stream has other shards.
     window_not_handed_to_children "window-not-handed-to-children",
     // The third node runs an older program, which stops at the first command that it does not know.
     version_raised_early "version-raised-early",
     stale_directory_that_votes "stale-directory-that-votes",
-    // Two nodes acknowledge records without the third. One of them loses the end of its log, and starts beside the third
-    // while the other is down.
+    // Two nodes acknowledge records without the third. One of them loses the end of its log, and
+    // starts beside the third while the other is down.
     shortened_log_that_votes "shortened-log-that-votes",
-    // In this script and the next, one of the two remaining voters loses power while the successor is a learner. The other
-    // one must then acknowledge nothing.
+    // In this script and the next, one of the two remaining voters loses power while the successor
+    // is a learner. The other one must then acknowledge nothing.
     addressee_unchecked "addressee-unchecked",
     learner_counts_in_a_quorum "learner-counts-in-a-quorum",
     learner_promoted_early "learner-promoted-early",
@@ -148,21 +151,24 @@ pinned! {
     skip_missing_object "skip-missing-object",
     delete_by_newest_manifest "delete-by-newest-manifest",
     fork_unchecked "fork-unchecked",
-    // The next four need no faults: the clients race, give up on responses, and commit after they were cut off.
+    // The next four need no faults: the clients race, give up on responses, and commit after they
+    // were cut off.
     early_unlock "early-unlock",
     forgotten_call "forgotten-call",
     old_epoch_accepted "old-epoch-accepted",
     effect_before_bounds "effect-before-bounds",
 }
 
-/// The pinned script of this bug reaches a node without a leader. This one reaches a leader whose queue is full.
+/// The pinned script of this bug reaches a node without a leader. This one reaches a leader whose
+/// queue is full.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn a_stored_call_that_a_full_queue_throttles_is_found() {
     let script = crate::lab::script("full_queue.json");
     let plant = "refusal-before-deduplication";
     let text = stdout(&lab(&["simulate", "--tries", "0", "--script", &script, "--plant", plant]));
-    assert!(text.contains("flood-0-") && text.contains("nothing was stored"), "{text}");
+    assert!(text.contains("flood-0-"), "{text}");
+    assert!(text.contains("nothing was stored"), "{text}");
     assert!(count([&scripted("full_queue.json")], "throttled_records") > 0);
 }
 

@@ -1,4 +1,5 @@
-//! The planted bug that drops a vote together with its log segment, shown on a log without a cluster.
+//! The planted bug that drops a vote together with its log segment, shown on a log without a
+//! cluster.
 //!
 //! No script and no random seed is known to find it in a cluster.
 
@@ -23,7 +24,8 @@ const ENTRY_BYTES: usize = 64 << 10;
 
 async fn open(disk: &SimulatedDisk, tasks: &Tasks) -> io::Result<Log> {
     let config = Config { segment_bytes: 1 << 20, ..Config::new(PathBuf::from(DIR)) };
-    let (disk, metrics) = (Arc::new(disk.clone()), Arc::new(Metrics::new()));
+    let disk = Arc::new(disk.clone());
+    let metrics = Arc::new(Metrics::new());
     Log::open(config, disk, Arc::new(OsEntropy), tasks.clone(), metrics).await
 }
 
@@ -39,10 +41,11 @@ async fn append(group: &GroupLog, index: u64) -> io::Result<EntryId> {
     Ok(id)
 }
 
-/// A node votes, fills segments with another group's entries, purges these and restarts. Gives the vote that it then
-/// finds.
+/// A node votes, fills segments with another group's entries, purges these and restarts. Gives the
+/// vote that it then finds.
 async fn vote_after_its_segment_went() -> io::Result<Option<Bytes>> {
-    let (disk, tasks) = (SimulatedDisk::new(), Tasks::new());
+    let disk = SimulatedDisk::new();
+    let tasks = Tasks::new();
     let log = open(&disk, &tasks).await?;
     log.group(GroupId(1)).save_vote(Bytes::from_static(b"a vote")).await?;
     let other = log.group(GroupId(2));

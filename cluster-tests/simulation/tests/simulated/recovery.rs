@@ -1,4 +1,5 @@
-//! A damaged file loses nothing, and a recovery from a lost majority loses only what no survivor had.
+//! A damaged file loses nothing, and a recovery from a lost majority loses only what no survivor
+//! had.
 
 use crate::lab::{DAMAGED_FILES, RECOVERY, count, reports, script, scripted};
 
@@ -37,7 +38,8 @@ fn a_recovery_keeps_the_records_that_only_the_archive_has() {
     assert_eq!(count([&report], "recoveries_from_archive"), 1, "{report:?}");
 }
 
-/// The survivor has missed the deletion of a stream and of its objects. In about one seed of four, it lists some of them.
+/// The survivor has missed the deletion of a stream and of its objects. In about one seed of four,
+/// it lists some of them.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn a_stream_that_a_recovery_brings_back_lists_no_deleted_objects() {

@@ -1,4 +1,5 @@
-//! The simulation repeats a seed exactly, finds nothing wrong with the product, and finds bugs that are there.
+//! The simulation repeats a seed exactly, finds nothing wrong with the product, and finds bugs that
+//! are there.
 
 use std::process::Command;
 
@@ -11,7 +12,8 @@ use crate::lab::{
 
 /// Simulated seconds of faults in each random seed. Long sweeps are a job for `tristream-lab`.
 const SECONDS: &str = "8";
-/// The sweep runs these seeds, two of them with added nodes, and then further ones while an event is missing.
+/// The sweep runs these seeds, two of them with added nodes, and then further ones while an event
+/// is missing.
 const SEEDS: std::ops::Range<u64> = 1001..1007;
 const SEEDS_MAX: u64 = 40;
 /// How many further seeds each commit runs.
@@ -21,7 +23,8 @@ const SEEDS_OF_COMMIT: &str = "2";
 #[test]
 fn a_seed_is_one_run_in_every_process() {
     let run = ["--from", "2", "--seconds", "5", "--full", "--archive=false"];
-    let (first, (second, page)) = (report(&run), with_page(&run));
+    let first = report(&run);
+    let (second, page) = with_page(&run);
     assert!(first.log_lines > 50_000, "everything is in the hash: {}", first.log_lines);
     assert_eq!(first, second);
     for shown in
@@ -31,12 +34,14 @@ fn a_seed_is_one_run_in_every_process() {
     }
 }
 
-/// The scripted runs of other tests count too, because random seeds would take long to meet the rarest events.
+/// The scripted runs of other tests count too, because random seeds would take long to meet the
+/// rarest events.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn seeds_keep_every_promise_and_meet_every_fault() {
     let sweep = |from: u64, seeds: u64| {
-        let (first, seeds) = (from.to_string(), seeds.to_string());
+        let first = from.to_string();
+        let seeds = seeds.to_string();
         let mut run = vec!["--from", &first, "--seeds", &seeds, "--seconds", SECONDS];
         run.extend(SEEDS.contains(&from).then_some("--archive=false"));
         reports(&run)
@@ -135,7 +140,8 @@ fn nodes_are_replaced_despite_a_crash_at_every_step_of_a_move() {
     }
 }
 
-/// The first three requests come at once. The second names a shard that the first closes, and the third names its children.
+/// The first three requests come at once. The second names a shard that the first closes, and the
+/// third names its children.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn shards_split_and_merge_despite_a_crash_at_every_step() {
@@ -152,7 +158,8 @@ fn shards_split_and_merge_despite_a_crash_at_every_step() {
     expect("reshards_refused", 1);
 }
 
-/// The successor loses power while the joint membership is on its way to it, and the other two nodes restart.
+/// The successor loses power while the joint membership is on its way to it, and the other two
+/// nodes restart.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn a_move_does_not_end_before_the_successor_knows_that_it_votes() {
@@ -166,8 +173,8 @@ fn a_seed_that_exceeds_its_time_limit_is_reported() {
     assert_eq!(output.status.code(), Some(3), "{output:?}");
 }
 
-/// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop without pauses, and the
-/// run then ends by `--patience`.
+/// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop
+/// without pauses, and the run then ends by `--patience`.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn a_node_that_is_gone_is_not_asked_without_pause() {
@@ -177,8 +184,8 @@ fn a_node_that_is_gone_is_not_asked_without_pause() {
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
 }
 
-/// The replica with the longest log is elected, and its last entry, which no other replica has, is damaged. Its
-/// heartbeats must not keep the others from electing a leader.
+/// The replica with the longest log is elected, and its last entry, which no other replica has, is
+/// damaged. Its heartbeats must not keep the others from electing a leader.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn rot_under_the_longest_log_stops_nothing() {

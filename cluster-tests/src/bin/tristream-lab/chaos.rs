@@ -33,14 +33,15 @@ pub(super) struct Arguments {
     /// How many producers: every second one uses the native client, the others HTTP.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u8).range(1..=64))]
     producers: u8,
-    /// The durability of the cluster: quorum-fsync, quorum-memory, leader-fsync or leader-memory. The report names what is
-    /// lost.
+    /// The durability of the cluster: quorum-fsync, quorum-memory, leader-fsync or leader-memory.
+    /// The report names what is lost.
     #[arg(long, value_name = "LEVEL", default_value_t)]
     durability: Durability,
     /// Write the history to this file, for `verify`; the history of a broken run is always kept.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Write the page of the run to this file; by default beside the history, or among the temporary files.
+    /// Write the page of the run to this file; by default beside the history, or among the
+    /// temporary files.
     #[arg(long, short, value_name = "PAGE")]
     output: Option<PathBuf>,
     /// Print one JSON report instead of text.

@@ -1,4 +1,5 @@
-//! `clients`: options, progress and table of a run of `tristream_cluster_tests::runs::client_walks`.
+//! `clients`: options, progress and table of a run of
+//! `tristream_cluster_tests::runs::client_walks`.
 
 use clap::Args;
 use tokio::time::Instant;
@@ -25,15 +26,17 @@ pub(super) struct Arguments {
     /// Only this client; may be repeated.
     #[arg(long, value_name = "NAME")]
     client: Vec<String>,
-    /// Let each client walk once, through the nodes in turn, and omit the connectors and the slower KCL runs unless they are named.
+    /// Let each client walk once, through the nodes in turn, and omit the connectors and the slower
+    /// KCL runs unless they are named.
     #[arg(long)]
     quick: bool,
-    /// Secure the cluster, and give each client TLS and a user with the least privilege. A refusal in the audit log fails
-    /// the client.
+    /// Secure the cluster, and give each client TLS and a user with the least privilege. A refusal
+    /// in the audit log fails the client.
     #[arg(long)]
     secure: bool,
-    /// Instead, run boto3 and the KCL through the one endpoint of this deployment, while each node in turn is killed and
-    /// cut off. Reports the failed calls and the longest pauses. --client chooses among the KCL workers.
+    /// Instead, run boto3 and the KCL through the one endpoint of this deployment, while each node
+    /// in turn is killed and cut off. Reports the failed calls and the longest pauses. --client
+    /// chooses among the KCL workers.
     #[arg(long, value_name = "DEPLOYMENT", conflicts_with_all = ["quick", "secure"])]
     one_endpoint: Option<Deployment>,
     /// Print one JSON report instead of a table; progress goes to standard error.

@@ -25,23 +25,28 @@ The queue rows receive and acknowledge ten records at a time; on NATS, from one 
 
 #[derive(Args)]
 pub(super) struct Arguments {
-    /// A release build of `tristream`. Repeat the flag to compare builds; the first one generates the load for all.
+    /// A release build of `tristream`. Repeat the flag to compare builds; the first one generates
+    /// the load for all.
     #[arg(long, value_name = "PATH", default_value = "target/release/tristream")]
     binary: Vec<PathBuf>,
-    /// The `nats-server` to run; by default NATS 2.15 is built in target/compare. Go is needed either way.
+    /// The `nats-server` to run; by default NATS 2.15 is built in target/compare. Go is needed
+    /// either way.
     #[arg(long, value_name = "PATH")]
     nats: Option<PathBuf>,
-    /// Measure only this row. Repeat the flag, or separate names with commas. The queue rows run only if named, and
-    /// receive 50,000 records for each of --seconds; queue-backlog stores ten times as many.
+    /// Measure only this row. Repeat the flag, or separate names with commas. The queue rows run
+    /// only if named, and receive 50,000 records for each of --seconds; queue-backlog stores ten
+    /// times as many.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(TABLE.iter().chain(&QUIET_AND_SMALL).chain(&READS).chain(&QUEUES).map(|load| load.name)))]
     workload: Vec<String>,
     /// Report the medians of this many runs.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
-    /// Seconds of each measurement, after a two-second warm-up. Its records are kept in TMPDIR until it ends.
+    /// Seconds of each measurement, after a two-second warm-up. Its records are kept in TMPDIR
+    /// until it ends.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=3600))]
     seconds: u32,
-    /// Measure single puts at several concurrencies instead, and draw the first binary and NATS in this SVG file.
+    /// Measure single puts at several concurrencies instead, and draw the first binary and NATS in
+    /// this SVG file.
     #[arg(long, value_name = "FILE", conflicts_with = "workload")]
     chart: Option<PathBuf>,
     /// Print one JSON report, which includes every run; progress goes to standard error.

@@ -18,7 +18,8 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with = "check")]
     #[arg(value_parser = clap::builder::PossibleValuesParser::new(cost::workload_names()))]
     workload: Vec<String>,
-    /// Measure the workloads of this earlier JSON report, and fail if one of its counts has risen by more than 10 %.
+    /// Measure the workloads of this earlier JSON report, and fail if one of its counts has risen
+    /// by more than 10 %.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
     /// Keep callgrind's profiles in this directory, for callgrind_annotate or KCachegrind.

@@ -11,7 +11,8 @@ pub(super) struct Arguments {
     /// How often a member is killed in a calm cluster, to measure the take-over.
     #[arg(long, default_value_t = 10)]
     takeovers: usize,
-    /// Rounds of faults. In each, the stream is resharded, a node and a member are killed, and a member is paused.
+    /// Rounds of faults. In each, the stream is resharded, a node and a member are killed, and a
+    /// member is paused.
     #[arg(long, default_value_t = 30)]
     rounds: usize,
     /// The `tristream` to run, such as a release build; by default the one of this build.
@@ -52,10 +53,11 @@ fn in_words(Report { seed, rounds, kills, takeover_ms, verdict }: &Report) -> St
         ));
     }
     lines.extend(verdict.violations.iter().map(|violation| format!("BROKEN: {violation}")));
-    lines.push(match verdict.violations.is_empty() {
-        true => "every record was delivered, each key in order, with repeats only as whole batches"
-            .to_owned(),
-        false => format!("again: tristream-lab group-members --seed {seed}"),
+    lines.push(if verdict.violations.is_empty() {
+        "every record was delivered, each key in order, with repeats only as whole batches"
+            .to_owned()
+    } else {
+        format!("again: tristream-lab group-members --seed {seed}")
     });
     lines.join("\n")
 }

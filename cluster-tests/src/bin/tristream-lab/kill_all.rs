@@ -1,4 +1,5 @@
-//! `kill-all` and `power-loss`: options, progress and report of a run of `tristream_cluster_tests::runs::kill_all`.
+//! `kill-all` and `power-loss`: options, progress and report of a run of
+//! `tristream_cluster_tests::runs::kill_all`.
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
@@ -20,7 +21,8 @@ pub(super) struct Arguments {
     /// The `tristream` to run, such as a release build; by default the one of this build.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// How many producers: every second one uses the AWS SDK for Rust, the others the native client.
+    /// How many producers: every second one uses the AWS SDK for Rust, the others the native
+    /// client.
     #[arg(long, default_value_t = 8)]
     producers: usize,
     /// Shards of the stream.
@@ -77,11 +79,9 @@ fn show(progress: &Progress, of: usize, begun: Instant) {
         progress.acked,
     );
     let mut err = std::io::stderr();
-    let (begin, end) = match err.is_terminal() {
-        true if progress.rounds < of => ("\r\x1b[K", ""),
-        true => ("\r\x1b[K", "\n"),
-        false => ("", "\n"),
-    };
+    let begin = if err.is_terminal() { "\r\x1b[K" } else { "" };
+    let is_overwritten = err.is_terminal() && progress.rounds < of;
+    let end = if is_overwritten { "" } else { "\n" };
     let _ = write!(err, "{begin}{line}{end}");
     let _ = err.flush();
 }

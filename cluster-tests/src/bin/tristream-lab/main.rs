@@ -1,4 +1,5 @@
-//! `tristream-lab`: tests that users can run themselves. One file per subcommand; the library does the work.
+//! `tristream-lab`: tests that users can run themselves. One file per subcommand; the library does
+//! the work.
 
 mod calm;
 mod chaos;
@@ -61,11 +62,14 @@ enum Command {
     Rest(rest::Arguments),
     /// Offer shards more than their limit per second, and just less, and count what they take.
     Overload(overload::Arguments),
-    /// Push records to a thousand subscriptions while nodes are killed, and look at the nodes' memory.
+    /// Push records to a thousand subscriptions while nodes are killed, and look at the nodes'
+    /// memory.
     Subscribers(subscribers::Arguments),
-    /// Kill nodes and the members of a consumer group while its stream is resharded, and measure the take-over.
+    /// Kill nodes and the members of a consumer group while its stream is resharded, and measure
+    /// the take-over.
     GroupMembers(group_members::Arguments),
-    /// Serve hundreds of slow readers of large pages beside a full write load, within a memory limit.
+    /// Serve hundreds of slow readers of large pages beside a full write load, within a memory
+    /// limit.
     SlowReaders(slow_readers::Arguments),
     /// Upgrade a cluster of an older program node by node, under load.
     Upgrade(upgrade::Arguments),

@@ -17,8 +17,8 @@ pub(super) struct Arguments {
     /// How many producers: every second one uses the native client, the others HTTP.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     producers: u8,
-    /// Store this much data first, such as 5 or 0.1, and measure the first replacement. The temporary
-    /// directory needs room for three copies.
+    /// Store this much data first, such as 5 or 0.1, and measure the first replacement. The
+    /// temporary directory needs room for three copies.
     #[arg(long, value_name = "N", value_parser = gigabytes, conflicts_with = "split")]
     gigabytes: Option<u64>,
     /// Split shards during each replacement.
@@ -82,7 +82,9 @@ fn in_words(report: &Report) -> String {
     if let Some(Figures { bytes, megabytes_per_second, before, during }) = &report.figures {
         lines.push(format!("moved {} MB at {megabytes_per_second:.0} MB/s", bytes / 1_000_000));
         for (name, period) in [("before the loss", before), ("during the move", during)] {
-            let (p99, puts, [a, b, c]) = (period.put_p99_ms, period.puts, period.memory_mib);
+            let p99 = period.put_p99_ms;
+            let puts = period.puts;
+            let [a, b, c] = period.memory_mib;
             lines.push(format!(
                 "{name}: put p99 {p99:.1} ms of {puts}; peak memory {a}, {b} and {c} MiB"
             ));

@@ -1,4 +1,5 @@
-//! `reshard-churn`: options, progress and report of a run of `tristream_cluster_tests::runs::churn`.
+//! `reshard-churn`: options, progress and report of a run of
+//! `tristream_cluster_tests::runs::churn`.
 
 use clap::Args;
 use tokio::time::Instant;

@@ -7,7 +7,8 @@ use tristream_cluster_tests::runs::idle_memory::{self, REPLICA_BYTES_MAX, Report
 
 #[derive(Args)]
 pub(super) struct Arguments {
-    /// Shards of the stream. The load also adds about 30 MiB to each node, which distorts the result for few.
+    /// Shards of the stream. The load also adds about 30 MiB to each node, which distorts the
+    /// result for few.
     #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=9_000))]
     shards: u32,
     /// Entries for each shard.

@@ -19,7 +19,8 @@ pub(super) struct Arguments {
     /// The memory that each node may use.
     #[arg(long, default_value_t = 1024)]
     limit_mib: u32,
-    /// Do not tell the nodes the limit: `--binary` is a script that starts each node in a cgroup with this limit.
+    /// Do not tell the nodes the limit: `--binary` is a script that starts each node in a cgroup
+    /// with this limit.
     #[arg(long, requires = "binary")]
     cgroups: bool,
     /// The `tristream` to run, such as a release build; by default the one of this build.
@@ -33,7 +34,8 @@ pub(super) struct Arguments {
 /// Runs it. Returns whether nothing is wrong.
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let &Arguments { readers, writers, seconds, limit_mib, cgroups, json, ref binary } = arguments;
-    let (binary, tells_limit) = (binary.clone(), !cgroups);
+    let binary = binary.clone();
+    let tells_limit = !cgroups;
     let settings = Settings { binary, readers, writers, seconds, limit_mib, tells_limit };
     super::simulate::complain(&format!(
         "{readers} slow readers and {writers} writers for {seconds} s"

@@ -1,4 +1,5 @@
-//! `subscribers`: options, progress and report of a run of `tristream_cluster_tests::runs::subscribers`.
+//! `subscribers`: options, progress and report of a run of
+//! `tristream_cluster_tests::runs::subscribers`.
 
 use std::path::PathBuf;
 

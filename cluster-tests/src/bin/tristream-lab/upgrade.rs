@@ -14,7 +14,8 @@ pub(super) struct Arguments {
     /// The newer `tristream`; by default the one of this build.
     #[arg(long, value_name = "PROGRAM")]
     to: Option<PathBuf>,
-    /// How many producers: every second one uses the AWS SDK for Rust, the others the native client.
+    /// How many producers: every second one uses the AWS SDK for Rust, the others the native
+    /// client.
     #[arg(long, default_value_t = 8)]
     producers: usize,
     /// Shards of the stream.

@@ -14,7 +14,8 @@ pub struct WrongClock {
 }
 
 impl WrongClock {
-    /// From now on the clock is so many milliseconds ahead of the machine's, or behind it if negative; 0 is right.
+    /// From now on the clock is so many milliseconds ahead of the machine's, or behind it if
+    /// negative; 0 is right.
     pub fn set_ahead(&self, ms: i64) {
         self.ahead_ms.store(ms, Ordering::Relaxed);
     }

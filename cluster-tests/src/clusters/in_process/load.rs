@@ -1,7 +1,7 @@
 //! Writers that put numbered records and note the outcome of each.
 //!
-//! Invariant: no two records have the same data. A writer sends a record once, and only after it knows the outcome of
-//! the one before. Must not judge.
+//! Invariant: no two records have the same data. A writer sends a record once, and only after it
+//! knows the outcome of the one before. Must not judge.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -82,10 +82,14 @@ impl Load {
 
     #[allow(clippy::disallowed_methods)]
     fn through(client: &PutClient, stream: &str, name: &str, writers: usize) -> Load {
-        let (stop, acked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let acked = Arc::new(AtomicU64::new(0));
         let writer = |number: usize| {
-            let (stop, acked, client) = (stop.clone(), acked.clone(), client.clone());
-            let (stream, key) = (stream.to_owned(), format!("{name}-{number}"));
+            let stop = stop.clone();
+            let acked = acked.clone();
+            let client = client.clone();
+            let stream = stream.to_owned();
+            let key = format!("{name}-{number}");
             tokio::spawn(async move { write(client, stream, key, stop, acked).await })
         };
         let writers = (0..writers).map(writer).collect();

@@ -1,4 +1,5 @@
-//! Reads a stream from one node over HTTP, and has [`promises`] judge it against what the writers know.
+//! Reads a stream from one node over HTTP, and has [`promises`] judge it against what the writers
+//! know.
 //!
 //! Must not know how the records were put.
 
@@ -134,7 +135,8 @@ pub fn check_prefix(attempts: &[Attempt], read: &Contents) -> anyhow::Result<()>
 }
 
 fn check(attempts: &[Attempt], read: &Contents, may_lack: bool) -> anyhow::Result<()> {
-    let (mut history, mut found) = (History::new(), BTreeMap::new());
+    let mut history = History::new();
+    let mut found = BTreeMap::new();
     history.push(Event::Map(read.shards.clone()));
     for Stored { shard, number, key, data } in &read.records {
         let position = Position { shard: shard.clone(), ..position(*number)? };
@@ -179,11 +181,12 @@ mod tests {
     fn read(records: &[(u64, u64)]) -> Contents {
         let shard = at(0).shard.to_string();
         let records = records.iter().map(|&(counter, number)| {
-            let (key, data) = ("k".to_owned(), format!("k/{number}"));
+            let key = "k".to_owned();
+            let data = format!("k/{number}");
             Stored { shard: shard.clone(), number: at(counter), key, data }
         });
-        let (records, range) =
-            (records.collect(), HashKeyRange { first: HashKey(0), last: HashKey(u128::MAX) });
+        let records = records.collect();
+        let range = HashKeyRange { first: HashKey(0), last: HashKey(u128::MAX) };
         let shards = vec![ShardSeen { shard, range, parents: Vec::new(), open: true }];
         Contents { records, stale: false, shards }
     }

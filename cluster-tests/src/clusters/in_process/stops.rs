@@ -1,7 +1,7 @@
 //! Holds a node at a named point of a protocol until the test releases it.
 //!
-//! Invariant: one point is armed at a time. The first node that reaches it is held, every other continues. A node that
-//! dies is held no more. Must not know what happens at a point.
+//! Invariant: one point is armed at a time. The first node that reaches it is held, every other
+//! continues. A node that dies is held no more. Must not know what happens at a point.
 
 use std::sync::Arc;
 
@@ -48,7 +48,8 @@ impl Stops {
         match held.map(|held| held.map(|state| *state)) {
             Ok(Ok(State::Held { seat, .. })) => Ok(seat),
             _ => {
-                let (reached, state) = (self.reached(), *self.shared.state.borrow());
+                let reached = self.reached();
+                let state = *self.shared.state.borrow();
                 bail!("no node is held ({state:?}); reached so far: {reached:?}")
             }
         }
@@ -131,7 +132,8 @@ mod tests {
         let stops = Stops::default();
         stops.arm("here");
         stops.of(0).reach("elsewhere").await;
-        let (one, other) = (stops.of(1), stops.of(2));
+        let one = stops.of(1);
+        let other = stops.of(2);
         let mut held = one.reach("here");
         assert!(futures::poll!(&mut held).is_pending());
         assert_eq!(stops.held().await.unwrap(), 1);

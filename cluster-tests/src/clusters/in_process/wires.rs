@@ -1,8 +1,8 @@
 //! Loopback TCP between the nodes, with links that a test cuts, freezes and heals.
 //!
-//! Invariant: a cut refuses new connections of the pair and breaks the open ones for good, even if it is healed at
-//! once. A frozen link transports nothing until it thaws, and then continues. Connections of clients are never touched.
-//! Must not know what is transported.
+//! Invariant: a cut refuses new connections of the pair and breaks the open ones for good, even if
+//! it is healed at once. A frozen link transports nothing until it thaws, and then continues.
+//! Connections of clients are never touched. Must not know what is transported.
 
 use std::collections::BTreeMap;
 use std::io;

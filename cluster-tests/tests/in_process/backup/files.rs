@@ -71,10 +71,12 @@ async fn a_damaged_or_unfinished_backup_is_refused_with_the_name_of_the_file() -
     paths.retain(|path| !path.ends_with("backup.lock"));
     ensure!(paths.len() == 3, "the metadata, the entries and the manifest: {paths:?}");
     for path in &paths {
-        let (intact, name) = (fs::read(path)?, path.to_str().context("not UTF-8")?);
+        let intact = fs::read(path)?;
+        let name = path.to_str().context("not UTF-8")?;
         let mut flipped = intact.clone();
         flipped[intact.len() - 2] ^= 1;
-        let (cut, longer) = (intact[..intact.len() / 2].to_vec(), [&intact[..], b"\n"].concat());
+        let cut = intact[..intact.len() / 2].to_vec();
+        let longer = [&intact[..], b"\n"].concat();
         for damaged in [Some(flipped), Some(cut), Some(longer), Some(Vec::new()), None] {
             damaged.map_or_else(|| fs::remove_file(path), |content| fs::write(path, content))?;
             is_refused(verify(&dir), name).await?;

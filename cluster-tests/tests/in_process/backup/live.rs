@@ -22,14 +22,16 @@ fn numbers(attempts: &[Attempt]) -> impl Iterator<Item = SequenceNumber> {
     })
 }
 
-/// Follows the stream from its closed shards into their children, and checks that each key's numbers rise.
+/// Follows the stream from its closed shards into their children, and checks that each key's
+/// numbers rise.
 async fn consume(cluster: &Cluster, mut count: usize) -> anyhow::Result<()> {
     let mut consumer = patient(cluster)?.consumer(&stream(), Start::TrimHorizon).await?;
     let mut newest = BTreeMap::new();
     while count > 0 {
         let event = tokio::time::timeout(PATIENCE, consumer.next()).await?;
         for record in event.context("the consumer has ended")??.records {
-            let (key, number) = (record.partition_key.as_str().to_owned(), record.sequence_number);
+            let key = record.partition_key.as_str().to_owned();
+            let number = record.sequence_number;
             ensure!(newest.insert(key, number) < Some(number), "{record:?} comes too late");
             count -= 1;
         }
@@ -42,9 +44,11 @@ async fn a_backup_under_load_and_during_splits_restores_every_record_acked_befor
 -> anyhow::Result<()> {
     let old = Cluster::start(Storage::Simulated).await?;
     old.create_stream(STREAM, 3).await?;
-    let (client, dir) = (patient(&old)?, tempfile::tempdir()?);
+    let client = patient(&old)?;
+    let dir = tempfile::tempdir()?;
     let load = Load::start(&client, STREAM, "busy", 8);
-    let (mut attempts, mut backups) = (Vec::new(), Vec::new());
+    let mut attempts = Vec::new();
+    let mut backups = Vec::new();
     for (seat, point) in
         ["reshard.window_copied", "reshard.sealed", "reshard.opened"].into_iter().enumerate()
     {
@@ -52,7 +56,8 @@ async fn a_backup_under_load_and_during_splits_restores_every_record_acked_befor
         old.stops().arm(point);
         client.split_shard(&stream(), ShardId::from(seat as u32), None).await?;
         old.stops().held().await?;
-        let (acked, latest) = (load.acked() as usize, dir.path().join("latest"));
+        let acked = load.acked() as usize;
+        let latest = dir.path().join("latest");
         succeeds(backup(&old, seat, &latest)).await?;
         copy(&latest, &dir.path().join(point))?;
         backups.push((point, attempts.len(), acked));
@@ -71,7 +76,8 @@ async fn a_backup_under_load_and_during_splits_restores_every_record_acked_befor
         ensure!(shards_with(&report, "continues_in").len() == 3 + seat, "{report}");
         let mut read = read_everywhere(&new).await?;
         check_prefix(&attempts, &read).context(point)?;
-        let (restored, is_busy) = (read.records.len(), |key: &str| key.starts_with("busy"));
+        let restored = read.records.len();
+        let is_busy = |key: &str| key.starts_with("busy");
         read.records.retain(|record| !is_busy(&record.key));
         judge(&attempts[..finished], &read).context(point)?;
         ensure!(restored - read.records.len() >= acked, "{point}: records under load are missing");
@@ -95,8 +101,10 @@ async fn a_restored_cluster_replaces_its_restored_node_and_is_restored_in_turn()
 -> anyhow::Result<()> {
     let mut old = Cluster::start(Storage::Simulated).await?;
     old.create_stream(STREAM, 2).await?;
-    let (mut attempts, dir) = (fill(&old, "first", 16).await?, tempfile::tempdir()?);
-    let (first, second) = (dir.path().join("first"), dir.path().join("second"));
+    let mut attempts = fill(&old, "first", 16).await?;
+    let dir = tempfile::tempdir()?;
+    let first = dir.path().join("first");
+    let second = dir.path().join("second");
     old.crash(2).await?;
     succeeds(backup(&old, 0, &first)).await?;
     drop(old);
@@ -122,7 +130,8 @@ async fn expired_records_leave_the_backup_and_the_others_keep_their_ages() -> an
     };
     let old = Cluster::start_with(Storage::Simulated, short).await?;
     old.create_stream(STREAM, 1).await?;
-    let (client, dir) = (patient(&old)?, tempfile::tempdir()?);
+    let client = patient(&old)?;
+    let dir = tempfile::tempdir()?;
     let retain = async |operation, hours: u32| {
         let request = json!({ "StreamName": STREAM, "RetentionPeriodHours": hours });
         let response = kinesis(old.kinesis(0), operation, &request, PATIENCE).await?;
@@ -154,7 +163,8 @@ async fn a_backup_is_not_continued_from_a_cluster_that_was_reset_to_older_copies
 -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Storage::Real).await?;
     cluster.create_stream(STREAM, 1).await?;
-    let (dir, older) = (cluster.folder().join("backup"), cluster.folder().join("older"));
+    let dir = cluster.folder().join("backup");
+    let older = cluster.folder().join("older");
     for seat in 0..3 {
         cluster.stop(seat).await?;
     }

@@ -93,7 +93,8 @@ async fn healthy_shards_are_saved_and_no_checkpoint_passes_a_lost_one() -> anyho
     for _ in 0..3 {
         old.add().await?;
     }
-    let (client, dir) = (patient(&old)?, old.folder().join("backup"));
+    let client = patient(&old)?;
+    let dir = old.folder().join("backup");
     let is_settled = async || {
         sleep(Duration::from_millis(200)).await;
         let status = client.cluster_status().await?;
@@ -120,7 +121,8 @@ async fn healthy_shards_are_saved_and_no_checkpoint_passes_a_lost_one() -> anyho
     // Reads up to the batch that ends with `last`, and commits that if `is_done`.
     let consume = async |group, last: SequenceNumber, is_done: bool| {
         let mut options = GroupOptions::default();
-        (options.start, options.batch_records_max) = (Start::TrimHorizon, 1);
+        options.start = Start::TrimHorizon;
+        options.batch_records_max = 1;
         let mut member = client.group_with(&stream(), group, options).await?;
         loop {
             let batch = timeout(PATIENCE, member.next()).await??;

@@ -14,7 +14,9 @@ use super::*;
 async fn no_checkpoint_in_a_backup_lies_beyond_its_records() -> anyhow::Result<()> {
     let mut old = Cluster::start(Storage::Real).await?;
     old.create_stream(STREAM, 1).await?;
-    let (client, address, dir) = (patient(&old)?, old.kinesis(0).to_owned(), tempfile::tempdir()?);
+    let client = patient(&old)?;
+    let address = old.kinesis(0).to_owned();
+    let dir = tempfile::tempdir()?;
     leases::create(&address).await?;
     call(&address, "UpdateItem", renewal("idle", 0, "kept")).await?;
     // A consumer that checkpoints each record as soon as it exists.
@@ -97,7 +99,8 @@ async fn next(member: &mut Member) -> anyhow::Result<Result<Batch, Error>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_continues_after_a_restore_and_its_old_member_is_told() -> anyhow::Result<()> {
-    let (mut cluster, dir) = (Cluster::start(Storage::Real).await?, tempfile::tempdir()?);
+    let mut cluster = Cluster::start(Storage::Real).await?;
+    let dir = tempfile::tempdir()?;
     cluster.create_stream(STREAM, 1).await?;
     let client = patient(&cluster)?;
     let mut old = client.group(&stream(), "mail").await?;

@@ -1,4 +1,5 @@
-//! Causes the condition of each alert rule in real nodes, and checks that the rule fires on their metrics.
+//! Causes the condition of each alert rule in real nodes, and checks that the rule fires on their
+//! metrics.
 
 use std::fs::File;
 use std::num::NonZeroU64;
@@ -76,7 +77,8 @@ async fn create_on_demand(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
 async fn nodes_that_fail_one_after_the_other() -> anyhow::Result<()> {
     let (mut cluster, mut prometheus) = start(Storage::Simulated, |_| {}).await?;
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     let load = Load::start_at(cluster.kinesis(leader), STREAM, "w", 1);
     prometheus.during(async || load.wait_acked(10).await, &[Silent(".+")]).await?;
     load.finish().await?;
@@ -128,7 +130,8 @@ async fn puts_through_a_partitioned_node() -> anyhow::Result<()> {
     cluster.wires().isolate(seat);
     let fail = [Fires("TristreamPutsFail", JOB)];
     prometheus.during(async || stores().await.map(drop), &fail).await.context("in the router")?;
-    // The node cannot tell whether the stream was created meanwhile, so these puts do not reach the router.
+    // The node cannot tell whether the stream was created meanwhile, so these puts do not reach the
+    // router.
     let unknown = async || put_records(address, "unknown", 1).await.map(drop);
     prometheus.during(unknown, &fail).await.context("before the router")?;
 
@@ -199,7 +202,8 @@ async fn a_node_that_starts_from_a_stale_data_directory() -> anyhow::Result<()> 
     let (mut cluster, _) = start(Storage::Real, |config| config.cluster_version_max = 3).await?;
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
     let seat = (leader + 1) % 3;
-    let (directory, stale) = (cluster.data_dir(seat), cluster.folder().join("stale"));
+    let directory = cluster.data_dir(seat);
+    let stale = cluster.folder().join("stale");
     cluster.stop(seat).await?;
     let copied = Command::new("cp").arg("-R").arg(&directory).arg(&stale).status().await?;
     ensure!(copied.success(), "cp ended with {copied}");
@@ -266,8 +270,8 @@ fn copies(directory: &Path, mark: &str) -> anyhow::Result<Vec<(PathBuf, u64)>> {
 async fn a_damaged_entry_that_cannot_be_repaired() -> anyhow::Result<()> {
     let (mut cluster, mut prometheus) =
         start(Storage::Real, |config| config.log.segment_bytes = 1 << 20).await?;
-    let (client, directory) =
-        (cluster.client(&[0, 1, 2], Options::default())?, cluster.data_dir(2));
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    let directory = cluster.data_dir(2);
     // Damage at the very end of the log would count as a torn write.
     for mark in ["<damaged>", "<next>", "<last>"] {
         put(&client, STREAM, "k", Bytes::from(mark)).await?;
@@ -298,7 +302,8 @@ async fn a_damaged_entry_that_cannot_be_repaired() -> anyhow::Result<()> {
 async fn a_disk_that_is_slow_and_then_fills_up() -> anyhow::Result<()> {
     let (cluster, mut prometheus) =
         start(Storage::Simulated, |config| config.log.reserve_bytes = Some(GIB)).await?;
-    let (slow, node) = (Duration::from_millis(150), instance(1));
+    let slow = Duration::from_millis(150);
+    let node = instance(1);
     cluster.disk(1).set_sync_latency(1, slow, slow);
     let load = Load::start_at(cluster.kinesis(0), STREAM, "w", 1);
     let syncs = async || admin::metric(cluster.kinesis(1), "tristream_fsyncs_total").await;
@@ -378,7 +383,8 @@ async fn a_consumer_that_stands_still_for_most_of_the_retention_period() -> anyh
     let run = async |line: &str| command::stdout(&mut cluster.tristream(line), PATIENCE).await;
     run("stream create orders --shards 1 --wait").await?;
     run("stream settings orders --retention 365d").await?;
-    let (addresses, address) = (cluster.addresses(), cluster.kinesis(ZONES[0])?);
+    let addresses = cluster.addresses();
+    let address = cluster.kinesis(ZONES[0])?;
     let put = async || put_records(&address, STREAM, 1).await.map(drop);
     put().await?;
     leases::create(&address).await?;
@@ -403,7 +409,8 @@ async fn more_connections_than_a_node_admits() -> anyhow::Result<()> {
     const FILES_MAX: usize = 100;
     // A node serves its metrics while it waits for the other two.
     let unstarted = Cluster::prepare(Storage::Real, |_| {})?;
-    let (address, settings) = (unstarted.kinesis(0), unstarted.folder().join("node.toml"));
+    let address = unstarted.kinesis(0);
+    let settings = unstarted.folder().join("node.toml");
     std::fs::write(&settings, toml::to_string(unstarted.config(0))?)?;
     let mut node = Command::new("sh");
     node.args(["-c", &format!(r#"ulimit -n {FILES_MAX} && exec "$0" node --config "$1""#)]);
@@ -445,7 +452,8 @@ async fn a_certificate_that_nobody_renews() -> anyhow::Result<()> {
 #[ignore = "needs promtool: .ci/run alerts"]
 async fn a_delivery_that_is_blocked_and_then_cannot_start() -> anyhow::Result<()> {
     let cluster = processes::Cluster::start(processes::Options::default()).await?;
-    let (address, job) = (&cluster.addresses()[0], r#"consumer="firehose.clicks""#);
+    let address = &cluster.addresses()[0];
+    let job = r#"consumer="firehose.clicks""#;
     let mut prometheus = Prometheus::new(cluster.addresses().to_vec());
     super::create_delivery(address).await?;
     std::fs::create_dir_all(cluster.data_dir().join("buckets"))?;

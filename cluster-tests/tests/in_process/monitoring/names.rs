@@ -1,4 +1,5 @@
-//! `promtool check metrics` objects only to deprecated names, and each of those has a successor with the same value.
+//! `promtool check metrics` objects only to deprecated names, and each of those has a successor
+//! with the same value.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -28,7 +29,8 @@ async fn promtool_objects_only_to_deprecated_names() -> anyhow::Result<()> {
     let named: BTreeSet<&str> = objections.lines().map(super::word).collect();
     ensure!(named == DEPRECATED.map(|(old, ..)| old).into(), "{objections}");
     for (old, new, factor) in DEPRECATED {
-        let (was, is) = (value(&page, old)?, value(&page, new)?);
+        let was = value(&page, old)?;
+        let is = value(&page, new)?;
         ensure!(is > 0.0 && (was - is * factor).abs() < 1.0, "{old} is {was}, {new} is {is}");
     }
     Ok(())
@@ -70,8 +72,8 @@ async fn objections(page: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
 }
 
-/// Nodes serve OpenMetrics, which describes a counter without its suffix `_total`. `promtool` reads only the older text
-/// format, which describes it with the suffix.
+/// Nodes serve OpenMetrics, which describes a counter without its suffix `_total`. `promtool` reads
+/// only the older text format, which describes it with the suffix.
 fn in_text_format(page: &str) -> String {
     let counters =
         page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));

@@ -1,7 +1,8 @@
 //! Scrapes real nodes, and lets `promtool` evaluate the alert rules on the samples.
 //!
-//! Rules wait for minutes, and tests cannot. Each scrape therefore counts as one minute, and the last minute is
-//! repeated: gauges keep their values, and counters keep rising as they did. Must not know what causes an alert.
+//! Rules wait for minutes, and tests cannot. Each scrape therefore counts as one minute, and the
+//! last minute is repeated: gauges keep their values, and counters keep rising as they did. Must
+//! not know what causes an alert.
 
 #![allow(clippy::print_stdout)]
 
@@ -47,7 +48,8 @@ pub(super) enum Expected<'a> {
 pub(super) struct Prometheus {
     targets: Vec<String>,
     scrapes: Vec<Scrape>,
-    /// How long after the scrapes the rules are evaluated, for those that compare a timestamp with `time()`.
+    /// How long after the scrapes the rules are evaluated, for those that compare a timestamp with
+    /// `time()`.
     pub(super) later: Duration,
     /// A gauge that keeps rising like a counter while the condition lasts.
     pub(super) rising: Option<&'static str>,

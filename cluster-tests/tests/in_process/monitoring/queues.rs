@@ -23,7 +23,8 @@ async fn a_queue_gets_a_dead_letter_fills_up_and_expires() -> anyhow::Result<()>
     let variables = vec![("TRISTREAM_QUOTAS", "off")];
     let cluster = Cluster::start(Options { up_arguments, variables, ..Options::default() }).await?;
     let run = async |line: &str| command::stdout(&mut cluster.tristream(line), LIMIT).await;
-    let (queue, mut prometheus) = (create(&cluster).await?, Prometheus::new(cluster.addresses()));
+    let queue = create(&cluster).await?;
+    let mut prometheus = Prometheus::new(cluster.addresses());
     run("stream settings work --retention 365d").await?;
     let leader = exporter(&cluster, "full", 0).await?;
     prometheus.wait(&[Silent("TristreamQueue.+")]).await?;

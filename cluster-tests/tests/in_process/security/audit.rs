@@ -1,4 +1,5 @@
-//! The audit log has one line for each call of every operation, with its real outcome and its resource.
+//! The audit log has one line for each call of every operation, with its real outcome and its
+//! resource.
 
 use super::doors::{Door, Request, doors, knock, source};
 use super::requests::{Grpc, Signer};
@@ -16,7 +17,8 @@ fn has_succeeded(door: &Door, said: &str) -> bool {
     let response = rpc.trim_start_matches("stream ").split(')').next().unwrap();
     let fields = after(&protos, &format!("message {response} {{")).unwrap();
     let number = after(fields.split("\n}").next().unwrap(), "Refusal refusal = ");
-    // A refused call's message has only that field, whose key follows the five bytes of the frame's header.
+    // A refused call's message has only that field, whose key follows the five bytes of the frame's
+    // header.
     let key = number.map(|it| char::from((it.as_bytes()[0] - b'0') << 3 | 2));
     let is_fenced = response == "StepResponse" && said.chars().nth(5) == Some('\u{8}');
     !said.starts_with("status ") && !is_fenced && (key.is_none() || said.chars().nth(5) != key)
@@ -28,7 +30,8 @@ async fn every_operation_is_audited_once_with_its_outcome_and_resource() -> Resu
     options.up_arguments.push("--enable-faults".to_owned());
     options.variables.push(("TRISTREAM_AUDIT_DATA_CALLS", "1"));
     let mut cluster = Cluster::start(options).await?;
-    let (doors, grpc) = (doors(&cluster, "target").await?, Grpc::over_tls(&cluster).await?);
+    let doors = doors(&cluster, "target").await?;
+    let grpc = Grpc::over_tls(&cluster).await?;
     let mut expected = Vec::new();
     for (name, action) in [("denied", "s3:*"), ("observer", "tristream:Observe"), ("allowed", "*")]
     {
@@ -63,6 +66,7 @@ async fn every_operation_is_audited_once_with_its_outcome_and_resource() -> Resu
             }
         }
     }
-    assert!(expected.is_empty() && extra.is_empty(), "missing: {expected:?}\nfalse: {extra:?}");
+    assert!(expected.is_empty(), "missing: {expected:?}\nfalse: {extra:?}");
+    assert!(extra.is_empty(), "missing: {expected:?}\nfalse: {extra:?}");
     Ok(())
 }

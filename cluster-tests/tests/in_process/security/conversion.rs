@@ -1,6 +1,8 @@
-//! A running cluster is secured, grows, and has its secret rotated, while clients with a valid key put without pause.
+//! A running cluster is secured, grows, and has its secret rotated, while clients with a valid key
+//! put without pause.
 //!
-//! If `TRISTREAM_OLDER_BIN` names an older binary, the cluster begins with that one and is upgraded first.
+//! If `TRISTREAM_OLDER_BIN` names an older binary, the cluster begins with that one and is upgraded
+//! first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,8 +39,11 @@ impl Producer {
         key: &str,
         put: impl Fn(String, String) -> BoxFuture<'static, Result<()>> + Send + 'static,
     ) -> Producer {
-        let (acked, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-        let (own_key, count, is_over) = (key.to_owned(), acked.clone(), stop.clone());
+        let acked = Arc::new(AtomicUsize::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
+        let own_key = key.to_owned();
+        let count = acked.clone();
+        let is_over = stop.clone();
         let task = tokio::spawn(async move {
             while !is_over.load(Ordering::Relaxed) {
                 put(own_key.clone(), count.load(Ordering::Relaxed).to_string()).await?;
@@ -64,7 +69,8 @@ impl Producer {
 
     fn with_native(name: &str, client: Client) -> Producer {
         Producer::start(name, move |key, data| {
-            let (client, partition_key) = (client.clone(), PartitionKey::new(&key).unwrap());
+            let client = client.clone();
+            let partition_key = PartitionKey::new(&key).unwrap();
             let record =
                 Record { partition_key, explicit_hash_key: None, origin: None, data: data.into() };
             Box::pin(async move { Ok(client.put(&"orders".parse()?, record).await.map(drop)?) })
@@ -100,8 +106,10 @@ async fn a_cluster_is_secured_under_load_although_a_node_is_killed_midway() -> R
     let mut cluster =
         Cluster::start(processes::Options { binary: older, ..Default::default() }).await?;
     run(&cluster, "stream create orders --shards 4 --wait").await?;
-    // The secret comes from elsewhere, so the root key is known while the cluster still accepts any key.
-    let (elsewhere, secret) = (tempfile::tempdir()?, Secret::new([7; 32]));
+    // The secret comes from elsewhere, so the root key is known while the cluster still accepts any
+    // key.
+    let elsewhere = tempfile::tempdir()?;
+    let secret = Secret::new([7; 32]);
     std::fs::write(elsewhere.path().join("secret"), Secrets::from(secret.clone()).text())?;
     let secure = |cluster: &Cluster, flags: &str| {
         let mut command = cluster.tristream(&format!("secure --json{flags}"));
@@ -141,10 +149,12 @@ async fn a_cluster_is_secured_under_load_although_a_node_is_killed_midway() -> R
     of_root.push(Producer::with_native("native", native(&cluster, &key)?));
     kinesis(&cluster, Signer::Nobody, "ListStreams", json!({})).await.unwrap();
     let trial = secure(&cluster, " --trial").await?.to_string();
-    assert!(trial.contains("kinesis:ListStreams") && !trial.contains("kinesis:Put"), "{trial}");
-    let (mut clear, mut impostor) =
-        (Grpc::in_the_clear(&cluster).await?, Grpc::over_tls(&cluster).await?);
-    (clear.user_agent, impostor.user_agent) = ("tristream-node/az-b", "tristream-node/az-b");
+    assert!(trial.contains("kinesis:ListStreams"), "{trial}");
+    assert!(!trial.contains("kinesis:Put"), "{trial}");
+    let mut clear = Grpc::in_the_clear(&cluster).await?;
+    let mut impostor = Grpc::over_tls(&cluster).await?;
+    clear.user_agent = "tristream-node/az-b";
+    impostor.user_agent = "tristream-node/az-b";
     let as_node =
         async |grpc: &Grpc| grpc.call("Peer/LedGroups", Signer::Nobody, once(vec![])).await;
     assert!(
@@ -243,7 +253,8 @@ async fn a_secured_cluster_grows_rotates_its_keys_and_shrinks_under_load() -> Re
     read_back(&cluster, &acked).await
 }
 
-/// Checks that the stream has the records 0, 1, 2 and so on of each key, as many as were acknowledged.
+/// Checks that the stream has the records 0, 1, 2 and so on of each key, as many as were
+/// acknowledged.
 async fn read_back(cluster: &Cluster, acked: &BTreeMap<String, usize>) -> Result<()> {
     let mut consumer =
         native(cluster, &root(cluster))?.consumer(&"orders".parse()?, Start::TrimHorizon).await?;

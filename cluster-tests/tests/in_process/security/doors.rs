@@ -1,4 +1,5 @@
-//! Every operation of every service, every gRPC method and every route refuses every kind of stranger, and audits it.
+//! Every operation of every service, every gRPC method and every route refuses every kind of
+//! stranger, and audits it.
 //!
 //! The operations and methods come from the sources, so a new one is tested as soon as it exists.
 
@@ -53,7 +54,8 @@ fn declared(text: &str, start: &str, end: &str) -> Vec<String> {
 }
 
 fn aws_doors(named: &Named) -> Vec<Door> {
-    let (stream, stream_arn) = (named.stream, arn(HOME, named.stream));
+    let stream = named.stream;
+    let stream_arn = arn(HOME, named.stream);
     let door = |name: &str, request, is_of_stream| Door {
         name: name.to_owned(),
         request: Request::Http(request),
@@ -122,8 +124,8 @@ fn aws_doors(named: &Named) -> Vec<Door> {
     }
     let operations = |service: &str| source(&format!("node/api/src/services/{service}/mod.rs"));
     for name in declared(&operations("firehose"), "Operation::new(\"", "\"") {
-        let (target, body) =
-            (format!("Firehose_20150804.{name}"), json!({"DeliveryStreamName": stream}));
+        let target = format!("Firehose_20150804.{name}");
+        let body = json!({"DeliveryStreamName": stream});
         let request =
             Http::aws("firehose", "application/x-amz-json-1.1", Some(target), body.to_string());
         doors.push(door(&name, request, false));
@@ -147,15 +149,18 @@ fn aws_doors(named: &Named) -> Vec<Door> {
 }
 
 fn grpc_doors(named: &Named) -> Vec<Door> {
-    let (stream, incarnation, group) = (named.stream.to_owned(), named.incarnation, "g".to_owned());
+    let stream = named.stream.to_owned();
+    let incarnation = named.incarnation;
+    let group = "g".to_owned();
     let mut doors = Vec::new();
     for file in std::fs::read_dir(binary::workspace_root().join("proto/v1")).unwrap() {
         let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
         for service in text.split("\nservice ").skip(1) {
-            let (service, methods) =
-                (service.split(' ').next().unwrap(), declared(service, "rpc ", "("));
+            let methods = declared(service, "rpc ", "(");
+            let service = service.split(' ').next().unwrap();
             for method in methods {
-                let (stream, group) = (stream.clone(), group.clone());
+                let stream = stream.clone();
+                let group = group.clone();
                 let message = match (service, method.as_str()) {
                     ("ConsumerGroups", "Join") => {
                         let join =
@@ -304,7 +309,8 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
     let mut options = secured::options(true);
     options.up_arguments.push("--enable-faults".to_owned());
     let mut cluster = Cluster::start(options).await?;
-    let (of_target, of_other) = (doors(&cluster, "target").await?, doors(&cluster, "other").await?);
+    let of_target = doors(&cluster, "target").await?;
+    let of_other = doors(&cluster, "other").await?;
     let valid = user(&cluster, "admin", allow("*", "*")).await?;
     let revoked = another_key(&cluster, "admin").await?;
     let listed = kinesis(&cluster, Signer::Key(&revoked), "ListStreams", json!({})).await.unwrap();
@@ -314,16 +320,18 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
     let own = [arn(HOME, "other*"), format!("arn:aws:dynamodb:us-east-1:{HOME}:table/other")];
     let other = user(&cluster, "other", allow("*", json!(own))).await?;
 
-    let (full, limited) =
-        (session(&cluster, "full", "admin").await?, session(&cluster, "limited", "other").await?);
-    let (deleted, old) = (session(&cluster, "deleted", "admin").await?, expired(&cluster, &full.1));
+    let full = session(&cluster, "full", "admin").await?;
+    let limited = session(&cluster, "limited", "other").await?;
+    let deleted = session(&cluster, "deleted", "admin").await?;
+    let old = expired(&cluster, &full.1);
     run(&cluster, "user delete role/deleted").await?;
     // The claims of one session with the code of another.
     let changed =
         [full.1.split_once('.').unwrap().0, limited.1.split_once('.').unwrap().1].join(".");
     let guessed = Credentials { secret_access_key: "a guess".to_owned(), ..full.0.clone() };
 
-    let (grpc, mut expected) = (Grpc::over_tls(&cluster).await?, BTreeMap::new());
+    let grpc = Grpc::over_tls(&cluster).await?;
+    let mut expected = BTreeMap::new();
     assert!(of_target.len() > 200, "only {} doors", of_target.len());
     // Valid keys come last, because the audit log keeps half of its room in each minute for them.
     for (has_key, door) in
@@ -358,7 +366,8 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
         for ((said, is_refusal), (signer, reason)) in
             try_join_all(knocks).await?.into_iter().zip(&strangers)
         {
-            assert!(is_refusal && said.contains(reason), "{} with {signer:?}: {said}", door.name);
+            assert!(is_refusal, "{} with {signer:?}: {said}", door.name);
+            assert!(said.contains(reason), "{} with {signer:?}: {said}", door.name);
             *expected.entry(door.name.clone()).or_insert(0) += 1;
         }
     }

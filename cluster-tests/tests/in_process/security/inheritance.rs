@@ -1,4 +1,5 @@
-//! What is inherited: a stream's Deny by its consumers, groups and jobs, but no grant by a later user of the same name.
+//! What is inherited: a stream's Deny by its consumers, groups and jobs, but no grant by a later
+//! user of the same name.
 
 use tristream_client::Start;
 use tristream_client::wire::GroupSelector;
@@ -18,10 +19,13 @@ async fn register(cluster: &Cluster, owner: Signer<'_>) -> Value {
 #[ignore = "slow: .ci/run processes"]
 async fn a_deny_on_a_stream_covers_its_consumers_groups_and_jobs() -> Result<()> {
     let cluster = start(true).await?;
-    let (root, key) = (root(&cluster), user(&cluster, "app", allow("*", "*")).await?);
-    let (owner, app) = (Signer::Key(&root), Aws(&cluster, Signer::Key(&key)));
-    let (consumer, client, orders) =
-        (register(&cluster, owner).await, native(&cluster, &key)?, "orders".parse()?);
+    let root = root(&cluster);
+    let key = user(&cluster, "app", allow("*", "*")).await?;
+    let owner = Signer::Key(&root);
+    let app = Aws(&cluster, Signer::Key(&key));
+    let consumer = register(&cluster, owner).await;
+    let client = native(&cluster, &key)?;
+    let orders = "orders".parse()?;
     app.firehose("CreateDeliveryStream", delivery("d")).await.unwrap();
     let mapped = app.lambda("POST", "", mapping()).await.unwrap();
     let uuid = mapped["UUID"].as_str().unwrap();

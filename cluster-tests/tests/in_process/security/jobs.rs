@@ -1,4 +1,5 @@
-//! Deliveries, mappings and tables: conditions on their tags, who may use the group of a job, and who sees its errors.
+//! Deliveries, mappings and tables: conditions on their tags, who may use the group of a job, and
+//! who sees its errors.
 
 use prost::Message;
 use tristream_client::{GroupOptions, Start};
@@ -154,10 +155,11 @@ async fn only_workers_use_the_group_of_a_job() -> Result<()> {
                 Grpc::in_the_clear(&cluster).await?,
             ),
         };
-        let (signer, orders) =
-            (key.as_ref().map_or(Signer::Nobody, Signer::Key), "orders".parse()?);
+        let signer = key.as_ref().map_or(Signer::Nobody, Signer::Key);
+        let orders = "orders".parse()?;
         // The name is free until a job has it. This member then loses its shard.
-        let (name, aws) = ("firehose.d", Aws(&cluster, signer));
+        let name = "firehose.d";
+        let aws = Aws(&cluster, signer);
         let _earlier = client.group(&orders, name).await?;
         aws.firehose("CreateDeliveryStream", delivery("d")).await.unwrap();
         let record = json!({"StreamName": "orders", "PartitionKey": "k", "Data": "aGk="});
@@ -195,13 +197,16 @@ async fn only_workers_use_the_group_of_a_job() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_readers_of_a_stream_see_the_errors_that_quote_its_records() -> Result<()> {
-    let (cluster, text) = (start(true).await?, "card 4111");
-    let (root, observe) = (root(&cluster), allow(json!(["tristream:Observe", "lambda:*"]), "*"));
+    let cluster = start(true).await?;
+    let text = "card 4111";
+    let root = root(&cluster);
+    let observe = allow(json!(["tristream:Observe", "lambda:*"]), "*");
     let read = allow("kinesis:GetRecords", arn(HOME, "orders"));
     let reader = user(&cluster, "reader", json!([observe, read])).await?;
     let observer = user(&cluster, "observer", observe).await?;
     let mapped = Aws(&cluster, Signer::Key(&root)).lambda("POST", "", mapping()).await.unwrap();
-    let (uuid, code) = (mapped["UUID"].as_str().unwrap(), "Lambda.FunctionError".to_owned());
+    let uuid = mapped["UUID"].as_str().unwrap();
+    let code = "Lambda.FunctionError".to_owned();
     let report = wire::JobReport {
         arn: mapped["EventSourceMappingArn"].as_str().unwrap().to_owned(),
         last_error: Some(wire::JobError { time_ms: u64::MAX, code, message: text.to_owned() }),
@@ -212,7 +217,8 @@ async fn only_readers_of_a_stream_see_the_errors_that_quote_its_records() -> Res
         wire::WorkRequest { catalog: "{}".to_owned(), reports: vec![report], ..Default::default() };
     let group = wire::GroupSelector { name: format!("lambda.{uuid}"), ..Default::default() };
     for (key, expected) in [(&reader, text), (&observer, "requires kinesis:GetRecords")] {
-        let (client, aws) = (native(&cluster, key)?, Aws(&cluster, Signer::Key(key)));
+        let client = native(&cluster, key)?;
+        let aws = Aws(&cluster, Signer::Key(key));
         admin::wait("the error in every view", LIMIT, async || {
             native(&cluster, &root)?.work(&work).await?;
             let views = [

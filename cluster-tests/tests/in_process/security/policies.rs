@@ -36,7 +36,8 @@ pub(super) async fn share(
     .await
 }
 
-/// A guest is shut out of `orders`, also with the owner's tokens, until the resource policy admits it.
+/// A guest is shut out of `orders`, also with the owner's tokens, until the resource policy admits
+/// it.
 async fn a_guest_needs_an_invitation(
     cluster: &Cluster,
     owner: Signer<'_>,
@@ -89,30 +90,35 @@ async fn on_an_open_cluster_only_a_resource_policy_admits_another_account() -> R
     Ok(())
 }
 
-/// A client that learned the plain name from an older node would take the full one for another stream at the next reshard.
+/// A client that learned the plain name from an older node would take the full one for another
+/// stream at the next reshard.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_first_description_spells_out_the_name_of_a_shared_stream() -> Result<()> {
     let cluster = Cluster::start(secured::options(true)).await?;
     run(&cluster, "stream create orders --shards 1 --wait").await?;
     run(&cluster, "policy create all --administrator").await?;
     run(&cluster, &format!("user create guest --account {GUEST} --policy all")).await?;
-    let (guest, stream) = (another_key(&cluster, "guest").await?, arn(HOME, "orders"));
+    let guest = another_key(&cluster, "guest").await?;
+    let stream = arn(HOME, "orders");
     let invitation = json!({"Effect": "Allow", "Principal": {"AWS": GUEST}, "Action": "kinesis:*", "Resource": stream});
     share(&cluster, Signer::Key(&root(&cluster)), invitation).await.unwrap();
 
     let first = native(&cluster, &guest)?.describe_stream(&"orders".parse()?).await?;
     assert_eq!(first.name.to_string(), format!("{HOME}/us-east-1/orders"));
     let again = wire::DescribeStreamRequest { name: "orders".to_owned(), map_version_min: 1 };
-    let (grpc, again) = (Grpc::over_tls(&cluster).await?, once(again.encode_to_vec()));
+    let grpc = Grpc::over_tls(&cluster).await?;
+    let again = once(again.encode_to_vec());
     let said = grpc.call("Tristream/DescribeStream", Signer::Key(&guest), again).await?;
-    assert!(said.contains("az-b") && !said.contains("/orders"), "{said}");
+    assert!(said.contains("az-b"), "{said}");
+    assert!(!said.contains("/orders"), "{said}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policies_decide_across_accounts_and_by_conditions() -> Result<()> {
     let cluster = Cluster::start(secured::options(true)).await?;
-    let (owner, stream) = (root(&cluster), arn(HOME, "orders"));
+    let owner = root(&cluster);
+    let stream = arn(HOME, "orders");
     let owner = Signer::Key(&owner);
     run(&cluster, "stream create orders --shards 2 --wait").await?;
     run(&cluster, "policy create all --administrator").await?;
@@ -125,8 +131,8 @@ async fn policies_decide_across_accounts_and_by_conditions() -> Result<()> {
     let mut by_tag = allow(json!(["kinesis:PutRecord", "kinesis:CreateStream"]), "*");
     by_tag["Condition"] = json!({"StringEqualsIfExists": {"aws:ResourceTag/team": "a"}, "IpAddress": {"aws:SourceIp": "127.0.0.0/8"}});
     let key = user(&cluster, "app", by_tag).await?;
-    let (app, record) =
-        (Signer::Key(&key), json!({"StreamName": "orders", "PartitionKey": "k", "Data": ""}));
+    let app = Signer::Key(&key);
+    let record = json!({"StreamName": "orders", "PartitionKey": "k", "Data": ""});
     let tag = async |team| {
         kinesis(
             &cluster,
@@ -174,7 +180,8 @@ async fn a_revoked_key_loses_its_subscriptions_tokens_and_waiting_calls() -> Res
     let cluster = Cluster::start(secured::options(true)).await?;
     run(&cluster, "stream create orders --shards 1 --wait").await?;
     let key = user(&cluster, "admin", allow("*", "*")).await?;
-    let (address, client) = (&cluster.addresses()[0], native(&cluster, &key)?);
+    let address = &cluster.addresses()[0];
+    let client = native(&cluster, &key)?;
 
     let status = async |path, token: &str| {
         Http::page("GET", path, "").send(address, Signer::Bearer(token)).await.unwrap().status
@@ -187,7 +194,8 @@ async fn a_revoked_key_loses_its_subscriptions_tokens_and_waiting_calls() -> Res
         .await?
         .json()?;
     let session = session["session"].as_str().unwrap();
-    let (records, renew) = ("/console/api/records?stream=orders", "/console/api/session");
+    let records = "/console/api/records?stream=orders";
+    let renew = "/console/api/session";
     assert_eq!(
         [
             status("/metrics", &observe).await,
@@ -230,8 +238,8 @@ async fn a_revoked_key_loses_its_subscriptions_tokens_and_waiting_calls() -> Res
     let mut subscription = client.subscribe(&"orders".parse()?, 0.into(), Start::Latest).await?;
     subscription.next().await?;
     // These calls send their headers now, and their messages after the revocation.
-    let (grpc, (release, released)) =
-        (Grpc::over_tls(&cluster).await?, tokio::sync::oneshot::channel::<()>());
+    let grpc = Grpc::over_tls(&cluster).await?;
+    let (release, released) = tokio::sync::oneshot::channel::<()>();
     let released = released.map(drop).shared();
     let late = |message: Vec<u8>| released.clone().map(|()| message).into_stream().boxed();
     let change = Some(wire::change_access_request::Change::CreateKey("admin".to_owned()));
@@ -292,7 +300,8 @@ async fn control_calls_are_audited_and_copied_into_a_stream() -> Result<()> {
         Ok((events.len() == 2).then_some(events))
     })
     .await?;
-    let (first, identity) = (&events[0], &events[0]["userIdentity"]);
+    let first = &events[0];
+    let identity = &events[0]["userIdentity"];
     assert_eq!(
         (&first["eventSource"], &first["eventName"]),
         (&json!("kinesis.amazonaws.com"), &json!("CreateStream"))

@@ -31,7 +31,8 @@ pub(super) enum Signer<'a> {
     Key(&'a Credentials),
     /// Six minutes ago.
     Old(&'a Credentials),
-    /// For another body. A native call signs no body, which TLS protects, so it is signed for another method.
+    /// For another body. A native call signs no body, which TLS protects, so it is signed for
+    /// another method.
     Changed(&'a Credentials),
     Bearer(&'a str),
     /// With a session token.
@@ -80,7 +81,8 @@ pub(super) struct Http {
 
 impl Http {
     pub(super) fn page(method: &'static str, path: &str, body: &str) -> Http {
-        let (path, body) = (path.to_owned(), body.to_owned());
+        let path = path.to_owned();
+        let body = body.to_owned();
         Http { method, path, service: sigv4::NATIVE_SERVICE, headers: vec![], body }
     }
 
@@ -179,7 +181,8 @@ impl Grpc {
         Ok(Grpc { sender, address: cluster.peer("az-a")?, user_agent: "test" })
     }
 
-    /// Calls `SERVICE/METHOD` with each of these messages, and returns the first thing that the node says.
+    /// Calls `SERVICE/METHOD` with each of these messages, and returns the first thing that the
+    /// node says.
     pub(super) fn call(
         &self,
         method: &str,

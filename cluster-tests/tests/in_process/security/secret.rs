@@ -1,4 +1,5 @@
-//! What a node does with its secret, without it, and with another one, and what a listener between nodes sees.
+//! What a node does with its secret, without it, and with another one, and what a listener between
+//! nodes sees.
 
 use std::sync::Arc;
 
@@ -22,11 +23,10 @@ async fn logged(cluster: &Cluster, text: &str) -> Result<()> {
 #[ignore = "slow: .ci/run processes"]
 async fn a_node_never_restarts_open_and_joins_only_with_the_secret() -> Result<()> {
     let mut cluster = Cluster::start(secured::options(true)).await?;
-    let (key, file) = (
-        user(&cluster, "app", allow("kinesis:*", "*")).await?,
-        cluster.data_dir().join("secrets/secret"),
-    );
-    let (secret, list) = (std::fs::read(&file)?, Http::kinesis("ListStreams", &json!({})));
+    let key = user(&cluster, "app", allow("kinesis:*", "*")).await?;
+    let file = cluster.data_dir().join("secrets/secret");
+    let secret = std::fs::read(&file)?;
+    let list = Http::kinesis("ListStreams", &json!({}));
     cluster.stop().await?;
 
     // Alone, a node cannot know whether a user's key was revoked in the meantime.
@@ -106,11 +106,13 @@ async fn copy(
 async fn tap(listener: TcpListener, target: String, heard: Heard) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
-        let (target, heard) = (target.clone(), heard.clone());
+        let target = target.clone();
+        let heard = heard.clone();
         connections.spawn(async move {
             let far = TcpStream::connect(target).await?;
             near.set_nodelay(true).and(far.set_nodelay(true))?;
-            let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
+            let (from_near, to_near) = near.into_split();
+            let (from_far, to_far) = far.into_split();
             tokio::try_join!(copy(from_near, to_far, &heard), copy(from_far, to_near, &heard))
         });
     }
@@ -121,7 +123,8 @@ async fn an_encrypted_record_is_in_no_traffic_between_nodes() -> Result<()> {
     let mut cluster = Cluster::start(processes::Options::default()).await?;
     run(&cluster, "stream create orders --shards 1 --wait").await?;
     cluster.stop().await?;
-    let (heard, mut taps) = (Heard::default(), JoinSet::new());
+    let heard = Heard::default();
+    let mut taps = JoinSet::new();
     for zone in ZONES {
         let path = cluster.data_dir().join(zone).join("node.toml");
         let mut settings: toml::Table = toml::from_str(&std::fs::read_to_string(&path)?)?;
@@ -144,7 +147,8 @@ async fn an_encrypted_record_is_in_no_traffic_between_nodes() -> Result<()> {
     for zone in ZONES {
         cluster.wait_ready(zone).await?;
     }
-    // Through every node, so that puts are forwarded, and with a look at the console, which asks the other nodes.
+    // Through every node, so that puts are forwarded, and with a look at the console, which asks
+    // the other nodes.
     let exercise = async |word: &str, signer: Signer<'_>| {
         for zone in ZONES {
             let put = secured::sdk(&cluster, zone)?.put_record().stream_name("orders");

@@ -1,6 +1,7 @@
 //! Fetches the blocks that a replay reads next.
 //!
-//! Invariant: it asks only for what the cache can keep until then. It ignores errors, which the reader meets by itself.
+//! Invariant: it asks only for what the cache can keep until then. It ignores errors, which the
+//! reader meets by itself.
 
 use futures::future::join_all;
 use tokio::sync::oneshot;
@@ -15,15 +16,19 @@ use crate::{Archive, object};
 
 const AHEAD_BYTES: usize = 4 << 20;
 const AHEAD_BLOCKS: usize = 48;
-/// Objects are requested together up to about this size before compression. A smaller block is not worth a page.
+/// Objects are requested together up to about this size before compression. A smaller block is not
+/// worth a page.
 const BATCH_BYTES: usize = 256 << 10;
 const BATCH_OBJECTS_MAX: usize = 16;
 
 impl Objects<'_> {
-    /// Begins to fetch what follows a block. At the first use of a small one, it waits a moment so that the page can span them.
+    /// Begins to fetch what follows a block. At the first use of a small one, it waits a moment so
+    /// that the page can span them.
     pub(super) async fn read_ahead(&self, span: &ArchivedSpan, place: &Place, is_first_use: bool) {
         let waits = is_first_use && place.1.raw_bytes(place.2) < BATCH_BYTES;
-        let (archive, group, place) = (self.archive.clone(), self.group, place.clone());
+        let archive = self.archive.clone();
+        let group = self.group;
+        let place = place.clone();
         let mut span = span.clone();
         if place.1.fields.begin < self.shard.local_from {
             span.end = span.end.min(self.shard.local_from);
@@ -42,7 +47,9 @@ impl Objects<'_> {
 async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut last: Place) {
     let cache = &archive.0.cache;
     let bytes_max = if cache.is_slow() { BATCH_BYTES } else { AHEAD_BYTES };
-    let (mut bytes, mut blocks, mut small) = (0, 0, Vec::new());
+    let mut bytes = 0;
+    let mut blocks = 0;
+    let mut small = Vec::new();
     'ahead: while bytes < bytes_max
         && blocks < AHEAD_BLOCKS
         && last.1.fields.blocks[last.2].end < span.end
@@ -53,7 +60,8 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
             break;
         }
         for place in places {
-            // A small block has usually arrived with its header, and would have to be fetched again.
+            // A small block has usually arrived with its header, and would have to be fetched
+            // again.
             let size = place.1.raw_bytes(place.2);
             let is_small = size < BATCH_BYTES;
             if !is_small && !cache.may_prefetch(size) {
@@ -64,7 +72,9 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
             let fetch =
                 known.unwrap_or_else(|| archive.cached_block(group, &place, Need::UntilPassed));
             small.extend(fetch.downgrade().filter(|_| is_small));
-            (bytes, blocks, last) = (bytes + size, blocks + 1, place);
+            bytes = bytes + size;
+            blocks = blocks + 1;
+            last = place;
             if last.1.blocks() > 1 {
                 break;
             }

@@ -29,7 +29,8 @@ impl Store for Link {
     }
 
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let (body, range) = (self.objects.lock()[key].clone(), range.unwrap());
+        let body = self.objects.lock()[key].clone();
+        let range = range.unwrap();
         let body = body.slice(range.start as usize..body.len().min(range.end as usize));
         self.requests.fetch_add(1, Relaxed);
         self.bytes.fetch_add(body.len(), Relaxed);
@@ -92,8 +93,8 @@ fn draws(mut state: u64) -> impl Iterator<Item = usize> {
     })
 }
 
-/// A reader for each shard, whose objects have so many entries of `bytes` each. The entries do not compress. Objects and
-/// memory are a quarter of those of a node with 1 GiB.
+/// A reader for each shard, whose objects have so many entries of `bytes` each. The entries do not
+/// compress. Objects and memory are a quarter of those of a node with 1 GiB.
 async fn readers(shards: u64, objects: &[usize], bytes: usize) -> (Vec<Reader>, Arc<Link>) {
     let link = Arc::new(Link::default());
     let archive =
@@ -106,7 +107,8 @@ async fn readers(shards: u64, objects: &[usize], bytes: usize) -> (Vec<Reader>, 
     };
     let mut readers = Vec::new();
     for group in (1..=shards).map(GroupId) {
-        let (mut span, mut unread) = (ArchivedSpan::default(), Vec::new());
+        let mut span = ArchivedSpan::default();
+        let mut unread = Vec::new();
         for count in objects {
             let entries = Vec::from_iter((unread.len()..).take(*count).map(entry));
             let mut builder = object::Builder::new(&span, group, 4 << 20);

@@ -1,5 +1,5 @@
-//! Finds the fields of a signature in the headers or the query. It refuses missing and repeated fields, and does not
-//! interpret their values.
+//! Finds the fields of a signature in the headers or the query. It refuses missing and repeated
+//! fields, and does not interpret their values.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,8 @@ use crate::{Exception, echo, request};
 
 /// The parameters of the header, in the order in which AWS reports missing ones.
 const IN_HEADER: [&str; 3] = ["Credential", "Signature", "SignedHeaders"];
-/// The parameters of a presigned query. The first [`REQUIRED_IN_QUERY`] are in the order in which AWS reports missing ones.
+/// The parameters of a presigned query. The first [`REQUIRED_IN_QUERY`] are in the order in which
+/// AWS reports missing ones.
 const IN_QUERY: [&str; 7] = [
     "X-Amz-Algorithm",
     "X-Amz-Credential",
@@ -71,7 +72,8 @@ impl<'a> Fields<'a> {
 
     fn in_header(parts: &'a Parts, text: &'a str) -> Result<Fields<'a>, Exception> {
         let (algorithm, parameters) = request::authorization(text);
-        let (mut values, mut has_extra) = ([None; IN_HEADER.len()], false);
+        let mut values = [None; IN_HEADER.len()];
+        let mut has_extra = false;
         for parameter in parameters.flat_map(str::split_ascii_whitespace) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             let at = IN_HEADER.iter().position(|known| *known == name);
@@ -95,7 +97,8 @@ impl<'a> Fields<'a> {
             return Err(incomplete(format!("{message}Authorization={}", echo(text))));
         };
         let [credential, signature, signed_headers] = values.map(Cow::Borrowed);
-        let (algorithm, time) = (algorithm.into(), String::from_utf8_lossy(time.as_bytes()));
+        let algorithm = algorithm.into();
+        let time = String::from_utf8_lossy(time.as_bytes());
         Ok(Fields { algorithm, credential, signature, signed_headers, time, source, expires: None })
     }
 
@@ -117,8 +120,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Escaping a name or reordering a repeated one leaves the signature valid, but could hide a parameter such as the
-/// session token from code that searches the query. Both are refused.
+/// Escaping a name or reordering a repeated one leaves the signature valid, but could hide a
+/// parameter such as the session token from code that searches the query. Both are refused.
 fn query(parts: &Parts) -> Result<Query<'_>, Exception> {
     let mut values = Query::default();
     for (name, value) in form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()) {

@@ -1,4 +1,5 @@
-//! What the tests of the verifier share. A request is the text of an HTTP/1 message, so that a test can edit any part.
+//! What the tests of the verifier share. A request is the text of an HTTP/1 message, so that a test
+//! can edit any part.
 
 mod fuzz;
 mod properties;
@@ -85,10 +86,12 @@ fn presigned(more: &str) -> String {
     completed(&format!("POST /?{query}\n{HEADERS}\n\n{{}}"), names)
 }
 
-/// Asserts that the lenient parser finds the credential that the verifier does, if the verifier finds one.
+/// Asserts that the lenient parser finds the credential that the verifier does, if the verifier
+/// finds one.
 fn assert_parsers_agree(parts: &Parts) {
     if let Ok(signature) = Signature::of(parts) {
-        let (lenient, scope) = (Credential::of(parts).unwrap(), signature.scope());
+        let lenient = Credential::of(parts).unwrap();
+        let scope = signature.scope();
         assert_eq!(
             (lenient.access_key, lenient.region, lenient.service),
             (signature.access_key(), Some(scope.region), Some(scope.service))

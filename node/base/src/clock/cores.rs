@@ -1,8 +1,8 @@
 //! Measures whether this process is short of CPU time.
 //!
-//! It is if its runtime's threads rarely rest. It also is if it does a good part of the work of a machine whose cores
-//! rarely rest, as when three nodes share one machine. Invariant: what cannot be measured counts as idle. Must not know
-//! who asks.
+//! It is if its runtime's threads rarely rest. It also is if it does a good part of the work of a
+//! machine whose cores rarely rest, as when three nodes share one machine. Invariant: what cannot
+//! be measured counts as idle. Must not know who asks.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Threads or cores are busy if they work for this share of the time.
 const BUSY_SHARE: f64 = 0.75;
-/// On a busy machine, the runtime's threads must work for at least this share. Otherwise the load is somebody else's.
+/// On a busy machine, the runtime's threads must work for at least this share. Otherwise the load
+/// is somebody else's.
 const OWN_SHARE_MIN: f64 = 0.25;
 
 /// The last sample, and its result.
@@ -36,7 +37,8 @@ struct Ticks {
 }
 
 pub(super) fn are_busy() -> bool {
-    let (mut last, at) = (LAST.lock(), Instant::now());
+    let mut last = LAST.lock();
+    let at = Instant::now();
     if let Some((_, is_busy)) = last.filter(|(before, _)| at < before.at + INTERVAL) {
         return is_busy;
     }
@@ -80,14 +82,16 @@ mod tests {
         let before =
             Sample { at: Instant::now(), worked: Duration::ZERO, machine: Ticks::default() };
         let is_busy = |own_percent, busy, total| {
-            let (at, worked) = (before.at + INTERVAL, INTERVAL * own_percent / 100);
+            let at = before.at + INTERVAL;
+            let worked = INTERVAL * own_percent / 100;
             Sample { at, worked, machine: Ticks { busy, total } }.is_busy_since(&before)
         };
         assert!(is_busy(90, 2, 100), "it is limited to a few cores of a large machine");
         assert!(is_busy(90, 0, 0), "the machine is not Linux");
         assert!(is_busy(40, 90, 100), "it shares the machine with other nodes");
         assert!(!is_busy(10, 100, 100), "it waits for its disk while other processes work");
-        assert!(!is_busy(50, 50, 100) && !is_busy(50, 0, 0));
+        assert!(!is_busy(50, 50, 100));
+        assert!(!is_busy(50, 0, 0));
     }
 
     proptest! {

@@ -1,7 +1,7 @@
 //! Notices when somebody sets the wall clock, by the monotonic one.
 //!
-//! Invariant: a clock that runs too fast or too slow, or that is corrected by slewing, makes no step, and neither does a
-//! machine that is too busy to look. Must not know who reads the clock.
+//! Invariant: a clock that runs too fast or too slow, or that is corrected by slewing, makes no
+//! step, and neither does a machine that is too busy to look. Must not know who reads the clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,8 @@ pub fn watch(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, tasks: &Tasks) {
         let mut steps = Steps::default();
         let mut warned: Option<Instant> = None;
         loop {
-            let (before, wall) = (Instant::now(), clock.now());
+            let before = Instant::now();
+            let wall = clock.now();
             if let Some(step) = steps.look(before, wall, Instant::now()) {
                 metrics.observe_clock_step();
                 let text = step.told();
@@ -59,9 +60,10 @@ struct Step {
 
 impl Step {
     fn told(self) -> String {
-        let (way, effect) = match self.by_ms > 0 {
-            true => ("forward", "arrival times jump with it"),
-            false => ("back", "arrival times do not advance until it has caught up"),
+        let (way, effect) = if self.by_ms > 0 {
+            ("forward", "arrival times jump with it")
+        } else {
+            ("back", "arrival times do not advance until it has caught up")
         };
         let by = in_words(Duration::from_millis(self.by_ms.unsigned_abs()));
         format!(
@@ -113,9 +115,11 @@ mod tests {
     const NOW: u64 = 1_790_000_000_000;
     const DAY: i64 = 24 * 3600 * 1000;
 
-    /// Looks so many milliseconds after the beginning, each with what the wall clock shows then and how long it took.
+    /// Looks so many milliseconds after the beginning, each with what the wall clock shows then and
+    /// how long it took.
     fn steps(looks: &[(u64, i64, u64)]) -> Vec<i64> {
-        let (begun, mut steps) = (Instant::now(), Steps::default());
+        let begun = Instant::now();
+        let mut steps = Steps::default();
         let mut look = |&(at, ahead, took): &(u64, i64, u64)| {
             let before = begun + Duration::from_millis(at);
             let wall = Timestamp((NOW + at).saturating_add_signed(ahead));
@@ -158,7 +162,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_step_is_counted_and_shown_for_an_hour() {
         let clock = Arc::new(SetClock(AtomicU64::new(NOW)));
-        let (metrics, tasks) = (Arc::new(Metrics::new()), Tasks::new());
+        let metrics = Arc::new(Metrics::new());
+        let tasks = Tasks::new();
         watch(clock.clone(), metrics.clone(), &tasks);
         let pass = async |seconds: u64| {
             for _ in 0..seconds {

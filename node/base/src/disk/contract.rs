@@ -15,11 +15,13 @@ async fn every_disk(disk: &dyn Disk, root: &Path) {
     direct_writes(disk, &dir).await;
     locks(disk, &dir);
     let space = disk.space(&dir).unwrap();
-    assert!(space.free_bytes <= space.total_bytes && space.total_bytes > 0);
+    assert!(space.free_bytes <= space.total_bytes);
+    assert!(space.total_bytes > 0);
 }
 
 async fn names(disk: &dyn Disk, dir: &Path) {
-    let (x, y) = (dir.join("x"), dir.join("y"));
+    let x = dir.join("x");
+    let y = dir.join("y");
     assert!(disk.list(&dir.join("absent")).is_err());
     assert_eq!(disk.open(&x, Open::Existing).err().unwrap().kind(), io::ErrorKind::NotFound);
     assert!(disk.open(&dir.join("absent/x"), Open::New).is_err());
@@ -78,7 +80,8 @@ async fn files(disk: &dyn Disk, dir: &Path) {
     assert_eq!(read.len(), 4);
 }
 
-/// Large and small, aligned and not, over bytes that were just read and beyond the end, under a new name.
+/// Large and small, aligned and not, over bytes that were just read and beyond the end, under a new
+/// name.
 async fn direct_writes(disk: &dyn Disk, dir: &Path) {
     let file = disk.open(&dir.join("d"), Open::New).unwrap();
     disk.rename(&dir.join("d"), &dir.join("e")).unwrap();
@@ -118,7 +121,8 @@ async fn a_reader_sees_a_direct_write_that_it_has_read_beside() {
     let file = RealDisk.open(&root.path().join("f"), Open::New).unwrap();
     file.write_synced(0, vec![vec![0; 32 * BYTES].into()]).await.unwrap();
     for block in 0..32 {
-        let (at, bytes) = ((block * BYTES) as u64, Bytes::from(vec![block as u8 + 1; BYTES]));
+        let at = (block * BYTES) as u64;
+        let bytes = Bytes::from(vec![block as u8 + 1; BYTES]);
         let write = file.write_direct(at, vec![bytes.clone()]);
         let (written, read) = tokio::join!(write, file.read_at(at, BYTES));
         written.and(read).unwrap();

@@ -1,8 +1,8 @@
 //! Large writes that bypass the page cache (direct I/O).
 //!
-//! Through the cache, every byte of a growing log needs a new page of memory, which costs the kernel more than the
-//! write itself. Invariant: a direct write leaves the file as any other write would, and is durable only after a sync,
-//! too. Must not know what the files hold.
+//! Through the cache, every byte of a growing log needs a new page of memory, which costs the
+//! kernel more than the write itself. Invariant: a direct write leaves the file as any other write
+//! would, and is durable only after a sync, too. Must not know what the files hold.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,8 @@ use bytes::Bytes;
 
 /// Smaller writes gain little, and their pages serve readers that lag.
 const BYTES_MIN: usize = 64 << 10;
-/// Offset, length and address are multiples of this, which is enough for the sectors of every usual disk.
+/// Offset, length and address are multiples of this, which is enough for the sectors of every usual
+/// disk.
 const ALIGN_BYTES: usize = 4 << 10;
 
 /// The memory for one direct write.
@@ -27,7 +28,8 @@ impl Write {
         (is_aligned && len >= BYTES_MIN).then(|| Write(Vec::with_capacity(len + ALIGN_BYTES)))
     }
 
-    /// Writes the parts. `false`: the file takes no direct write now, and the caller has to write all of them.
+    /// Writes the parts. `false`: the file takes no direct write now, and the caller has to write
+    /// all of them.
     pub(super) fn run(self, file: &fs::File, offset: u64, parts: &[Bytes]) -> io::Result<bool> {
         let Some(direct) = reopen(file) else { return Ok(false) };
         let mut buffer = self.0;
@@ -42,9 +44,11 @@ impl Write {
     }
 }
 
-/// A second descriptor, since readers share the first one. By its number, because the file may have been renamed.
+/// A second descriptor, since readers share the first one. By its number, because the file may have
+/// been renamed.
 ///
-/// Only on ext4 and XFS: these keep the page cache true to direct writes, which shared and remote file systems need not.
+/// Only on ext4 and XFS: these keep the page cache true to direct writes, which shared and remote
+/// file systems need not.
 #[cfg(target_os = "linux")]
 fn reopen(file: &fs::File) -> Option<fs::File> {
     use std::os::fd::AsRawFd;
@@ -69,7 +73,8 @@ fn reopen(_: &fs::File) -> Option<fs::File> {
 mod tests {
     use super::*;
 
-    /// Bytes that this thread has had the kernel fetch from a disk; `None` where the kernel does not count them.
+    /// Bytes that this thread has had the kernel fetch from a disk; `None` where the kernel does
+    /// not count them.
     fn fetched() -> Option<usize> {
         let text = fs::read_to_string("/proc/thread-self/io").ok()?;
         text.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
@@ -84,7 +89,8 @@ mod tests {
         }
         let parts = [Bytes::from(vec![7; 100]), Bytes::from(vec![7; BYTES_MIN - 100])];
         assert!(Write::of(0, &parts).unwrap().run(&file, 0, &parts).unwrap());
-        let (before, mut read) = (fetched().unwrap(), vec![0; BYTES_MIN]);
+        let before = fetched().unwrap();
+        let mut read = vec![0; BYTES_MIN];
         file.read_exact_at(&mut read, 0).unwrap();
         assert!(read.iter().all(|byte| *byte == 7));
         assert!(fetched().unwrap() - before >= BYTES_MIN, "the bytes came from memory");

@@ -86,13 +86,14 @@ mod tests {
         for error in [Errno::NOLCK, Errno::OPNOTSUPP, Errno::BADF, Errno::IO] {
             let refused = FileLock::take(&path, |_| Err(error)).unwrap_err();
             assert_ne!(refused.kind(), io::ErrorKind::WouldBlock);
-            let (text, reason) = (refused.to_string(), io::Error::from(error).to_string());
-            assert!(text.contains(&reason) && text.contains("LOCK"), "{text}");
+            let text = refused.to_string();
+            let reason = io::Error::from(error).to_string();
+            assert!(text.contains(&reason), "{text}");
+            assert!(text.contains("LOCK"), "{text}");
         }
         let interrupted = std::cell::Cell::new(true);
-        let lock = |file: &File| match interrupted.replace(false) {
-            true => Err(Errno::INTR),
-            false => try_flock(file),
+        let lock = |file: &File| {
+            if interrupted.replace(false) { Err(Errno::INTR) } else { try_flock(file) }
         };
         FileLock::take(&path, lock).unwrap();
     }

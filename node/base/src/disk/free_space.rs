@@ -152,7 +152,8 @@ impl FreeSpace {
         self.inner.low_peers.lock().get(&peer).is_some_and(|said| said.elapsed() < WORD_LASTS)
     }
 
-    /// Whether this node is short of space: less than twice its reserve is free. This node tells its peers.
+    /// Whether this node is short of space: less than twice its reserve is free. This node tells
+    /// its peers.
     pub fn is_short(&self) -> bool {
         self.inner.is_short.load(Ordering::Relaxed)
     }
@@ -199,11 +200,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn puts_are_refused_below_the_reserve_and_taken_again_above_it() {
-        let (disk, free_space, tasks) = (SimulatedDisk::new(), FreeSpace::new(), Tasks::new());
+        let disk = SimulatedDisk::new();
+        let free_space = FreeSpace::new();
+        let tasks = Tasks::new();
         disk.set_capacity(1000);
         disk.create_dir_all(Path::new("/d")).unwrap();
         let reserve = Reserve { configured: Some(400), segment_bytes: 1 };
-        let (watched, metrics) = (Arc::new(disk.clone()), Arc::new(Metrics::new()));
+        let watched = Arc::new(disk.clone());
+        let metrics = Arc::new(Metrics::new());
         free_space.watch(watched, "/d".into(), reserve, &tasks, metrics.clone());
         assert_eq!(free_space.refusal(|_| true), None);
         let told = free_space.storage().unwrap();
@@ -227,7 +231,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_disk_that_is_full_at_the_start_is_seen_at_once() {
-        let (disk, free_space, tasks) = (SimulatedDisk::new(), FreeSpace::new(), Tasks::new());
+        let disk = SimulatedDisk::new();
+        let free_space = FreeSpace::new();
+        let tasks = Tasks::new();
         disk.set_capacity(0);
         let reserve = Reserve { configured: Some(1), segment_bytes: 1 };
         free_space.watch(Arc::new(disk), "/d".into(), reserve, &tasks, Arc::new(Metrics::new()));

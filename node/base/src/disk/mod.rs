@@ -41,7 +41,8 @@ pub enum Open {
 
 /// A folder tree of one node.
 pub trait Disk: Send + Sync + 'static {
-    /// Creates the directory and its missing parents, accessible only to their owner. Existing ones keep their mode.
+    /// Creates the directory and its missing parents, accessible only to their owner. Existing ones
+    /// keep their mode.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
     /// The names of the files in `dir` (no folders), sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
@@ -65,10 +66,11 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Bytes free for this node, and bytes in all.
     fn space(&self, dir: &Path) -> io::Result<Space>;
-    /// Locks the folder for this process until the guard is dropped. Fails at once: with `WouldBlock`
-    /// when somebody holds the lock, and only then.
+    /// Locks the folder for this process until the guard is dropped. Fails at once: with
+    /// `WouldBlock` when somebody holds the lock, and only then.
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>>;
-    /// Opens an empty store of rows, in memory unless the disk is real. A real disk deletes everything in the directory.
+    /// Opens an empty store of rows, in memory unless the disk is real. A real disk deletes
+    /// everything in the directory.
     fn open_rows(&self, _dir: &Path) -> io::Result<Box<dyn RowStore>> {
         Ok(Box::new(BTreeMap::new()))
     }
@@ -117,7 +119,8 @@ pub trait File: Send + Sync + 'static {
             read
         })
     }
-    /// Brings a range into the page cache with few disk operations, if there is such a cache. Errors are ignored.
+    /// Brings a range into the page cache with few disk operations, if there is such a cache.
+    /// Errors are ignored.
     #[doc(hidden)]
     fn read_ahead(&self, _range: Range<u64>) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
@@ -137,7 +140,8 @@ pub trait File: Send + Sync + 'static {
     fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {
         self.write_synced(offset, parts)
     }
-    /// `write_direct` or `write_synced`, and then an unsynced write of `note`, which is for a file of the same disk.
+    /// `write_direct` or `write_synced`, and then an unsynced write of `note`, which is for a file
+    /// of the same disk.
     fn write_noted(
         &self,
         offset: u64,
@@ -146,9 +150,10 @@ pub trait File: Send + Sync + 'static {
         note: Option<Note>,
     ) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            match is_direct {
-                true => self.write_direct(offset, parts).await?,
-                false => self.write_synced(offset, parts).await?,
+            if is_direct {
+                self.write_direct(offset, parts).await?
+            } else {
+                self.write_synced(offset, parts).await?
             }
             let Some(Note { file, offset, bytes }) = note else { return Ok(()) };
             file.write_at(offset, vec![bytes]).await

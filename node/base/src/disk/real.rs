@@ -57,7 +57,8 @@ async fn reading<T: Send + 'static>(
     work: impl FnOnce(BytesMut) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let turn = READS.acquire().await.map_err(io::Error::other)?;
-    // Made here: the allocator keeps memory for each thread that has allocated, and blocking threads are many.
+    // Made here: the allocator keeps memory for each thread that has allocated, and blocking
+    // threads are many.
     let buffer = BytesMut::with_capacity(len);
     // The thread keeps the turn: it reads on when the caller has stopped waiting.
     let read = move || {
@@ -71,7 +72,8 @@ async fn reading<T: Send + 'static>(
 fn write_parts(file: &fs::File, offset: u64, parts: &[Bytes]) -> io::Result<()> {
     let given = parts.iter().filter(|part| !part.is_empty());
     let mut slices: Vec<IoSlice<'_>> = given.map(|part| IoSlice::new(part)).collect();
-    let (mut left, mut at) = (&mut slices[..], offset);
+    let mut left = &mut slices[..];
+    let mut at = offset;
     while !left.is_empty() {
         let now = left.len().min(SLICES_MAX);
         match rustix::io::pwritev(file, &left[..now], at) {
@@ -201,7 +203,8 @@ impl File for RealFile {
         Box::pin(async move {
             let count = ranges.len();
             let len = |range: &Range<u64>| (range.end - range.start) as usize;
-            let (bytes, mut results) = (ranges.iter().map(len).sum(), Vec::with_capacity(count));
+            let bytes = ranges.iter().map(len).sum();
+            let mut results = Vec::with_capacity(count);
             let all = move |mut buffer| {
                 announce(&file, &ranges);
                 results.extend(
@@ -311,7 +314,8 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let root = tempfile::tempdir().unwrap();
         fs::set_permissions(&root, fs::Permissions::from_mode(0o750)).unwrap();
-        let (data, log) = (root.path().join("data"), root.path().join("data/log"));
+        let data = root.path().join("data");
+        let log = root.path().join("data/log");
         RealDisk.create_dir_all(&log).unwrap();
         RealDisk.create_dir_all(root.path()).unwrap();
         let mode = |dir: &Path| fs::metadata(dir).unwrap().permissions().mode() & 0o777;
@@ -328,7 +332,8 @@ mod tests {
         );
         let parts = |len| vec![Bytes::from(vec![7; len])];
         file.write_at(0, parts(1)).await.unwrap();
-        let (small, large) = (file.write_direct(0, parts(1)), file.write_direct(0, parts(1 << 20)));
+        let small = file.write_direct(0, parts(1));
+        let large = file.write_direct(0, parts(1 << 20));
         for call in [file.sync(), file.write_synced(0, parts(1)), small, large] {
             assert_eq!(call.await.unwrap_err().kind(), io::ErrorKind::InvalidInput);
         }
@@ -351,8 +356,10 @@ mod tests {
             };
             let mut slow: FuturesUnordered<_> = (0..2 * READS_MAX).map(slow).collect();
             assert!(slow.next().now_or_never().is_none());
-            let (mut one, mut some) = (file.read_at(0, 3), file.read_ranges(vec![0..1, 1..3]));
-            assert!((&mut one).now_or_never().is_none() && (&mut some).now_or_never().is_none());
+            let mut one = file.read_at(0, 3);
+            let mut some = file.read_ranges(vec![0..1, 1..3]);
+            assert!((&mut one).now_or_never().is_none());
+            assert!((&mut some).now_or_never().is_none());
 
             let write = file.write_synced(0, vec![Bytes::from_static(b"new")]);
             let written = tokio::time::timeout(Duration::from_secs(60), write).await;

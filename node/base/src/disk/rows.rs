@@ -1,7 +1,9 @@
-//! Ordered rows that need not outlive the process: in sled on a real disk, and in memory on a simulated one.
+//! Ordered rows that need not outlive the process: in sled on a real disk, and in memory on a
+//! simulated one.
 //!
-//! Invariant: a store begins empty, so it needs no flush and no recovery. Every failure of sled, including a panic at a
-//! damaged file, is an `io::Error`, and so is every later call: a change that was made in part is never read. Must not know what a row means.
+//! Invariant: a store begins empty, so it needs no flush and no recovery. Every failure of sled,
+//! including a panic at a damaged file, is an `io::Error`, and so is every later call: a change
+//! that was made in part is never read. Must not know what a row means.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,8 +19,8 @@ use super::{Disk, RealDisk};
 
 /// The memory for sled's page cache.
 const CACHE_BYTES: u64 = 16 << 20;
-/// Larger values stay in memory. sled writes a page above 128 KiB to a file of its own, and deletes such files so rarely
-/// that updates of one large row would fill the disk.
+/// Larger values stay in memory. sled writes a page above 128 KiB to a file of its own, and deletes
+/// such files so rarely that updates of one large row would fill the disk.
 const VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// Rows that can be changed.
@@ -50,7 +52,8 @@ pub(super) struct Sled {
 impl Sled {
     /// Deletes everything in `dir`, and opens an empty store there.
     pub(super) fn open(dir: &Path) -> io::Result<Sled> {
-        // A former store may still be open. It deletes its own directory later, so the new one needs another name.
+        // A former store may still be open. It deletes its own directory later, so the new one
+        // needs another name.
         static OPENED: AtomicU64 = AtomicU64::new(0);
         let _ = std::fs::remove_dir_all(dir);
         let name = format!("{}-{}", std::process::id(), OPENED.fetch_add(1, Ordering::Relaxed));
@@ -125,16 +128,20 @@ mod tests {
 
     #[test]
     fn sled_behaves_like_the_map_that_simulations_use() {
-        let (dir, mut random) = (tempfile::tempdir().unwrap(), SmallRng::seed_from_u64(1));
-        let (mut sled, mut map) = (Sled::open(dir.path()).unwrap(), BTreeMap::new());
-        // Long values make sled split and merge its pages. Keys are prefixes of each other, and end in 0 or 255.
+        let dir = tempfile::tempdir().unwrap();
+        let mut random = SmallRng::seed_from_u64(1);
+        let mut sled = Sled::open(dir.path()).unwrap();
+        let mut map = BTreeMap::new();
+        // Long values make sled split and merge its pages. Keys are prefixes of each other, and end
+        // in 0 or 255.
         let key = |random: &mut SmallRng| -> Vec<u8> {
             (0..random.random_range(1..6))
                 .map(|_| [0, 1, 7, 255][random.random_range(0..4)])
                 .collect()
         };
         for step in 0..4_000_u32 {
-            let (from, to) = (key(&mut random), key(&mut random));
+            let from = key(&mut random);
+            let to = key(&mut random);
             let value = vec![step as u8; random.random_range(0..VALUE_BYTES_MAX * 5 / 4)];
             let value = random.random_bool(if step < 2_000 { 0.9 } else { 0.2 }).then_some(&*value);
             assert_eq!(sled.set(&from, value).unwrap(), map.set(&from, value).unwrap());
@@ -165,7 +172,8 @@ mod tests {
         let mut store = Sled::open(dir.path()).unwrap();
         store.set(b"key", Some(b"value")).unwrap();
         assert!(store.guarded::<()>(|_| panic!("a damaged page")).is_err());
-        assert!(Rows::get(&store, b"key").is_err() && store.set(b"key", None).is_err());
+        assert!(Rows::get(&store, b"key").is_err());
+        assert!(store.set(b"key", None).is_err());
         assert!(store.scan(b"a", b"z", Direction::Forward).next().unwrap().is_err());
     }
 

@@ -73,7 +73,8 @@ impl SimulatedDisk {
         SimulatedDisk { inner: Arc::clone(&self.inner), life }
     }
 
-    /// A snapshot: a healthy disk with everything that is readable on this one now, all of it durable.
+    /// A snapshot: a healthy disk with everything that is readable on this one now, all of it
+    /// durable.
     pub fn snapshot(&self) -> SimulatedDisk {
         let copy = SimulatedDisk::new();
         copy.state().copy_from(&self.state());
@@ -244,10 +245,7 @@ impl Disk for SimulatedDisk {
             }
             let fails = state.faults.next_dir_sync_fails();
             state.sync_names(dir, end, fails);
-            match fails {
-                true => Err(io::Error::other("injected I/O error in sync")),
-                false => Ok(()),
-            }
+            if fails { Err(io::Error::other("injected I/O error in sync")) } else { Ok(()) }
         })
     }
 

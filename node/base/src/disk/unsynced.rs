@@ -1,7 +1,9 @@
-//! An undo log of the writes to real files that were not synced, so that a fault can discard them as a power loss does.
+//! An undo log of the writes to real files that were not synced, so that a fault can discard them
+//! as a power loss does.
 //!
-//! The writes themselves reach the files, so reads need no overlay and a killed process loses nothing. Invariant: what a
-//! sync has covered, through any handle or name of the file, is never undone. Must not know what the files hold.
+//! The writes themselves reach the files, so reads need no overlay and a killed process loses
+//! nothing. Invariant: what a sync has covered, through any handle or name of the file, is never
+//! undone. Must not know what the files hold.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

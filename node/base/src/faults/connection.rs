@@ -20,11 +20,13 @@ use crate::tasks::Kind;
 
 /// Size of the largest message.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
-/// Most bytes that are under way in one direction, like TCP's window; the sender waits with further ones.
+/// Most bytes that are under way in one direction, like TCP's window; the sender waits with further
+/// ones.
 const WINDOW_BYTES: usize = 4 << 20;
 /// Most messages that are under way in one direction.
 const MESSAGES_MAX: usize = 16 << 10;
-/// A connection is closed when it has hung on a gray link for this long, so that abandoned ones do not pile up.
+/// A connection is closed when it has hung on a gray link for this long, so that abandoned ones do
+/// not pile up.
 const HANG_MAX: Duration = Duration::from_secs(60);
 /// How long a partition hides the end of a connection: about as long as keep-alive takes to notice
 /// it.
@@ -48,7 +50,8 @@ struct Sizes {
 /// peer.
 pub(super) fn behind_faults(faults: &Faults, outside: Stream, caller: Caller) -> Stream {
     let (inside, handle) = duplex(MESSAGE_BYTES_MAX);
-    let (work, known) = (faults.clone(), caller.clone());
+    let work = faults.clone();
+    let known = caller.clone();
     faults.inner.tasks.spawn(Kind::Connection, async move {
         let over = CancellationToken::new();
         let link =
@@ -121,7 +124,8 @@ impl Link {
         }
     }
 
-    /// Waits until the link has carried a message, and before it the early ones. `None` if it hung for too long.
+    /// Waits until the link has carried a message, and before it the early ones. `None` if it hung
+    /// for too long.
     async fn admit(&self, flow: Flow, size: usize) -> Option<()> {
         let mut early = self.early.lock().await;
         let Some(zone) = self.caller.zone() else {

@@ -1,6 +1,7 @@
 //! A `Disk` that is slow, stalled or full while such a fault is active, and that can lose power.
 //!
-//! Invariant: until it loses power, it only delays calls and understates the free space. Afterwards it writes nothing.
+//! Invariant: until it loses power, it only delays calls and understates the free space. Afterwards
+//! it writes nothing.
 
 use std::io;
 use std::ops::Range;
@@ -29,7 +30,8 @@ pub(super) struct Power {
 }
 
 impl Power {
-    /// Waits for the calls that have reached the disk, blocks all others for good, and discards the unsynced writes.
+    /// Waits for the calls that have reached the disk, blocks all others for good, and discards the
+    /// unsynced writes.
     pub(super) async fn cut(&self) {
         std::mem::forget(self.on.write().await);
         if let Err(error) = self.unsynced.discard() {

@@ -1,7 +1,8 @@
 //! The active local faults of a node, and the JSON interface to faults of every kind.
 //!
-//! Invariants: a node halts only through a [`Host`] that its program has lent it, so an embedded node never ends its
-//! process; a fault that destroys data runs only under a [`Claim`]. Must not know how either works.
+//! Invariants: a node halts only through a [`Host`] that its program has lent it, so an embedded
+//! node never ends its process; a fault that destroys data runs only under a [`Claim`]. Must not
+//! know how either works.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -32,7 +33,8 @@ pub trait Host: Send + Sync + 'static {
     /// How the node with this peer address has halted itself, if it has.
     fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halt>>;
 
-    /// Ends that halt, and returns whether there was one. `is_entitled` allows the use of this node's token.
+    /// Ends that halt, and returns whether there was one. `is_entitled` allows the use of this
+    /// node's token.
     fn end_halt<'a>(&'a self, peer: &'a str, is_entitled: bool) -> BoxFuture<'a, bool>;
 
     /// What the fault API says about this process, so that a test can tell a fault from a crash.
@@ -131,7 +133,8 @@ impl Faults {
             Declined::invalid(error.to_string().replace("of `kill`", all_kinds))
         })?;
         order.check(&self.inner.others).map_err(Declined::invalid)?;
-        let (faults, (respond, response)) = (self.clone(), oneshot::channel());
+        let faults = self.clone();
+        let (respond, response) = oneshot::channel();
         // In a task, so that a caller who disconnects leaves no fault half done.
         self.inner.tasks.spawn(tasks::Kind::Helper, async move {
             let begun = faults.begin(order).await;
@@ -145,7 +148,8 @@ impl Faults {
     }
 
     async fn begin(&self, order: LocalOrder) -> Result<(Arc<Active>, Option<Claim>), Declined> {
-        let (kind, local) = (order.fault, &self.inner.local);
+        let kind = order.fault;
+        let local = &self.inner.local;
         if kind.halts() {
             let why = "this node is embedded in another program, whose process it never halts";
             self.host().ok_or_else(|| Declined::invalid(why))?.check(kind)?;
@@ -165,15 +169,17 @@ impl Faults {
         }
         let claim = if kind == LocalKind::Wipe { Some(data()?.claim().await?) } else { None };
         let mut all = local.active.lock();
-        match is_flip {
-            true => self.inner.metrics.observe_fault_hit(kind.name()),
-            false => check_room(&all, kind)?,
+        if is_flip {
+            self.inner.metrics.observe_fault_hit(kind.name())
+        } else {
+            check_room(&all, kind)?
         }
         let id = self.inner.made.fetch_add(1, Ordering::Relaxed) + 1;
         let until = Instant::now() + order.after() + order.last();
         let seconds = order.last().as_secs_f64();
         tracing::warn!(id, seconds, "FAULT injected: {}", order.words());
-        let (hits, healed) = (u64::from(is_flip).into(), CancellationToken::new());
+        let hits = u64::from(is_flip).into();
+        let healed = CancellationToken::new();
         let active = Arc::new(Active { id, order, until, hits, healed, queues: Queues::default() });
         all.push(active.clone());
         self.inner.metrics.observe_fault(kind.name());
@@ -245,7 +251,8 @@ impl Faults {
         self.inner.local.active.lock().iter().any(|it| it.order.stream.is_some())
     }
 
-    /// Whether a fault of this kind hits a call to the stream. `draw`, from 0 to 1, replaces the random choice.
+    /// Whether a fault of this kind hits a call to the stream. `draw`, from 0 to 1, replaces the
+    /// random choice.
     pub fn hits_call(&self, kind: LocalKind, stream: &StreamName, draw: Option<f64>) -> bool {
         let hits = |order: &LocalOrder| {
             order.stream.as_ref() == Some(stream)

@@ -1,7 +1,8 @@
-//! The rules of a *local* fault, which affects one node's process, its disk, the calls that it serves, or what its
-//! links can carry.
+//! The rules of a *local* fault, which affects one node's process, its disk, the calls that it
+//! serves, or what its links can carry.
 //!
-//! Pure. Invariant: a checked order has exactly the members that its kind needs, each within its bounds.
+//! Pure. Invariant: a checked order has exactly the members that its kind needs, each within its
+//! bounds.
 
 use std::time::Duration;
 
@@ -46,7 +47,8 @@ pub enum LocalKind {
     LostResponse,
     /// Every call to the archive fails.
     ArchiveOutage,
-    /// A kill with the loss of all unsynced writes. No sync completes between the order and the kill.
+    /// A kill with the loss of all unsynced writes. No sync completes between the order and the
+    /// kill.
     PowerLoss,
     /// The links to other zones have a limited bandwidth.
     NarrowLink,
@@ -137,9 +139,11 @@ const GRAY_BYTES_DEFAULT: u64 = 1_400;
 const GRAY_BYTES_MAX: u128 = 16_000;
 
 impl LocalOrder {
-    /// Says what is wrong with the order, if anything. The peers of the node are in the zones `others`.
+    /// Says what is wrong with the order, if anything. The peers of the node are in the zones
+    /// `others`.
     pub(super) fn check(&self, others: &[String]) -> Result<(), String> {
-        let (kind, name) = (self.fault, self.fault.name());
+        let kind = self.fault;
+        let name = self.fault.name();
         let has_stream = kind.affects_calls() || kind == LocalKind::FlipBit;
         for (member, is_given, applies, is_required) in [
             ("stream", self.stream.is_some(), has_stream, true),
@@ -170,9 +174,10 @@ impl LocalOrder {
             }
         }
         self.az.iter().try_for_each(|zones| check_zones(zones, others))?;
-        match self.share() > 0.0 && self.share() <= 1.0 {
-            true => Ok(()),
-            false => Err("share must be more than 0 and at most 1".to_owned()),
+        if self.share() > 0.0 && self.share() <= 1.0 {
+            Ok(())
+        } else {
+            Err("share must be more than 0 and at most 1".to_owned())
         }
     }
 
@@ -204,7 +209,8 @@ impl LocalOrder {
     }
 
     pub(super) fn words(&self) -> String {
-        let (way, zones) = (self.direction.unwrap_or_default().words(), self.zones().join(", "));
+        let way = self.direction.unwrap_or_default().words();
+        let zones = self.zones().join(", ");
         let stream = self.stream.as_ref().map(ToString::to_string).unwrap_or_default();
         let percent = (self.share() * 100.0) as f32;
         let calls = |which, fate| format!("{percent} % of {which} to {stream} {fate}");

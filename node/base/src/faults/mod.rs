@@ -1,9 +1,10 @@
-//! Injected faults: partitions, delays and losses between nodes, and the `local` faults of one node.
+//! Injected faults: partitions, delays and losses between nodes, and the `local` faults of one
+//! node.
 //!
 //! Owns the list of active faults, and ends each one when its time is over. Invariants: only a node
 //! that was started to allow faults has any, and on all others no message passes through this code;
-//! every fault ends by itself within ten minutes; at most [`FAULTS_MAX`] of each sort are active at a time;
-//! network faults never affect clients. Must not know what messages contain.
+//! every fault ends by itself within ten minutes; at most [`FAULTS_MAX`] of each sort are active at
+//! a time; network faults never affect clients. Must not know what messages contain.
 //!
 //! ```text
 //!  http/faults.rs  --impose, heal-->  Faults  --active ones-->  FaultyNet  --wraps-->  connections to and from peers
@@ -183,12 +184,14 @@ impl Faults {
                 return false;
             }
             let (out, stay) = all.iter().cloned().partition(&which);
-            (gone, *all) = (out, Arc::new(stay));
+            gone = out;
+            *all = Arc::new(stay);
             true
         });
         for one in &gone {
             one.healed.cancel();
-            let (id, words) = (one.id, one.fault.words());
+            let id = one.id;
+            let words = one.fault.words();
             tracing::warn!(
                 id,
                 hits = one.hits.load(Ordering::Relaxed),

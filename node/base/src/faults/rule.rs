@@ -177,8 +177,8 @@ impl Fault {
                 format!("messages {way} {zones} take {} ms longer", self.delay.as_millis())
             }
             Kind::Delay => {
-                let (least, most) =
-                    (self.delay.as_millis(), (self.delay + self.random).as_millis());
+                let least = self.delay.as_millis();
+                let most = (self.delay + self.random).as_millis();
                 format!("messages {way} {zones} take {least} to {most} ms longer")
             }
             Kind::Loss => {
@@ -205,15 +205,18 @@ mod tests {
     fn an_order_is_read_and_has_defaults() {
         let cut = read(r#"{"fault":"partition","az":["az-b"]}"#).expect("legal");
         assert_eq!((cut.kind, cut.last), (Kind::Partition, LAST_DEFAULT));
-        assert!(cut.covers("az-b", Flow::To) && cut.covers("az-b", Flow::From));
+        assert!(cut.covers("az-b", Flow::To));
+        assert!(cut.covers("az-b", Flow::From));
         assert!(!cut.covers("az-c", Flow::To), "only the zones that are named");
         let text = r#"{"fault":"partition","az":["az-b"],"direction":"from","for_ms":600000}"#;
         let one_way = read(text).expect("legal");
-        assert!(one_way.covers("az-b", Flow::From) && !one_way.covers("az-b", Flow::To));
+        assert!(one_way.covers("az-b", Flow::From));
+        assert!(!one_way.covers("az-b", Flow::To));
         let slow =
             r#"{"fault":"delay","az":["az-c"],"direction":"to","delay_ms":100,"random_ms":50}"#;
         let slow = read(slow).expect("legal");
-        assert!(slow.covers("az-c", Flow::To) && !slow.covers("az-c", Flow::From));
+        assert!(slow.covers("az-c", Flow::To));
+        assert!(!slow.covers("az-c", Flow::From));
         assert_eq!(slow.words(), "messages to az-c take 100 to 150 ms longer");
         let lossy = read(r#"{"fault":"loss","az":["az-b","az-c"],"share":0.25}"#).expect("legal");
         assert_eq!(lossy.words(), "25 % of messages to and from az-b, az-c are lost");

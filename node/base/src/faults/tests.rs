@@ -166,7 +166,8 @@ async fn a_caller_is_cut_off_once_it_is_known() {
     let address = port.local_addr().expect("bound");
     faults.impose(order(r#"{"fault":"partition","az":["az-b"]}"#)).expect("imposed");
     let (ours, theirs) = tokio::join!(port.accept(), TcpStream::connect(address));
-    let (mut ours, mut theirs) = (ours.expect("accepted").0, theirs.expect("connected"));
+    let mut ours = ours.expect("accepted").0;
+    let mut theirs = theirs.expect("connected");
     says(&mut theirs, b"whom").await;
     assert_eq!(hears(&mut ours).await.expect("whole"), *b"whom", "it may be a client");
     tonic::transport::server::Connected::connect_info(&ours).is("az-b");
@@ -256,8 +257,10 @@ async fn a_power_loss_discards_exactly_the_unsynced_writes_and_a_kill_none() -> 
         ("power_loss", ["synced", "renamed", "block", ""]),
         ("kill", ["sy111222", "renamed", "block, late, dead", "note"]),
     ] {
-        let ((faults, _), dir) = (faults_of("127.0.0.1:2"), tempfile::tempdir()?);
-        let (disk, ended) = (faults.on_disk(Arc::new(RealDisk)), CancellationToken::new());
+        let (faults, _) = faults_of("127.0.0.1:2");
+        let dir = tempfile::tempdir()?;
+        let disk = faults.on_disk(Arc::new(RealDisk));
+        let ended = CancellationToken::new();
         faults.lend_host(Doomed(ended.clone()));
         let path = |name| dir.path().join(name);
         let [reused, draft, log, mark] = ["reused", "draft", "log", "mark"]
@@ -286,8 +289,10 @@ async fn a_power_loss_discards_exactly_the_unsynced_writes_and_a_kill_none() -> 
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_deleted_file_is_not_kept_open_for_its_unsynced_writes() -> io::Result<()> {
-    let ((faults, _), dir) = (faults_of("127.0.0.1:2"), tempfile::tempdir()?);
-    let (disk, path) = (faults.on_disk(Arc::new(RealDisk)), dir.path().join("file"));
+    let (faults, _) = faults_of("127.0.0.1:2");
+    let dir = tempfile::tempdir()?;
+    let disk = faults.on_disk(Arc::new(RealDisk));
+    let path = dir.path().join("file");
     disk.open(&path, Open::New)?.write_at(0, vec!["x".into()]).await?;
     disk.remove(&path)?;
     let mut open = std::fs::read_dir("/proc/self/fd")?.flat_map(|it| it?.path().read_link());

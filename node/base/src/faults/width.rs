@@ -1,7 +1,7 @@
 //! The faults that limit what a link carries: its bandwidth, or the size of a message.
 //!
-//! Invariant: all connections to one zone share the bandwidth of each direction, and take turns. Must
-//! not know what a connection is.
+//! Invariant: all connections to one zone share the bandwidth of each direction, and take turns.
+//! Must not know what a connection is.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,8 @@ pub(super) struct Queues(Mutex<BTreeMap<String, [Instant; 2]>>);
 impl Queues {
     /// Adds a packet that takes `time`, and returns when it will have been sent.
     fn push(&self, zone: &str, flow: Flow, time: Duration) -> Instant {
-        let (mut all, now) = (self.0.lock(), Instant::now());
+        let mut all = self.0.lock();
+        let now = Instant::now();
         let sent = &mut all.entry(zone.to_owned()).or_insert([now; 2])[flow as usize];
         *sent += now.saturating_duration_since(*sent + BURST) + time;
         *sent
@@ -45,7 +46,8 @@ impl Faults {
             return;
         };
         let Some(kbits) = narrow.order.kbits else { return };
-        // A turn lasts 2 ms. With shorter ones, the connection that wakes first would take all turns of a timer's tick.
+        // A turn lasts 2 ms. With shorter ones, the connection that wakes first would take all
+        // turns of a timer's tick.
         let turn = PACKET_BYTES.max(kbits as usize / 4);
         for offset in (0..bytes).step_by(turn) {
             let bits = 8 * turn.min(bytes - offset) as u64;
@@ -93,7 +95,9 @@ mod tests {
 
     /// The seconds of virtual time until the bytes were written, and until they arrived.
     async fn send([from, to]: &mut [Stream; 2], bytes: usize) -> (u64, u64) {
-        let (begun, data, mut copy) = (Instant::now(), vec![7; bytes], vec![0; bytes]);
+        let begun = Instant::now();
+        let data = vec![7; bytes];
+        let mut copy = vec![0; bytes];
         let seconds = || begun.elapsed().as_secs_f64().round() as u64;
         tokio::join!(async { from.write_all(&data).await.map(|()| seconds()).unwrap() }, async {
             to.read_exact(&mut copy).await.map(|_| seconds()).unwrap()
@@ -145,7 +149,8 @@ mod tests {
             json!({"fault": "gray_link", "az": ["az-b"], "for_ms": 5_000}),
             json!({"fault": "narrow_link", "az": ["az-b"], "kbits": 8}),
         ] {
-            let (faults, caller) = (with(order).await, Caller::unknown());
+            let faults = with(order).await;
+            let caller = Caller::unknown();
             let mut ends = accept(&faults, &caller);
             assert_eq!(send(&mut ends, 5_000).await, (0, 0), "it may be a client");
             caller.is("az-b");
@@ -158,7 +163,8 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "the task ends with the test")]
     async fn a_delay_is_the_same_for_every_message_of_a_busy_connection() {
         let faults = with(json!({"fault": "delay", "az": ["az-b"], "delay_ms": 150})).await;
-        let ([mut node, mut peer], begun) = (connect(&faults, "az-b", Flow::To), Instant::now());
+        let [mut node, mut peer] = connect(&faults, "az-b", Flow::To);
+        let begun = Instant::now();
         tokio::spawn(async move {
             for _ in 0..1_000 {
                 node.write_u128(begun.elapsed().as_millis()).await.unwrap();

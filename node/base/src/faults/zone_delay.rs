@@ -1,4 +1,5 @@
-//! The lasting delay between zones. It is a setting, so it is not listed, healed or ended like a fault.
+//! The lasting delay between zones. It is a setting, so it is not listed, healed or ended like a
+//! fault.
 //!
 //! Invariant: only the sender delays a message, and only if the receiver is a node of another zone.
 
@@ -9,7 +10,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Faults, Flow};
 
-/// Tokio rounds both a deadline and its own sleep up to whole milliseconds, so a timer can be this late.
+/// Tokio rounds both a deadline and its own sleep up to whole milliseconds, so a timer can be this
+/// late.
 const TIMER_ERROR: Duration = Duration::from_millis(2);
 
 impl Faults {
@@ -26,7 +28,8 @@ impl Faults {
         if leaves_zone { self.zone_delay } else { Duration::ZERO }
     }
 
-    /// Waits until a message is due. A timer alone would double a zone delay of 1 ms, so a thread sleeps for the last part.
+    /// Waits until a message is due. A timer alone would double a zone delay of 1 ms, so a thread
+    /// sleeps for the last part.
     pub(super) async fn wait_until(&self, due: Instant) {
         if self.zone_delay.is_zero() {
             return sleep_until(due).await;
@@ -54,9 +57,11 @@ mod tests {
         let delay = Duration::from_millis(30);
         let faults = faults_of("127.0.0.1:2").0.with_zone_delay(delay);
         // The paused clock does not count the time for which the thread sleeps.
-        let (apart, near) = (delay - TIMER_ERROR, Duration::ZERO);
+        let apart = delay - TIMER_ERROR;
+        let near = Duration::ZERO;
         for (zone, expected) in [(Some("az-b"), apart), (Some("az-a"), near), (None, near)] {
-            let (caller, (here, mut peer)) = (Caller::unknown(), duplex(64));
+            let caller = Caller::unknown();
+            let (here, mut peer) = duplex(64);
             zone.inspect(|zone| caller.is(zone));
             let mut node = behind_faults(&faults, Stream::new(here), caller);
             let begun = Instant::now();

@@ -1,7 +1,7 @@
 //! Calls KMS over HTTP/1.1, with one connection for each call, because calls are rare.
 //!
-//! Invariant: it connects only to the configured endpoint and to the STS of a role, and follows no redirect. Must not
-//! cache a data key.
+//! Invariant: it connects only to the configured endpoint and to the STS of a role, and follows no
+//! redirect. Must not cache a data key.
 
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ impl Client {
         let head = Request::post(&self.url)
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("TrentService.{operation}"));
-        let (scope, now) = ((self.region.as_str(), "kms"), self.world.clock.now());
+        let scope = (self.region.as_str(), "kms");
+        let now = self.world.clock.now();
         let parts = key.sign(scope, head, body.as_bytes(), now)?;
         let limits = Limits::new(CALL_TIME, RESPONSE_BYTES_MAX);
         let response = self.web.fetch(parts, body.into(), limits).await?;
@@ -115,7 +116,8 @@ fn trusting(bundle: Option<String>) -> anyhow::Result<Web> {
     Web::trusting(path)
 }
 
-/// KMS's error as Kinesis names it. `None` if KMS itself has failed, or something else has responded.
+/// KMS's error as Kinesis names it. `None` if KMS itself has failed, or something else has
+/// responded.
 fn refusal(status: StatusCode, output: &Value) -> Option<KeyError> {
     let kind = output["__type"].as_str().filter(|_| status.is_client_error())?;
     let kind = kind.rsplit('#').next().unwrap_or(kind);

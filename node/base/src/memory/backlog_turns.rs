@@ -1,15 +1,18 @@
-//! Lets the readers that are far behind take turns, so that they leave the cores and the disk to puts and live readers.
+//! Lets the readers that are far behind take turns, so that they leave the cores and the disk to
+//! puts and live readers.
 //!
-//! Invariant: turns are given in the order of arrival, and the more readers wait, the smaller are their pages, so that a
-//! round stays short. A lone reader neither waits nor gets a smaller page. Must not know what is read.
+//! Invariant: turns are given in the order of arrival, and the more readers wait, the smaller are
+//! their pages, so that a round stays short. A lone reader neither waits nor gets a smaller page.
+//! Must not know what is read.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The readers of one round share this many bytes for each turn. A page has less than twice what a shard takes in a second
-/// only while 18 others wait, so the turns are then in full use, however rarely each reader polls.
+/// The readers of one round share this many bytes for each turn. A page has less than twice what a
+/// shard takes in a second only while 18 others wait, so the turns are then in full use, however
+/// rarely each reader polls.
 const ROUND_BYTES: usize = 36 << 20;
 
 /// The turns of one node.

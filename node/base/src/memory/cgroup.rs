@@ -1,10 +1,13 @@
-//! The memory that Linux allows this process: the least of the machine's memory and the limits of its cgroups.
+//! The memory that Linux allows this process: the least of the machine's memory and the limits of
+//! its cgroups.
 //!
-//! Invariant: a file that is missing or cannot be understood means no limit. Must not know what the limit is used for.
+//! Invariant: a file that is missing or cannot be understood means no limit. Must not know what the
+//! limit is used for.
 
 use std::path::Path;
 
-/// The limit of this process in bytes; `None` where it cannot be read, as on other operating systems.
+/// The limit of this process in bytes; `None` where it cannot be read, as on other operating
+/// systems.
 pub fn limit_bytes() -> Option<u64> {
     limit_in(|path| std::fs::read_to_string(path).ok())
 }
@@ -12,14 +15,16 @@ pub fn limit_bytes() -> Option<u64> {
 fn limit_in(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total_bytes(&text));
     let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    // A container may see its own cgroup at the root of the mount, under the path that it has on the host.
+    // A container may see its own cgroup at the root of the mount, under the path that it has on
+    // the host.
     let files = cgroups.lines().filter_map(memory_cgroup).flat_map(|(mount, path, name)| {
         Path::new(path).ancestors().map(move |dir| Path::new(mount).join(dir).join(name))
     });
     files.filter_map(|file| read(&file)?.trim().parse().ok()).chain(machine).min()
 }
 
-/// The mount, the path below it and the file with the limit, if this line of `/proc/self/cgroup` can limit memory.
+/// The mount, the path below it and the file with the limit, if this line of `/proc/self/cgroup`
+/// can limit memory.
 fn memory_cgroup(line: &str) -> Option<(&'static str, &str, &'static str)> {
     let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
     let path = path.trim_start_matches('/');

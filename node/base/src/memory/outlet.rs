@@ -1,6 +1,7 @@
 //! The way of a response to its connection, on which it counts against the budget.
 //!
-//! Invariant: a client that does not read a stream costs about one message. Must not know the protocol.
+//! Invariant: a client that does not read a stream costs about one message. Must not know the
+//! protocol.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ pub struct Outlet {
 }
 
 impl Outlet {
-    /// `close` closes the response's connection. It is called if the client stalls while others wait for memory.
+    /// `close` closes the response's connection. It is called if the client stalls while others
+    /// wait for memory.
     pub fn new(budget: &Responses, close: impl Fn() + Send + Sync + 'static) -> Outlet {
         let window = Arc::new(Semaphore::new(WINDOW_BYTES));
         Outlet { budget: budget.clone(), close: Arc::new(close), window }

@@ -1,17 +1,18 @@
 //! One budget for all responses of a node: HTTP, gRPC, subscriptions and the console.
 //!
-//! The bytes of a response count until they are written to its socket. A page of records also counts while it is built,
-//! and is not begun without room. Invariant: a page is not kept while it waits for more room, so waits cannot form a cycle.
-//! Must not know what a response says.
+//! The bytes of a response count until they are written to its socket. A page of records also
+//! counts while it is built, and is not begun without room. Invariant: a page is not kept while it
+//! waits for more room, so waits cannot form a cycle. Must not know what a response says.
 //!
 //! ```text
 //!  0            3/8                   5/8        3/4            1
 //!  | large pages | pages of least size | the rest | disk reads   |
 //! ```
 //!
-//! Pages shrink as the first part fills, so slow readers of large pages leave the second part to everybody else. Other
-//! responses are counted when they exist; the servers refuse further requests while these fill the third part. The last
-//! part is the buffers of reads from the disk, whose size is not known beforehand.
+//! Pages shrink as the first part fills, so slow readers of large pages leave the second part to
+//! everybody else. Other responses are counted when they exist; the servers refuse further requests
+//! while these fill the third part. The last part is the buffers of reads from the disk, whose size
+//! is not known beforehand.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,8 +37,9 @@ const PAGE_BYTES_MIN: usize = 64 << 10;
 const PAGE_DIVISOR: usize = 8;
 /// The buffers of one read from the disk: the largest entry, and what is read ahead.
 const DISK_READ_BYTES: usize = 16 << 20;
-/// While others wait for room, a connection is closed if it has not taken a message within this time. A write timeout
-/// would not notice a client of HTTP/2 that leaves a stream unread and still answers pings.
+/// While others wait for room, a connection is closed if it has not taken a message within this
+/// time. A write timeout would not notice a client of HTTP/2 that leaves a stream unread and still
+/// answers pings.
 const UNSENT_MAX: Duration = Duration::from_secs(30);
 /// How often the first in line looks for such connections.
 const STALL_CHECK: Duration = Duration::from_secs(1);
@@ -50,7 +52,8 @@ pub struct Responses(Arc<Inner>);
 struct Inner {
     eighth: usize,
     used: AtomicUsize,
-    /// Held by the first of those who wait for room, so that they get it in the order of their arrival.
+    /// Held by the first of those who wait for room, so that they get it in the order of their
+    /// arrival.
     first_in_line: Mutex<()>,
     freed: Notify,
     disk_reads: Semaphore,
@@ -113,7 +116,8 @@ impl Responses {
         self.0.used.load(Ordering::Acquire)
     }
 
-    /// Whether a request must be refused until some responses have been read. If so, stalled connections are closed.
+    /// Whether a request must be refused until some responses have been read. If so, stalled
+    /// connections are closed.
     pub fn refuses_requests(&self) -> bool {
         let is_exhausted = self.used_bytes() > 6 * self.0.eighth;
         if is_exhausted {
@@ -175,7 +179,8 @@ impl Responses {
         Share { budget: self.clone(), bytes }
     }
 
-    /// A message for the connection that `close` closes, counted for as long as anything refers to it.
+    /// A message for the connection that `close` closes, counted for as long as anything refers to
+    /// it.
     pub(super) fn count(&self, message: Bytes, close: Close) -> Bytes {
         let mut unsent = self.0.unsent.lock();
         let number = unsent.next;
@@ -188,7 +193,8 @@ impl Responses {
 }
 
 impl Share {
-    /// Changes the share's size, unless it would grow beyond the room for pages. The only share may have any size.
+    /// Changes the share's size, unless it would grow beyond the room for pages. The only share may
+    /// have any size.
     pub fn try_resize(&mut self, bytes: usize) -> bool {
         let Inner { eighth, used, freed, .. } = &*self.budget.0;
         let resized = used.fetch_update(Ordering::AcqRel, Ordering::Acquire, |used| {
@@ -269,29 +275,39 @@ mod tests {
     async fn readers_wait_for_room_in_the_order_of_their_arrival() {
         let budget = Responses::new(80);
         let unsent = budget.count(Bytes::from(vec![0; 40]), Arc::new(|| ())).slice(..1);
-        let (mut large, mut small) = (Box::pin(budget.reserve(30)), Box::pin(budget.reserve(1)));
-        assert!(poll!(&mut large).is_pending() && poll!(&mut small).is_pending());
+        let mut large = Box::pin(budget.reserve(30));
+        let mut small = Box::pin(budget.reserve(1));
+        assert!(poll!(&mut large).is_pending());
+        assert!(poll!(&mut small).is_pending());
         drop(unsent);
-        let (mut large, _small) = (large.await, small.await);
-        assert!(!large.try_resize(50) && large.try_resize(49) && !budget.refuses_requests());
+        let mut large = large.await;
+        let _small = small.await;
+        assert!(!large.try_resize(50));
+        assert!(large.try_resize(49));
+        assert!(!budget.refuses_requests());
         let _other = budget.charge(11);
         assert!(budget.refuses_requests());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_does_not_read_is_closed_only_when_others_wait() {
-        let (budget, connection) = (Responses::new(80), Arc::new(parking_lot::Mutex::new(None)));
+        let budget = Responses::new(80);
+        let connection = Arc::new(parking_lot::Mutex::new(None));
         let of_close = connection.clone();
         let close: Close = Arc::new(move || drop(of_close.lock().take()));
-        let (began, stall) = (Instant::now(), || budget.count(vec![0; 50].into(), close.clone()));
+        let began = Instant::now();
+        let stall = || budget.count(vec![0; 50].into(), close.clone());
         *connection.lock() = Some(stall());
         drop(timeout(2 * UNSENT_MAX, budget.reserve(1)).await.expect("room"));
-        assert!(began.elapsed() >= UNSENT_MAX && connection.lock().is_none());
+        assert!(began.elapsed() >= UNSENT_MAX);
+        assert!(connection.lock().is_none());
 
         *connection.lock() = Some(stall());
         tokio::time::sleep(2 * UNSENT_MAX).await;
-        assert!(!budget.refuses_requests() && connection.lock().is_some(), "nobody waits");
+        assert!(!budget.refuses_requests(), "nobody waits");
+        assert!(connection.lock().is_some(), "nobody waits");
         let _others = budget.charge(11);
-        assert!(budget.refuses_requests() && !budget.refuses_requests());
+        assert!(budget.refuses_requests());
+        assert!(!budget.refuses_requests());
     }
 }

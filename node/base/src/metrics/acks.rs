@@ -38,7 +38,8 @@ impl Metrics {
         );
     }
 
-    /// Prometheus sees the first rise of a counter only if it has seen the counter before, and alerts rest on these.
+    /// Prometheus sees the first rise of a counter only if it has seen the counter before, and
+    /// alerts rest on these.
     pub(super) fn begin_at_zero(&self) {
         use Refusal::{NotLeader, StorageFull, Throttled, Unavailable, Unknown};
         for reason in [Throttled, Unavailable, Unknown, NotLeader, StorageFull] {

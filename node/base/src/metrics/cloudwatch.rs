@@ -1,7 +1,7 @@
 //! What client programs report as they would to CloudWatch, shown beside the node's own metrics.
 //!
-//! Invariants: series are bounded in number and length, and one that gets nothing for an hour is gone; no text of a
-//! client breaks the page. Must not know how a report arrives.
+//! Invariants: series are bounded in number and length, and one that gets nothing for an hour is
+//! gone; no text of a client breaks the page. Must not know how a report arrives.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -93,7 +93,8 @@ impl Held {
         };
         series.count += sample.count;
         series.sum += sample.sum;
-        (series.last, series.at) = (sample, now);
+        series.last = sample;
+        series.at = now;
     }
 
     /// Removes what is old.
@@ -149,7 +150,8 @@ impl Collector for Reported {
                 |it| it.last.maximum,
             ),
         ];
-        let (name, help) = ("cloudwatch_samples", "Values that clients reported");
+        let name = "cloudwatch_samples";
+        let help = "Values that clients reported";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (labels, series) in &held.series {
             ConstCounter::new(series.count).encode(family.encode_family(labels)?)?;
@@ -161,7 +163,8 @@ impl Collector for Reported {
             }
         }
         let help = "Client reports dropped because there were too many series";
-        let (name, kind) = ("cloudwatch_dropped", MetricType::Counter);
+        let name = "cloudwatch_dropped";
+        let kind = MetricType::Counter;
         let encoder = encoder.encode_descriptor(name, help, None, kind)?;
         ConstCounter::new(held.dropped).encode(encoder)
     }
@@ -197,7 +200,8 @@ mod tests {
 
     #[test]
     fn series_are_bounded_and_old_ones_give_way() {
-        let (mut held, begin) = (Held::default(), Instant::now());
+        let mut held = Held::default();
+        let begin = Instant::now();
         let labels = |number: usize, value: &str| {
             labels("n", &number.to_string(), "None", &[("worker", value)])
         };

@@ -1,4 +1,5 @@
-//! The few counters that the console samples, and times of acks in finer steps than Prometheus gets.
+//! The few counters that the console samples, and times of acks in finer steps than Prometheus
+//! gets.
 //!
 //! Invariant: all of them only rise. Must not know when they are read.
 

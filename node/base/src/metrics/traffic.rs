@@ -1,4 +1,5 @@
-//! The samples of CloudWatch's namespace `AWS/Kinesis` that this node has taken since the router last collected them.
+//! The samples of CloudWatch's namespace `AWS/Kinesis` that this node has taken since the router
+//! last collected them.
 //!
 //! Invariant: each event is counted on one node, so the sum over all nodes is that of the cluster.
 

@@ -51,9 +51,11 @@ impl Acceptor {
         admission: &Admission,
         metrics: &Arc<Metrics>,
     ) -> Acceptor {
-        let (admission, metrics) = (admission.clone(), metrics.clone());
+        let admission = admission.clone();
+        let metrics = metrics.clone();
         let refusals = Arc::new(Refusals { port, metrics, repeated: Mutex::default() });
-        let (failures, signpost) = (Mutex::default(), Arc::new(Signpost::new(Ports::default())));
+        let failures = Mutex::default();
+        let signpost = Arc::new(Signpost::new(Ports::default()));
         Acceptor { listener, admission, port, clients_max, refusals, failures, signpost }
     }
 
@@ -67,7 +69,8 @@ impl Acceptor {
         self.signpost.clone()
     }
 
-    /// The next connection that is admitted. It counts against the limit on connections until it is dropped.
+    /// The next connection that is admitted. It counts against the limit on connections until it is
+    /// dropped.
     pub async fn next(&self) -> (Stream, SocketAddr) {
         loop {
             match self.listener.accept().await {
@@ -99,7 +102,8 @@ impl Acceptor {
     }
 }
 
-/// Resolves when a connection to the peer port must be closed: it was refused, or asked nothing in time.
+/// Resolves when a connection to the peer port must be closed: it was refused, or asked nothing in
+/// time.
 fn eviction(place: Arc<Place>, refusals: Arc<Refusals>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let is_newcomer = place.is_newcomer();

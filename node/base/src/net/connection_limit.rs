@@ -1,10 +1,10 @@
-//! The rule by which both ports admit connections: clients leave a reserve of file descriptors to the
-//! node.
+//! The rule by which both ports admit connections: clients leave a reserve of file descriptors to
+//! the node.
 //!
 //! Owns the count of connections. Invariants: clients never hold more than all descriptors but the
-//! reserve; a peer gets through while they hold all of these. The peer port cannot tell a peer from a
-//! client before the first request, so then it admits a few newcomers, and lets only peers stay. Must
-//! not know what connections carry.
+//! reserve; a peer gets through while they hold all of these. The peer port cannot tell a peer from
+//! a client before the first request, so then it admits a few newcomers, and lets only peers stay.
+//! Must not know what connections carry.
 
 use std::sync::Arc;
 
@@ -78,7 +78,8 @@ impl Admission {
             return None;
         };
         *held.count(port, standing)? += 1;
-        let (standing, asked) = (Mutex::new(standing), CancellationToken::new());
+        let standing = Mutex::new(standing);
+        let asked = CancellationToken::new();
         let refused = CancellationToken::new();
         Some(Place { admission: self.clone(), port, clients_max, standing, asked, refused })
     }
@@ -214,7 +215,8 @@ mod tests {
             std::iter::from_fn(|| admission.admit(Port::Peer, MANY)).collect();
         assert_eq!(newcomers.len(), NEWCOMERS_MAX);
         let client = newcomers.pop().expect("a newcomer");
-        assert!(!client.may_stay(false) && !client.may_stay(true), "refused once and for all");
+        assert!(!client.may_stay(false), "refused once and for all");
+        assert!(!client.may_stay(true), "refused once and for all");
         assert!(admission.admit(Port::Peer, MANY).is_none(), "it counts until it is closed");
         drop(client);
         assert!(admission.admit(Port::Peer, MANY).is_some());

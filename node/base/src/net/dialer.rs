@@ -3,7 +3,8 @@
 //! Addresses are reused, so a name may lead to another node or another cluster for a while. Each
 //! connection is therefore opened together with a second one to the same IP address, which asks who
 //! listens there. Invariant: no request is sent on a connection to the wrong node, and the next
-//! attempt resolves the name again. Nor is one sent if either node has lost memory (`witness`). Must not know what connections carry.
+//! attempt resolves the name again. Nor is one sent if either node has lost memory (`witness`).
+//! Must not know what connections carry.
 
 use std::error::Error as _;
 use std::io;
@@ -116,10 +117,12 @@ impl Dialer {
         }
     }
 
-    /// Connects over TLS if this node has the secret. Until all nodes do, it may fall back to a clear connection.
+    /// Connects over TLS if this node has the secret. Until all nodes do, it may fall back to a
+    /// clear connection.
     async fn connect(&self, address: &str) -> io::Result<Stream> {
         let connect = || async { timeout(CONNECT_TIMEOUT, self.name.connect(address)).await? };
-        let (mut stream, Posture { stage, held, .. }) = (connect().await?, self.trust.now());
+        let mut stream = connect().await?;
+        let Posture { stage, held, .. } = self.trust.now();
         if let Some(held) = held {
             let zone = self.addressee.as_ref().map(|addressee| addressee.az.as_str());
             let secured =
@@ -203,13 +206,15 @@ impl Addressee {
         (found.az != self.az).then(|| format!("{} instead", found.az))
     }
 
-    /// Learns from the response of a node in the right zone, and decides whether the connection may be used.
+    /// Learns from the response of a node in the right zone, and decides whether the connection may
+    /// be used.
     fn check(&self, found: &wire::ProbeResponse) -> io::Result<()> {
         if found.cluster.is_empty() {
             // It may yet join another cluster.
             return Err(io::Error::other("it has not joined a cluster yet"));
         }
-        // This node may have missed an admission, and need the successor's vote before it can catch up.
+        // This node may have missed an admission, and need the successor's vote before it can catch
+        // up.
         self.roster.learn_from(found);
         self.check_not_replaced()?;
         // Releases up to 0.4.0 name no id, and only founders run them.
@@ -227,9 +232,10 @@ impl Addressee {
     }
 
     fn check_not_replaced(&self) -> io::Result<()> {
-        match self.roster.now().is_gone(self.node) && !planted!(AddresseeUnchecked) {
-            true => Err(io::Error::other(format!("node {} was replaced or removed", self.node))),
-            false => Ok(()),
+        if self.roster.now().is_gone(self.node) && !planted!(AddresseeUnchecked) {
+            Err(io::Error::other(format!("node {} was replaced or removed", self.node)))
+        } else {
+            Ok(())
         }
     }
 }
@@ -255,11 +261,14 @@ impl Probe {
         Probe { client: client(stream, endpoint), _end: end.drop_guard() }
     }
 
-    /// Times so many bytes to the peer, or from it. An older release returns an upload, and sends nothing otherwise.
+    /// Times so many bytes to the peer, or from it. An older release returns an upload, and sends
+    /// nothing otherwise.
     #[boxed]
     pub async fn carry(&self, is_upload: bool, bytes: u64) -> io::Result<Duration> {
-        let ((up, down), begun) = (if is_upload { (bytes, 0) } else { (0, bytes) }, Instant::now());
-        let (padding, response_padding) = (vec![0; up as usize].into(), Some(down as u32));
+        let (up, down) = if is_upload { (bytes, 0) } else { (0, bytes) };
+        let begun = Instant::now();
+        let padding = vec![0; up as usize].into();
+        let response_padding = Some(down as u32);
         let request = wire::ProbeRequest { padding, response_padding, ..Default::default() };
         self.client.clone().probe(request).await.map_err(io::Error::other)?;
         Ok(begun.elapsed())

@@ -106,7 +106,8 @@ impl Net for MemoryNet {
     fn resolve<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         let mut hosts = self.0.lock();
         hosts.lookups += 1;
-        let (found, time) = (hosts.names.get(addr).cloned(), hosts.lookup_time);
+        let found = hosts.names.get(addr).cloned();
+        let time = hosts.lookup_time;
         Box::pin(async move {
             tokio::time::sleep(time).await;
             found.ok_or_else(|| io::Error::other("no such host"))

@@ -1,7 +1,8 @@
-//! Counts the bytes that arrive from a peer on the direct link, whichever of the two nodes opened the connection.
+//! Counts the bytes that arrive from a peer on the direct link, whichever of the two nodes opened
+//! the connection.
 //!
-//! Invariant: a connection counts for at most one peer, and only at the socket, so a tunnel counts for its relay. Must
-//! not know what is concluded from the count.
+//! Invariant: a connection counts for at most one peer, and only at the socket, so a tunnel counts
+//! for its relay. Must not know what is concluded from the count.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -1,5 +1,5 @@
-//! Network connections behind a trait, so that tests can replace them; who is admitted; TLS; channels
-//! to peers.
+//! Network connections behind a trait, so that tests can replace them; who is admitted; TLS;
+//! channels to peers.
 //!
 //! Invariant: a node opens and accepts connections only through `Net`. Must not know what they
 //! carry.
@@ -156,8 +156,9 @@ impl Stream {
         Stream { inner, reset: None, caller, eviction: None, unread: Vec::new(), meter: None }
     }
 
-    /// Makes a connection that [`TcpNet`] has accepted end with a reset if this process dies, or if the returned handle
-    /// asks for one. Some SDKs retry a call after a reset, but not after an orderly close.
+    /// Makes a connection that [`TcpNet`] has accepted end with a reset if this process dies, or if
+    /// the returned handle asks for one. Some SDKs retry a call after a reset, but not after an
+    /// orderly close.
     #[doc(hidden)]
     pub fn resettable(&mut self) -> Reset {
         self.set_linger(Some(Duration::ZERO));
@@ -188,7 +189,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Lets an eviction end a blocked write, because HTTP/2 stops reading while it cannot send a ping.
+    /// Lets an eviction end a blocked write, because HTTP/2 stops reading while it cannot send a
+    /// ping.
     fn unless_evicted<T>(
         &mut self,
         written: Poll<io::Result<T>>,

@@ -1,7 +1,9 @@
-//! A connection that fails when no byte moves on it. HTTP/2's timeout for a ping cannot do that, because on a slow link
-//! the ping waits behind the data. It also measures how long its data waits for progress.
+//! A connection that fails when no byte moves on it. HTTP/2's timeout for a ping cannot do that,
+//! because on a slow link the ping waits behind the data. It also measures how long its data waits
+//! for progress.
 //!
-//! Invariant: a write counts only if it had to wait, since a socket's buffer also takes bytes for a dead peer.
+//! Invariant: a write counts only if it had to wait, since a socket's buffer also takes bytes for a
+//! dead peer.
 
 use std::io;
 use std::pin::Pin;
@@ -63,7 +65,8 @@ pub(super) struct Moving {
 }
 
 impl Moving {
-    /// The user of the connection must ping after `interval` of silence. It fails after a further `timeout`.
+    /// The user of the connection must ping after `interval` of silence. It fails after a further
+    /// `timeout`.
     pub(super) fn new(inner: Stream, interval: Duration, timeout: Duration) -> Moving {
         let timer = Box::pin(sleep(interval));
         let waits = Arc::default();
@@ -98,7 +101,8 @@ impl Moving {
         self.unless_stalled(cx, outcome)
     }
 
-    /// Every operation that waits must watch the timer, because HTTP/2 stops reading while it cannot send a ping.
+    /// Every operation that waits must watch the timer, because HTTP/2 stops reading while it
+    /// cannot send a ping.
     fn unless_stalled<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -195,10 +199,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_transfer_that_advances_never_fails_and_its_waits_show_the_rate() {
         for kib_per_second in [64, 256, 1_024, 8_192] {
-            let ((here, mut there), waits) = (duplex(4 << 10), Arc::<Mutex<Waits>>::default());
+            let (here, mut there) = duplex(4 << 10);
+            let waits = Arc::<Mutex<Waits>>::default();
             let moving = Moving::new(Stream::new(here), 2 * SECOND, 2 * SECOND);
             let (mut input, mut output) = split(moving.reporting_to(waits.clone()));
-            let (data, mut piece) = (vec![0; 10 << 20], vec![0; 64 << 10]);
+            let data = vec![0; 10 << 20];
+            let mut piece = vec![0; 64 << 10];
             let peer = async {
                 while there.read_exact(&mut piece).await.is_ok() {
                     sleep(SECOND * 64 / kib_per_second).await;
@@ -217,7 +223,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_blocked_write_fails_although_nobody_reads() {
-        let ((here, _there), begun) = (duplex(1), Instant::now());
+        let (here, _there) = duplex(1);
+        let begun = Instant::now();
         let mut moving = Moving::new(Stream::new(here), 2 * SECOND, 2 * SECOND);
         let written = tokio::time::timeout(60 * SECOND, moving.write_all(&[0; 2])).await;
         assert!(written.expect("it ends").is_err());
@@ -227,7 +234,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn it_fails_four_seconds_after_the_last_sign_of_the_peer() {
         for case in 0..24 {
-            let (steps, pause, sends) = (case % 4, SECOND * (1 + case % 3), case < 12);
+            let steps = case % 4;
+            let pause = SECOND * (1 + case % 3);
+            let sends = case < 12;
             // If the peer only sends, the buffer takes all writes.
             let (here, mut there) = duplex(if sends { 1 << 10 } else { 1 });
             let (mut input, mut output) =
@@ -245,7 +254,8 @@ mod tests {
                     sleep(SECOND / 10).await;
                 }
             };
-            let (begun, mut read) = (Instant::now(), Vec::new());
+            let begun = Instant::now();
+            let mut read = Vec::new();
             tokio::select! {
                 _ = futures::future::join(peer, write) => panic!("case {case} never fails"),
                 end = input.read_to_end(&mut read) => assert!(end.is_err()),

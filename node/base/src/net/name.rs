@@ -116,7 +116,8 @@ impl Name {
     }
 
     fn look_up(&self) -> Lookup {
-        let (net, text) = (self.net.clone(), self.text.clone());
+        let net = self.net.clone();
+        let text = self.text.clone();
         let lookup = async move {
             match timeout(LOOKUP_TIMEOUT, net.resolve(&text)).await {
                 Ok(Ok(found)) if found.is_empty() => Err(format!("{text} has no address")),

@@ -1,9 +1,9 @@
 //! gRPC channels to the other nodes, which connect on first use and stay open.
 //!
 //! Invariants: each peer has four connections, so that heartbeats, live entries, forwarded requests
-//! and a backlog never wait for each other. All of them take the same route, which is either direct or
-//! through one other node, and they close when it changes. Must not know the services that run over
-//! them, nor when a route should change.
+//! and a backlog never wait for each other. All of them take the same route, which is either direct
+//! or through one other node, and they close when it changes. Must not know the services that run
+//! over them, nor when a route should change.
 
 use std::io;
 use std::sync::Arc;
@@ -82,7 +82,8 @@ impl Peers {
         Peers::following(net, Roster::new(members.clone()), Witness::default())
     }
 
-    /// Channels to all other nodes of `roster`, also to later ones. They connect when they are first used.
+    /// Channels to all other nodes of `roster`, also to later ones. They connect when they are
+    /// first used.
     pub fn following(
         net: &Arc<dyn Net>,
         roster: Roster,
@@ -135,7 +136,8 @@ impl Peers {
         lanes.direct.is_refused().await
     }
 
-    /// Why the node at this peer's address was not accepted at the last attempt to connect, if it was not.
+    /// Why the node at this peer's address was not accepted at the last attempt to connect, if it
+    /// was not.
     #[doc(hidden)]
     pub fn mismatch(&self, node: NodeId) -> Option<super::Mismatch> {
         self.channels.get(node)?.direct.mismatch()
@@ -160,7 +162,8 @@ impl Peers {
     /// The longest time since the last call for which data to `node` has waited for progress.
     #[doc(hidden)]
     pub fn take_longest_wait(&self, node: NodeId) -> Duration {
-        let (lanes, now) = (self.channels.get(node), Instant::now());
+        let lanes = self.channels.get(node);
+        let now = Instant::now();
         let waits = lanes.into_iter().flat_map(|lanes| &lanes.waits[BULK..]);
         waits.map(|it| it.lock().take_longest(now)).max().unwrap_or_default()
     }
@@ -212,8 +215,8 @@ impl Peers {
         Ok(Probe::new(route.dialers[BULK].dial(&lanes.endpoint).await?, &lanes.endpoint))
     }
 
-    /// Makes the connections to `node` direct, or lets them go `via` a relay. Calls that are under way on another route
-    /// fail.
+    /// Makes the connections to `node` direct, or lets them go `via` a relay. Calls that are under
+    /// way on another route fail.
     #[doc(hidden)]
     pub fn set_route(&self, node: NodeId, via: Option<NodeId>) {
         if self.relay_to(node) != via
@@ -226,14 +229,16 @@ impl Peers {
     /// A relayed connection passes the same checks as a direct one, and its TLS ends at `node`.
     fn route(&self, node: NodeId, via: Option<NodeId>) -> Option<Route> {
         let Some(relay) = via else { return Some(Route::direct(&self.channels.get(node)?.direct)) };
-        let (members, relay) = (self.roster.now(), self.channels.get(relay)?);
+        let members = self.roster.now();
+        let relay = self.channels.get(relay)?;
         let member = members.get(node)?;
         let dialers = std::array::from_fn(|lane| {
             let channel = relay.channels[lane].clone();
             let lane = if lane == BACKLOG { BULK } else { lane };
             let net: Arc<dyn Net> =
                 Arc::new(TunnelNet { channel, to: node, lane, trust: self.net.trust() });
-            let (roster, witness) = (self.roster.clone(), self.witness.clone());
+            let roster = self.roster.clone();
+            let witness = self.witness.clone();
             let addressee = Addressee { node, az: member.az.clone(), roster, witness };
             Arc::new(Dialer::new(&net, &member.peer, Some(addressee)))
         });
@@ -246,7 +251,8 @@ pub fn channel(net: &Arc<dyn Net>, address: &str, window_bytes: u32) -> anyhow::
     Ok(lazy(&Arc::new(Dialer::new(net, address, None)), &endpoint(address)?, window_bytes))
 }
 
-/// Opens channels to a peer's address before the cluster is founded. The caller must check which node responds.
+/// Opens channels to a peer's address before the cluster is founded. The caller must check which
+/// node responds.
 pub struct PeerChannel {
     dialer: Arc<Dialer>,
     endpoint: Endpoint,
@@ -306,7 +312,9 @@ fn connect_lazily(
     // Timed by the dialer and not by the endpoint, so that tonic reports every failure as the
     // `ConnectError` that it is: callers must be able to tell that nothing was sent.
     let connector = tower::service_fn(move |_| {
-        let (route, settings, waits) = (route.clone(), settings.clone(), waits.clone());
+        let route = route.clone();
+        let settings = settings.clone();
+        let waits = waits.clone();
         async move {
             let stream = dial(route, lane, &settings).await?;
             let moving = Moving::new(stream, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT);

@@ -1,7 +1,8 @@
 //! The addresses of a proxy's host name.
 //!
-//! Invariants: an address counts until a name server denies it, or has not confirmed it for `OUTAGE_MAX`. A failing name
-//! server does not fail the health checks of a known proxy, because that would take out all nodes at once.
+//! Invariants: an address counts until a name server denies it, or has not confirmed it for
+//! `OUTAGE_MAX`. A failing name server does not fail the health checks of a known proxy, because
+//! that would take out all nodes at once.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

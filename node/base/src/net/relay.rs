@@ -1,11 +1,13 @@
-//! Tunnels: connections between two nodes that pass through a third one, each as one gRPC call on both links.
+//! Tunnels: connections between two nodes that pass through a third one, each as one gRPC call on
+//! both links.
 //!
 //! ```text
 //!  caller --Tunnel--> relay --Tunnel--> destination, which serves the bytes like an accepted connection
 //! ```
 //!
-//! Invariants: a relay passes a call on only to a member that it reaches directly, so no call can circle. It buffers no
-//! more than the windows of the two calls. Must not know what a tunnel carries.
+//! Invariants: a relay passes a call on only to a member that it reaches directly, so no call can
+//! circle. It buffers no more than the windows of the two calls. Must not know what a tunnel
+//! carries.
 
 use std::io;
 
@@ -72,7 +74,8 @@ pub async fn accept_tunnel(
     mut received: Streaming<TunnelChunk>,
 ) -> Result<Relayed, Status> {
     let first = received.message().await?.unwrap_or_default();
-    let (to, members) = (NodeId(first.to), peers.roster().now());
+    let to = NodeId(first.to);
+    let members = peers.roster().now();
     if to == members.me {
         let (writer, written) = pipe();
         let connection = connection(once(ready(Ok(first))).chain(received).boxed(), writer);

@@ -32,7 +32,8 @@ mod tests {
 
     #[test]
     fn what_repeats_is_told_once_a_minute() {
-        let (mut repeated, begin) = (Repeated::default(), Instant::now());
+        let mut repeated = Repeated::default();
+        let begin = Instant::now();
         let mut at = |seconds| repeated.again(begin + Duration::from_secs(seconds));
         assert_eq!([at(0), at(0), at(59), at(60), at(61)], [Some(1), None, None, Some(3), None]);
         assert_eq!(at(500), Some(2));

@@ -1,7 +1,8 @@
 //! TLS on the peer port, between nodes and for native clients.
 //!
-//! Invariants: a connection counts as a node's only if it presented a certificate from the cluster secret. A connection
-//! is closed as soon as the node would no longer accept or open it in the same way. Must not know what it carries.
+//! Invariants: a connection counts as a node's only if it presented a certificate from the cluster
+//! secret. A connection is closed as soon as the node would no longer accept or open it in the same
+//! way. Must not know what it carries.
 
 use std::io;
 use std::net::SocketAddr;
@@ -127,8 +128,8 @@ impl Greeter {
     }
 }
 
-/// Whether a connection begins with a TLS handshake that names the cluster. Any other handshake comes from a client of
-/// the Kinesis API that has the wrong port. No byte is lost.
+/// Whether a connection begins with a TLS handshake that names the cluster. Any other handshake
+/// comes from a client of the Kinesis API that has the wrong port. No byte is lost.
 async fn wants_tls(stream: &mut Stream) -> io::Result<bool> {
     let mut read = Vec::with_capacity(1_024);
     let is_incomplete = |read: &[u8]| match read {

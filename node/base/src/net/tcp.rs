@@ -1,7 +1,8 @@
 //! The operating system's TCP.
 //!
-//! Invariants: Nagle's algorithm is off on every connection; a port that clients on this machine reach as `127.0.0.1`
-//! also answers at `::1`, because `localhost` may mean either. Must not know what connections carry.
+//! Invariants: Nagle's algorithm is off on every connection; a port that clients on this machine
+//! reach as `127.0.0.1` also answers at `::1`, because `localhost` may mean either. Must not know
+//! what connections carry.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,8 +18,8 @@ use super::{Caller, Listener, Net, Stream};
 /// tries again after a second. Linux lowers it to `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
 
-/// What the kernel takes of a response that the client does not read. By default it takes megabytes, which count against
-/// the node's cgroup but not against its budget for responses.
+/// What the kernel takes of a response that the client does not read. By default it takes
+/// megabytes, which count against the node's cgroup but not against its budget for responses.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
@@ -115,8 +116,8 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Opens the port of `listener` on `::1` too, if it listens on `127.0.0.1`. `None` if the machine has no `::1`, or if
-/// another program has the port there: the node can do without.
+/// Opens the port of `listener` on `::1` too, if it listens on `127.0.0.1`. `None` if the machine
+/// has no `::1`, or if another program has the port there: the node can do without.
 fn bind_localhost(listener: &TcpListener) -> io::Result<Option<TcpListener>> {
     let SocketAddr::V4(address) = listener.local_addr()? else { return Ok(None) };
     if ![Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED].contains(address.ip()) {

@@ -40,7 +40,8 @@ fn peers() -> (Arc<MemoryNet>, Peers) {
 
 /// Starts a node that, like one of release 0.4.0, serves whoever reaches it.
 async fn start(net: &MemoryNet, address: &str, cluster: &str, az: &str) {
-    let (cluster, az) = (cluster.to_owned(), az.to_owned());
+    let cluster = cluster.to_owned();
+    let az = az.to_owned();
     let identity = wire::ProbeResponse { cluster, az, ..Default::default() };
     let service = hyper::service::service_fn(move |request| {
         let identity = identity.clone();
@@ -50,7 +51,8 @@ async fn start(net: &MemoryNet, address: &str, cluster: &str, az: &str) {
         let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
         async move { io::Result::Ok(grpc.unary(probe, request).await) }
     });
-    let (listener, tasks) = (net.bind(address).await.unwrap(), Tasks::new());
+    let listener = net.bind(address).await.unwrap();
+    let tasks = Tasks::new();
     tasks.clone().spawn(Kind::Helper, async move {
         while let Ok((stream, _)) = listener.accept().await {
             let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -220,7 +222,8 @@ async fn responses_to_cancelled_calls_leave_the_connection_open() {
 
 #[tokio::test(start_paused = true)]
 async fn an_eviction_ends_a_blocked_write_although_nobody_reads() {
-    let (second, (here, _there)) = (std::time::Duration::from_secs(1), tokio::io::duplex(1));
+    let second = std::time::Duration::from_secs(1);
+    let (here, _there) = tokio::io::duplex(1);
     let mut stream = super::Stream::new(here).until(Box::pin(tokio::time::sleep(second)));
     let write = tokio::io::AsyncWriteExt::write_all(&mut stream, b"record");
     let end = tokio::time::timeout(2 * second, write).await.expect("the write still waits");

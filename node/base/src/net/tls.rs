@@ -1,8 +1,8 @@
-//! TLS for connections that clients open: the handshake, and the certificate, which the node reads again when its files
-//! change.
+//! TLS for connections that clients open: the handshake, and the certificate, which the node reads
+//! again when its files change.
 //!
-//! Invariant: a certificate that cannot be used, or that is not valid now, never replaces one that is. Must not know what
-//! connections carry.
+//! Invariant: a certificate that cannot be used, or that is not valid now, never replaces one that
+//! is. Must not know what connections carry.
 
 mod chain;
 #[cfg(test)]
@@ -67,8 +67,8 @@ struct Files {
 }
 
 impl Tls {
-    /// With the certificate, its chain and its key in these files. An expired certificate is served with a warning, so
-    /// that it does not keep a replica from starting.
+    /// With the certificate, its chain and its key in these files. An expired certificate is served
+    /// with a warning, so that it does not keep a replica from starting.
     ///
     /// # Errors
     /// A sentence that names the files, when one cannot be read, or holds something else.
@@ -91,7 +91,8 @@ impl Tls {
         Ok(Tls { acceptor, certificate, incompatible_clients: Arc::default() })
     }
 
-    /// The secure connection within this one, or `None` if the handshake fails. The client decides how long that takes.
+    /// The secure connection within this one, or `None` if the handshake fails. The client decides
+    /// how long that takes.
     #[boxed]
     pub async fn accept(&self, stream: Stream, from: SocketAddr) -> Option<Stream> {
         let error = match self.acceptor.accept(stream).await {
@@ -113,8 +114,8 @@ impl Tls {
         None
     }
 
-    /// Exports the expiry time. Then looks at the files from time to time, for as long as the node runs, and shows new
-    /// clients what they hold.
+    /// Exports the expiry time. Then looks at the files from time to time, for as long as the node
+    /// runs, and shows new clients what they hold.
     #[boxed]
     pub async fn follow(self, metrics: Arc<Metrics>) {
         metrics.register_collector(Expiry(self.certificate.clone()));
@@ -126,10 +127,12 @@ impl Tls {
 }
 
 impl Certificate {
-    /// Also runs when the files are unchanged, because certificates become valid and expire with time.
+    /// Also runs when the files are unchanged, because certificates become valid and expire with
+    /// time.
     async fn look(&self, metrics: &Metrics) {
         let read = self.files.read().await;
-        let (now, file) = (self.clock.now(), self.files.certificate.display());
+        let now = self.clock.now();
+        let file = self.files.certificate.display();
         let mut shown = self.shown.write();
         let refused = match read {
             Ok(new) if new.is_worse_than(&shown, now) => {
@@ -179,7 +182,8 @@ struct Expiry(Arc<Certificate>);
 
 impl Collector for Expiry {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
-        let (name, unit) = ("tls_certificate_expiry_timestamp", Some(&Unit::Seconds));
+        let name = "tls_certificate_expiry_timestamp";
+        let unit = Some(&Unit::Seconds);
         let help = "Unix time of the earliest expiry in the certificate chain of the TLS port";
         let metric = encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?;
         ConstGauge::new(self.0.shown.read().expiry()).encode(metric)
@@ -193,7 +197,8 @@ impl Files {
             text.map_err(|error| format!("cannot read {}: {error}", path.display()))
         };
         Chain::parse(&read(&self.certificate).await?, &read(&self.key).await?).map_err(|error| {
-            let (certificate, key) = (self.certificate.display(), self.key.display());
+            let certificate = self.certificate.display();
+            let key = self.key.display();
             format!("{error} ({certificate}, {key})")
         })
     }

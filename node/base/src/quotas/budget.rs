@@ -5,9 +5,10 @@
 //!         now                   paid          paid - now < 1 s: the next one may take
 //! ```
 //!
-//! Everything that is taken costs time, by the rate, and the costs lie one behind the other. Invariant: a budget is
-//! asked only whether anything may be taken, not how much. So the large are not held back by many that are small, and
-//! what one takes beyond the second's worth the next ones wait for.
+//! Everything that is taken costs time, by the rate, and the costs lie one behind the other.
+//! Invariant: a budget is asked only whether anything may be taken, not how much. So the large are
+//! not held back by many that are small, and what one takes beyond the second's worth the next ones
+//! wait for.
 
 use std::time::Duration;
 
@@ -57,8 +58,8 @@ impl Budget {
         self.paid = self.paid.max(now) + self.cost(amount);
     }
 
-    /// Like `take`, but more than a second's worth also uses up what was left of the burst, so that its whole cost
-    /// passes before the next one.
+    /// Like `take`, but more than a second's worth also uses up what was left of the burst, so that
+    /// its whole cost passes before the next one.
     fn take_whole(&mut self, amount: u64, now: Instant) {
         if self.cost(amount) > BURST {
             self.paid = self.paid.max(now + BURST);
@@ -120,8 +121,8 @@ impl Reads {
         }
     }
 
-    /// Counts an answer with so many bytes (data and keys), unless readers have had their share. Then it returns after
-    /// which time they may read again.
+    /// Counts an answer with so many bytes (data and keys), unless readers have had their share.
+    /// Then it returns after which time they may read again.
     pub fn admit(&mut self, bytes: u64, now: Instant) -> Result<(), Duration> {
         if !self.bytes.is_open(now) || !self.calls.is_open(now) {
             return Err(self.bytes.opens_after(now).max(self.calls.opens_after(now)));
@@ -201,15 +202,18 @@ mod tests {
         assert!(shard.admit(0, at(10_000)).is_err());
     }
 
-    /// Callers take turns at random, each with records of its own size, and together ask for three times the limit.
-    /// Returns the seconds' worth of bytes that were admitted, and of each caller's records the share.
+    /// Callers take turns at random, each with records of its own size, and together ask for three
+    /// times the limit. Returns the seconds' worth of bytes that were admitted, and of each
+    /// caller's records the share.
     fn overload(sizes: &[usize], seconds: u64, seed: u64) -> (f64, Vec<f64>) {
         let begin = Instant::now();
         let mut shard = writes(begin);
-        let (mut asked, mut admitted) = (vec![0u32; sizes.len()], vec![0u32; sizes.len()]);
+        let mut asked = vec![0u32; sizes.len()];
+        let mut admitted = vec![0u32; sizes.len()];
         let mean = sizes.iter().sum::<usize>() / sizes.len();
         let pause = Duration::from_nanos(mean as u64 * 1_000_000_000 / MIB as u64 / 3);
-        let (mut now, mut random) = (begin, seed | 1);
+        let mut now = begin;
+        let mut random = seed | 1;
         while now < begin + Duration::from_secs(seconds) {
             random ^= random << 13;
             random ^= random >> 7;

@@ -1,6 +1,7 @@
 //! How often an operation may be called.
 //!
-//! Invariant: at most `KEYS_MAX` budgets are kept, whatever callers name. Must not know what an operation does.
+//! Invariant: at most `KEYS_MAX` budgets are kept, whatever callers name. Must not know what an
+//! operation does.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,8 +1,8 @@
 //! AWS's limits: which of them a node enforces, their figures, and budgets that count by them.
 //!
-//! Owns the setting `quotas` and the arithmetic. Invariant: what a budget admits over a long time is its rate, and a
-//! second's worth more at most. Pure: time is passed in. Must not know what is counted, where, or what a refusal looks
-//! like.
+//! Owns the setting `quotas` and the arithmetic. Invariant: what a budget admits over a long time
+//! is its rate, and a second's worth more at most. Pure: time is passed in. Must not know what is
+//! counted, where, or what a refusal looks like.
 
 mod budget;
 mod calls;

@@ -1,6 +1,8 @@
-//! What the console shows of one stored record, and of the user records in it if the KPL aggregated them.
+//! What the console shows of one stored record, and of the user records in it if the KPL aggregated
+//! them.
 //!
-//! Pure. Invariant: a row is bounded in user records and in bytes of data. Must not know how records are found.
+//! Pure. Invariant: a row is bounded in user records and in bytes of data. Must not know how
+//! records are found.
 
 use serde::Serialize;
 use tristream_client::{Aggregate, UserRecord};
@@ -57,7 +59,8 @@ impl Row {
         Row::new(record, aggregate.map(unpack))
     }
 
-    /// The row of a record if it has the key, or if a user record in it does. Shows at most `limit` of those.
+    /// The row of a record if it has the key, or if a user record in it does. Shows at most `limit`
+    /// of those.
     pub(super) fn of_key(
         record: &StoredRecord,
         map: &ShardMap,
@@ -108,7 +111,8 @@ impl Unpacked {
 impl Content {
     fn of(key: &PartitionKey, all: &[u8]) -> Content {
         let (data, is_text) = beginning(all);
-        let (key, bytes) = (key.as_str().to_owned(), all.len());
+        let key = key.as_str().to_owned();
+        let bytes = all.len();
         Content { key, data, is_text, is_cut: bytes > SHOWN_BYTES_MAX, bytes }
     }
 }

@@ -1,9 +1,9 @@
-//! `RecentEntries`: the newest entries that this node created in one group, when each disk synced them, and when they
-//! were acknowledged.
+//! `RecentEntries`: the newest entries that this node created in one group, when each disk synced
+//! them, and when they were acknowledged.
 //!
-//! No I/O and no clock. Invariants: rows are sorted by term and index; a report about an entry covers earlier entries
-//! only within its term, because a later leader may have replaced the others; an entry is acknowledged once. Must not
-//! know other groups.
+//! No I/O and no clock. Invariants: rows are sorted by term and index; a report about an entry
+//! covers earlier entries only within its term, because a later leader may have replaced the
+//! others; an entry is acknowledged once. Must not know other groups.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -55,8 +55,8 @@ struct Acknowledged {
 
 /// A proposal whose puts are acknowledged before its commit.
 struct Waiter {
-    /// openraft reveals the entry id of a proposal only at its commit, so the entry is recognized by the address of its
-    /// command. This handle keeps the address from being reused.
+    /// openraft reveals the entry id of a proposal only at its commit, so the entry is recognized
+    /// by the address of its command. This handle keeps the address from being reused.
     command: Bytes,
     entry: Option<EntryId>,
     level: Durability,
@@ -84,7 +84,9 @@ impl RecentEntries {
         if self.rows.len() == RECEIPTS_MAX {
             self.rows.pop_front();
         }
-        let (term, index, synced_us) = (id.term, id.index, [None; ZONES]);
+        let term = id.term;
+        let index = id.index;
+        let synced_us = [None; ZONES];
         self.rows.push_back(Row { term, index, appended: now, synced_us, acknowledged: None });
         let is_its = |waiter: &&mut Waiter| std::ptr::eq(&*waiter.command, &**command);
         if let Some(waiter) = self.waiters.iter_mut().find(is_its) {
@@ -169,7 +171,8 @@ impl Row {
     }
 
     fn acknowledge(&mut self, level: Durability, now: Instant) {
-        let (after_us, on_disk) = (self.age_us(now), self.synced_us.map(|at| at.is_some()));
+        let after_us = self.age_us(now);
+        let on_disk = self.synced_us.map(|at| at.is_some());
         self.acknowledged.get_or_insert(Acknowledged { after_us, level, on_disk });
     }
 }
@@ -201,8 +204,9 @@ mod tests {
     fn each_level_waits_for_its_own_copies_of_its_own_entry() {
         use Durability::{LeaderFsync, LeaderMemory, QuorumMemory};
         for (level, due) in [(LeaderMemory, 1), (LeaderFsync, 6), (QuorumMemory, 7)] {
-            let (mut recent, now, command) =
-                (RecentEntries::default(), Instant::now(), Bytes::from("put"));
+            let mut recent = RecentEntries::default();
+            let now = Instant::now();
+            let command = Bytes::from("put");
             let mut woken = recent.wait_for(command.clone(), level);
             let steps: [&dyn Fn(&mut RecentEntries); 8] = [
                 &|recent| recent.appended(id(2, 4), &Bytes::copy_from_slice(&command), now),
@@ -225,7 +229,8 @@ mod tests {
 
     #[test]
     fn a_receipt_tells_the_disks_at_the_ack_from_later_ones() {
-        let (mut recent, begun) = (RecentEntries::default(), Instant::now());
+        let mut recent = RecentEntries::default();
+        let begun = Instant::now();
         let at = |micros| begun + Duration::from_micros(micros);
         recent.appended(id(1, 3), &Bytes::new(), begun);
         recent.synced(Slot(2), id(1, 3), at(10));
@@ -243,14 +248,17 @@ mod tests {
 
     #[test]
     fn only_the_newest_are_kept_and_none_of_an_idle_shard() {
-        let (mut recent, now) = (RecentEntries::default(), Instant::now());
+        let mut recent = RecentEntries::default();
+        let now = Instant::now();
         for index in 0..=RECEIPTS_MAX as u64 {
             recent.appended(id(1, index), &Bytes::new(), now);
             recent.committed(id(1, index), now);
         }
-        assert!(ack(&mut recent, id(1, 0)).is_none() && ack(&mut recent, id(1, 1)).is_some());
+        assert!(ack(&mut recent, id(1, 0)).is_none());
+        assert!(ack(&mut recent, id(1, 1)).is_some());
         assert!(recent.rows.capacity() * size_of::<Row>() <= 16 << 10);
         drop(recent.wait_for(Bytes::new(), Durability::LeaderFsync));
-        assert!(recent.sweep(now + IDLE_MAX / 2) && !recent.sweep(now + IDLE_MAX));
+        assert!(recent.sweep(now + IDLE_MAX / 2));
+        assert!(!recent.sweep(now + IDLE_MAX));
     }
 }

@@ -1,9 +1,10 @@
-//! Rebuilds the checkpoint at this replica's purge point by applying a peer's entries to the peer's older checkpoint.
+//! Rebuilds the checkpoint at this replica's purge point by applying a peer's entries to the peer's
+//! older checkpoint.
 //!
-//! Replicas take checkpoints at different entries, so a peer that has purged less may have none that is both new enough
-//! and at or below the trim point. Invariant: only committed entries are applied. The entry at the purge point is
-//! committed, so by Raft's Log Matching Property a peer that holds it has only committed entries before it. Must not know
-//! what a command means.
+//! Replicas take checkpoints at different entries, so a peer that has purged less may have none
+//! that is both new enough and at or below the trim point. Invariant: only committed entries are
+//! applied. The entry at the purge point is committed, so by Raft's Log Matching Property a peer
+//! that holds it has only committed entries before it. Must not know what a command means.
 
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ impl Replay<'_> {
             entries.truncate(intact.count());
             next = entries.last().with_context(|| format!("no entry {next}"))?.id.index + 1;
             for entry in entries {
-                let (at, mut machine) = (entry.id, self.machine.lock());
+                let at = entry.id;
+                let mut machine = self.machine.lock();
                 match convert::from_log(entry)?.payload {
                     EntryPayload::Normal(command) => drop(machine.apply(at, &command.0)?),
                     EntryPayload::Blank => machine.advance(at),

@@ -1,4 +1,5 @@
-//! Logs of several kinds restart from a peer's checkpoint, and keep the result through a loss of power.
+//! Logs of several kinds restart from a peer's checkpoint, and keep the result through a loss of
+//! power.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ fn state() -> Bytes {
 }
 
 async fn open(disk: &SimulatedDisk) -> (Log, GroupLog) {
-    let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
+    let tasks = Tasks::new();
+    let metrics = Arc::new(Metrics::new());
     let config = log::Config { segment_bytes: 1 << 20, ..log::Config::new("log".into()) };
     let disk = Arc::new(disk.clone());
     let log = Log::open(config, disk, Arc::new(OsEntropy), tasks, metrics).await.expect("opens");
@@ -29,8 +31,8 @@ async fn open(disk: &SimulatedDisk) -> (Log, GroupLog) {
     (log, group)
 }
 
-/// A log with entries 0 to 5 of term 1 and 6 to 9 of term 3, after it restarted from the checkpoint: at once, and
-/// after a loss of power.
+/// A log with entries 0 to 5 of term 1 and 6 to 9 of term 3, after it restarted from the
+/// checkpoint: at once, and after a loss of power.
 async fn begun(
     committed: Option<u64>,
     purged: Option<u64>,

@@ -1,9 +1,10 @@
-//! Draining: this node transfers its leaderships and accepts none, so that it can be stopped without a pause. A slow
-//! node does the same (`health`), and so does one with a nearly full disk for the shards that can do without it
-//! (`full_disk`).
+//! Draining: this node transfers its leaderships and accepts none, so that it can be stopped
+//! without a pause. A slow node does the same (`health`), and so does one with a nearly full disk
+//! for the shards that can do without it (`full_disk`).
 //!
-//! Invariant: a drained node still votes, and starts an election when no other replica does. A drain ends by itself,
-//! when its time is up or the process exits. Must not know why the node is drained.
+//! Invariant: a drained node still votes, and starts an election when no other replica does. A
+//! drain ends by itself, when its time is up or the process exits. Must not know why the node is
+//! drained.
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use super::{Groups, TRANSFERS_AT_ONCE};
 
 /// The pause between two passes over the groups of a drained node.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The pause between two checks of the disk or the network, and the number of checks after which an unchanged disk
-/// state is reported to the log again.
+/// The pause between two checks of the disk or the network, and the number of checks after which an
+/// unchanged disk state is reported to the log again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const CHECKS_PER_REPORT: u64 = 5;
 

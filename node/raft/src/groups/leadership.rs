@@ -16,11 +16,13 @@ use crate::group::Inner;
 use crate::types::{RaftLogId, RaftVote, Types};
 
 impl Groups {
-    /// Keeps `Inner::leadership` up to date, whenever openraft's vote or the newest applied term changes.
+    /// Keeps `Inner::leadership` up to date, whenever openraft's vote or the newest applied term
+    /// changes.
     pub(super) fn spawn_leadership(&self, inner: &Arc<Inner>) {
         let mut server = inner.raft.server_metrics();
         let mut applied = inner.shared.applied_leader.subscribe();
-        let (group, metrics) = (Arc::downgrade(inner), self.inner.metrics.clone());
+        let group = Arc::downgrade(inner);
+        let metrics = self.inner.metrics.clone();
         let ends = self.inner.ends.clone();
         self.inner.tasks.spawn(Kind::Helper, async move {
             let mut was_ready = false;
@@ -61,7 +63,8 @@ impl Groups {
     }
 }
 
-/// The relevant part of openraft's server metrics. The rest changes with every message from the leader.
+/// The relevant part of openraft's server metrics. The rest changes with every message from the
+/// leader.
 type Role = (RaftVote, Option<u64>, Option<RaftLogId>);
 
 fn role(now: &RaftServerMetrics<Types>) -> Role {

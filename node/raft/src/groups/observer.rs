@@ -1,4 +1,5 @@
-//! Keeps the metrics of terms, leaderships and replication lags, and stops the node when its metadata group has stopped.
+//! Keeps the metrics of terms, leaderships and replication lags, and stops the node when its
+//! metadata group has stopped.
 //!
 //! Invariant: it changes no group. Must not know what a group is for.
 
@@ -20,8 +21,8 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
     loop {
         sleep_until(now).await;
         let Some(groups) = groups() else { return };
-        // Without its metadata group a node would serve increasingly stale stream data. `replicas` reopens the groups
-        // of shards.
+        // Without its metadata group a node would serve increasingly stale stream data. `replicas`
+        // reopens the groups of shards.
         if let Some(reason) = groups.status(GroupId::META).and_then(|status| status.stopped) {
             return groups.inner.tasks.failed(Kind::Metadata, reason);
         }
@@ -41,7 +42,10 @@ pub(super) async fn run(groups: impl Fn() -> Option<Groups>) {
 impl Registry {
     fn observe(&self) {
         let open: Vec<_> = self.open.read().iter().map(|(id, g)| (*id, g.clone())).collect();
-        let (mut running, mut leaderships, mut dormant, mut leads) = (0, 0, 0, BTreeSet::new());
+        let mut running = 0;
+        let mut leaderships = 0;
+        let mut dormant = 0;
+        let mut leads = BTreeSet::new();
         let members = self.transport.roster.now();
         let nodes: Vec<_> =
             members.members.iter().chain(&members.former).map(|it| it.node).collect();

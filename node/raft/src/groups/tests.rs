@@ -79,7 +79,8 @@ async fn groups_of(
         queue_bytes: 1 << 20,
         ..log::Config::new("log".into())
     };
-    let (disk, metrics) = (Arc::new(disk.clone()), Arc::new(Metrics::new()));
+    let disk = Arc::new(disk.clone());
+    let metrics = Arc::new(Metrics::new());
     let log = Log::open(config, disk, Arc::new(OsEntropy), tasks.clone(), metrics.clone()).await;
     let peers = Peers::new(&net, members).expect("peers");
     let config = Config {
@@ -142,7 +143,9 @@ fn snapshot(group: u64) -> wire::GroupSnapshot {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_goes_on_from_a_checkpoint_that_a_leader_sends_also_after_a_restart() {
-    let (disk, tasks, id) = (SimulatedDisk::new(), Tasks::new(), GroupId(7));
+    let disk = SimulatedDisk::new();
+    let tasks = Tasks::new();
+    let id = GroupId(7);
     let groups = groups_on(&disk, &tasks).await;
     let group = groups.open(id, Counter::default(), &[]).await.expect("opens");
     let inbound = crate::Inbound::new(groups.clone(), "c".to_owned());
@@ -172,7 +175,8 @@ async fn a_replica_goes_on_from_a_checkpoint_that_a_leader_sends_also_after_a_re
 
     groups.close_all().await;
     tasks.shutdown().await;
-    let (disk, tasks) = (disk.restarted(), Tasks::new());
+    let disk = disk.restarted();
+    let tasks = Tasks::new();
     let groups = groups_on(&disk, &tasks).await;
     is_there(&groups.open(id, Counter::default(), &[]).await.expect("opens"));
 }
@@ -184,7 +188,8 @@ async fn what_is_no_checkpoint_is_not_let_near_a_group() {
     let groups = groups(&tasks).await;
     let group = groups.open(GroupId(7), Counter::default(), &[]).await.expect("opens");
     let inbound = crate::Inbound::new(groups.clone(), "c".to_owned());
-    let (good, mut bad) = (snapshot(7), vec![]);
+    let good = snapshot(7);
+    let mut bad = vec![];
     bad.push((
         wire::GroupSnapshot { cluster: "d".to_owned(), ..good.clone() },
         Code::FailedPrecondition,
@@ -205,7 +210,8 @@ async fn what_is_no_checkpoint_is_not_let_near_a_group() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_voted_before_it_got_an_entry_knows_its_members_all_the_same() {
-    let (tasks, id) = (Tasks::new(), GroupId(7));
+    let tasks = Tasks::new();
+    let id = GroupId(7);
     let groups = groups(&tasks).await;
     let founders = [2, 1, 3].map(NodeId);
     let group = groups.open(id, Counter::default(), &founders).await.expect("opens");
@@ -245,7 +251,9 @@ fn candidate(term: u64) -> wire::GroupVote {
 /// Meanwhile openraft's timer goes off some thousand times.
 #[tokio::test(start_paused = true)]
 async fn a_group_goes_on_after_its_disk_hung_for_a_minute() {
-    let (disk, tasks, id) = (SimulatedDisk::new(), Tasks::new(), GroupId(7));
+    let disk = SimulatedDisk::new();
+    let tasks = Tasks::new();
+    let id = GroupId(7);
     let groups = groups_on(&disk, &tasks).await;
     let founders = [2, 1, 3].map(NodeId);
     let _group = groups.open(id, Counter::default(), &founders).await.expect("opens");
@@ -283,10 +291,12 @@ fn append(
     convert::from_wire_append(request).expect("valid")
 }
 
-/// Node 2 leads in terms 1 and 3. A request of its first term comes late, and says what is committed in the third.
+/// Node 2 leads in terms 1 and 3. A request of its first term comes late, and says what is
+/// committed in the third.
 #[tokio::test(start_paused = true)]
 async fn an_entry_that_another_leader_replaced_is_never_applied() {
-    let (tasks, id) = (Tasks::new(), GroupId(7));
+    let tasks = Tasks::new();
+    let id = GroupId(7);
     let groups = groups(&tasks).await;
     let founders = [2, 1, 3].map(NodeId);
     let group = groups.open(id, Counter::default(), &founders).await.expect("opens");
@@ -305,10 +315,13 @@ async fn an_entry_that_another_leader_replaced_is_never_applied() {
     assert_eq!(group.inspect(|machine| machine.0), 3);
 }
 
-/// The replica has the entries that the checkpoint covers, but its disk has not synced the last one.
+/// The replica has the entries that the checkpoint covers, but its disk has not synced the last
+/// one.
 #[tokio::test(start_paused = true)]
 async fn a_checkpoint_with_nothing_new_is_not_acknowledged_before_the_sync() {
-    let (disk, tasks, id) = (SimulatedDisk::new(), Tasks::new(), GroupId(7));
+    let disk = SimulatedDisk::new();
+    let tasks = Tasks::new();
+    let id = GroupId(7);
     let groups = groups_on(&disk, &tasks).await;
     let founders = [2, 1, 3].map(NodeId);
     let group = groups.open(id, Counter::default(), &founders).await.expect("opens");
@@ -353,7 +366,9 @@ async fn corrupt(disk: &SimulatedDisk, bytes: &str) {
 /// The peers may have purged the entry, and then it can never be repaired.
 #[tokio::test(start_paused = true)]
 async fn what_the_state_covers_need_not_be_intact_for_a_group_to_open() {
-    let (disk, tasks, id) = (SimulatedDisk::new(), Tasks::new(), GroupId(7));
+    let disk = SimulatedDisk::new();
+    let tasks = Tasks::new();
+    let id = GroupId(7);
     let groups = groups_on(&disk, &tasks).await;
     let group = groups.open(id, Counter::default(), &[NodeId(1)]).await.expect("opens");
     group.watch_leader().wait_for(|now| now.ready_here).await.expect("leads");
@@ -367,9 +382,11 @@ async fn what_the_state_covers_need_not_be_intact_for_a_group_to_open() {
     groups.close_all().await;
     groups.inner.log.close().await.expect("closes");
     tasks.shutdown().await;
-    // The entry that founded the group comes first; where leaders change is searched for in the middle.
+    // The entry that founded the group comes first; where leaders change is searched for in the
+    // middle.
     for corrupted in ["configs", "command 1", "command 2", "command 3", "command 6"] {
-        let (disk, tasks) = (disk.restarted(), Tasks::new());
+        let disk = disk.restarted();
+        let tasks = Tasks::new();
         corrupt(&disk, corrupted).await;
         let groups = groups_on(&disk, &tasks).await;
         let opens = groups.open(id, Counter::default(), &[]);

@@ -1,6 +1,7 @@
 //! Leadership transfer, on the side of the node that gives up its leadership.
 //!
-//! Invariant: a transfer begins only after its target has agreed. Must not know why leadership moves.
+//! Invariant: a transfer begins only after its target has agreed. Must not know why leadership
+//! moves.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -18,8 +19,8 @@ const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 impl Groups {
     /// Leadership transfer: asks `to` to take over leadership of `id`, if this node leads.
     ///
-    /// First asks whether `to` would accept, because openraft takes no more proposals in this term once it has begun
-    /// the transfer, even if `to` refuses.
+    /// First asks whether `to` would accept, because openraft takes no more proposals in this term
+    /// once it has begun the transfer, even if `to` refuses.
     ///
     /// # Errors
     /// `to` does not respond, or would refuse. Nothing has changed.
@@ -44,8 +45,8 @@ impl Groups {
         group.transfer_leadership(to.0).await.map_err(anyhow::Error::msg)
     }
 
-    /// If this node leads `id`, transfers leadership to the replica with the longest log that accepts it. `needed`: an
-    /// entry that the new leader must have.
+    /// If this node leads `id`, transfers leadership to the replica with the longest log that
+    /// accepts it. `needed`: an entry that the new leader must have.
     pub(crate) async fn transfer_to_best_peer(&self, id: GroupId, needed: Option<EntryId>) {
         let me = self.inner.me;
         let Some(status) = self.status(id).filter(|status| status.leader == Some(me)) else {

@@ -1,4 +1,5 @@
-//! The evidence about one peer: when it was last heard, what it said, and how many bytes its link has delivered.
+//! The evidence about one peer: when it was last heard, what it said, and how many bytes its link
+//! has delivered.
 //!
 //! Pure. Invariant: only a sign of the peer changes it. Must not know what is decided from it.
 
@@ -27,7 +28,8 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// For each direction, the time that a probe's bytes take at the rate between `earlier` and this reading.
+    /// For each direction, the time that a probe's bytes take at the rate between `earlier` and
+    /// this reading.
     pub(super) fn times_since(self, earlier: Reading) -> [Duration; 2] {
         [0, 1].map(|way| {
             let bytes = self.bytes[way].saturating_sub(earlier.bytes[way]).max(1);
@@ -52,7 +54,8 @@ pub(crate) struct Contact {
     pub(crate) round_trip: Duration,
     /// It has said that it is out of service because of its links.
     pub(crate) gives_way: bool,
-    /// When this node's data last waited on a link that delivered little, and when the peer said so of its own.
+    /// When this node's data last waited on a link that delivered little, and when the peer said so
+    /// of its own.
     pub(crate) stuck: [Option<Instant>; 2],
     /// The longest wait of data during the last tick.
     pub(super) wait: Duration,
@@ -76,18 +79,22 @@ impl Contact {
                 if strides(delivered) != strides(self.delivered) {
                     self.flowed = Some(now);
                 }
-                (self.delivered, self.is_starved) = (delivered, is_starved);
+                self.delivered = delivered;
+                self.is_starved = is_starved;
                 self.stuck[1] = is_waiting.then_some(now).or(self.stuck[1]);
             }
             Sign::Response { round_trip, reaches, gives_way } => {
-                (self.responded, self.reaches, self.gives_way) = (Some(now), reaches, gives_way);
+                self.responded = Some(now);
+                self.reaches = reaches;
+                self.gives_way = gives_way;
                 self.round_trip = smoothed(self.round_trip, round_trip);
                 let tenths = if self.slow.is_some() { 9 } else { 10 };
                 self.slow = (self.round_trip > limits.round_trip_max * tenths / 10)
                     .then(|| self.slow.unwrap_or(self.reading(now)));
             }
             Sign::Traffic { received, wait } => {
-                (self.received, self.wait) = (received, wait);
+                self.received = received;
+                self.wait = wait;
                 // Data also waits on a link that is only busy, but such a link keeps delivering.
                 let is_stuck = wait > limits.late + 2 * self.round_trip
                     && !is_within(self.flowed, limits.late, now)
@@ -95,7 +102,8 @@ impl Contact {
                 self.stuck[0] = is_stuck.then_some(now).or(self.stuck[0]);
             }
             Sign::Died => {
-                let (called, received) = (self.called, self.received);
+                let called = self.called;
+                let received = self.received;
                 *self = Contact { called, received, died: Some(now), ..Contact::default() };
             }
         }

@@ -1,7 +1,7 @@
 //! Runs the machine: gives it the time and the counters, and carries out its actions.
 //!
-//! Invariant: nothing is decided here, and a probe that was ended reports nothing more. Must not know why an action is
-//! taken.
+//! Invariant: nothing is decided here, and a probe that was ended reports nothing more. Must not
+//! know why an action is taken.
 
 use std::collections::VecDeque;
 use std::io;
@@ -63,7 +63,8 @@ impl Monitor {
 
     /// Steps the machine, and keeps its reports. Only a tick has other actions, which are returned.
     pub(crate) fn observe(&self, observation: Observation) -> Vec<Action> {
-        let (mut machine, at) = (self.machine.lock(), Instant::now());
+        let mut machine = self.machine.lock();
+        let at = Instant::now();
         let mut actions = machine.step(observation, at);
         actions.retain_mut(|action| {
             let Action::Report { text, is_warning } = action else { return true };
@@ -100,9 +101,10 @@ impl Monitor {
             new.push((change.text.clone(), change.is_warning));
         }
         for (text, is_warning) in new.into_iter().rev() {
-            match is_warning {
-                true => tracing::warn!("this node {text}"),
-                false => tracing::info!("this node {text}"),
+            if is_warning {
+                tracing::warn!("this node {text}")
+            } else {
+                tracing::info!("this node {text}")
             }
         }
     }
@@ -122,19 +124,23 @@ pub(crate) struct Driver {
 impl Driver {
     /// Runs until the node stops.
     pub(crate) async fn run(self) {
-        let (monitor, mut probes, mut warned) = (self.monitor(), Vec::new(), 0);
+        let monitor = self.monitor();
+        let mut probes = Vec::new();
+        let mut warned = 0;
         loop {
-            let (members, disk_wait) = (self.transport.roster.now(), self.log.stalled_for());
+            let members = self.transport.roster.now();
+            let disk_wait = self.log.stalled_for();
             for peer in members.others().map(|it| it.node) {
-                let (received, wait) =
-                    (self.peers.received_bytes(peer), self.peers.take_longest_wait(peer));
+                let received = self.peers.received_bytes(peer);
+                let wait = self.peers.take_longest_wait(peer);
                 monitor.observe(Observation::Peer(peer, Sign::Traffic { received, wait }));
             }
             for action in monitor.observe(Observation::Tick { members, disk_wait }) {
                 self.act(action, &mut probes);
             }
             warned = self.warn(warned);
-            // A log file on a stalled disk would block the node, which then could not report that disk.
+            // A log file on a stalled disk would block the node, which then could not report that
+            // disk.
             if disk_wait < monitor.limits.stalled {
                 monitor.log_changes();
             }
@@ -191,8 +197,10 @@ impl Driver {
         self.metrics.set_relayed_peers(
             machine.states.values().filter(|it| matches!(it, State::Relayed(_))).count(),
         );
-        let (texts, warnings) = (machine.warnings(), self.metrics.warnings());
-        let (count, subject) = (texts.len(), |place| format!("the links {place}"));
+        let texts = machine.warnings();
+        let warnings = self.metrics.warnings();
+        let count = texts.len();
+        let subject = |place| format!("the links {place}");
         (count..earlier).for_each(|place| warnings.clear(&subject(place)));
         texts.into_iter().enumerate().for_each(|(place, text)| warnings.set(&subject(place), text));
         count
@@ -235,7 +243,8 @@ impl Driver {
                     timeout(within + limits.lasting, self.transport.test_link(from, to, within))
                         .await
                         .ok()??;
-                // An older release says only whether the probe went there and back within a third of `down`.
+                // An older release says only whether the probe went there and back within a third
+                // of `down`.
                 let older = (response.is_link_fast == Some(true)).then_some(limits.down / 6);
                 response.probe_micros.map(Duration::from_micros).or(older)
             }
@@ -243,7 +252,8 @@ impl Driver {
     }
 }
 
-/// The time in which a route carries so many bytes each way, unless that takes longer than `within`.
+/// The time in which a route carries so many bytes each way, unless that takes longer than
+/// `within`.
 async fn time_route(
     peers: &Peers,
     to: NodeId,
@@ -261,9 +271,11 @@ pub(crate) async fn time_for_peer(
     groups: &Groups,
     request: &wire::ReplicateFrame,
 ) -> wire::AppendAnswer {
-    let (to, monitor) = (NodeId(request.test_link_to), &groups.neighbours().monitor);
+    let to = NodeId(request.test_link_to);
+    let monitor = &groups.neighbours().monitor;
     let round_trip = monitor.machine().contact(to).map(|it| it.round_trip).unwrap_or_default();
-    let (down, warm_up) = (monitor.limits.down, Thresholds::WARM_UP_TRIPS * round_trip);
+    let down = monitor.limits.down;
+    let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;
     // An older release names no time, and expects these.
     let (bytes, within) = match request.test_micros_max {
         0 if request.is_small_test => (SMALL_PROBE_BYTES, down * 2 / 3 + warm_up),

@@ -1,7 +1,9 @@
-//! The rules for the direct link to one peer: when it is measured, when it is left, and when it is good again.
+//! The rules for the direct link to one peer: when it is measured, when it is left, and when it is
+//! good again.
 //!
-//! Pure. Invariants: a link gets a *flaw* only when another path has just been much better, and loses it once it has been
-//! good for its hold. A relay is used only after a connection through it has reached the peer. Must not know other links.
+//! Pure. Invariants: a link gets a *flaw* only when another path has just been much better, and
+//! loses it once it has been good for its hold. A relay is used only after a connection through it
+//! has reached the peer. Must not know other links.
 
 use std::time::Duration;
 
@@ -31,7 +33,8 @@ pub(super) struct Scene<'a> {
     pub(super) paths: Vec<Path>,
     /// The longest round trip of the other prompt links.
     pub(super) usual_round_trip: Duration,
-    /// The measured time of the link to the present relay. `None` if that node is down, or has given way.
+    /// The measured time of the link to the present relay. `None` if that node is down, or has
+    /// given way.
     pub(super) relay_time: Option<Duration>,
     /// Another link has a flaw that no relay avoids, so this node may be the cause.
     pub(super) is_node_suspect: bool,
@@ -46,7 +49,8 @@ pub(super) struct Link {
     pub(super) contact: Contact,
     pub(super) relay: Option<NodeId>,
     pub(super) flaw: Option<Flaw>,
-    /// The time of the path that was better. It is not measured again, because that path now has this link's load.
+    /// The time of the path that was better. It is not measured again, because that path now has
+    /// this link's load.
     rival_time: Duration,
     /// The result of the last measurement.
     pub(super) time: Duration,
@@ -135,7 +139,8 @@ impl Link {
             None => (self.contact.round_trip, self.contact.slow.is_some() && !scene.is_starved),
             Some(_) => (it.connect_time().unwrap_or_default() / 2, false),
         };
-        let (age, warm_up) = (now - it.began.at, Thresholds::WARM_UP_TRIPS * round_trip);
+        let age = now - it.began.at;
+        let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;
         it.warm = (age >= warm_up).then(|| it.warm.unwrap_or(self.contact.reading(now)));
         let connect_max = limits.down + 2 * scene.usual_round_trip;
         let is_cut =
@@ -147,8 +152,8 @@ impl Link {
                 self.rival_time.max(scene.relay_time.unwrap_or_default()) * Thresholds::RATIO / 2
             }
         });
-        let (time, is_counted) =
-            (it.time(&self.contact, 2 * limits.down, now), it.window(now) >= 2 * limits.down);
+        let time = it.time(&self.contact, 2 * limits.down, now);
+        let is_counted = it.window(now) >= 2 * limits.down;
         let is_wide = time.is_ok_and(|time| time <= time_max);
         if is_wide || is_counted {
             self.time = time.unwrap_or_else(|least| least);
@@ -207,7 +212,8 @@ impl Link {
         }
     }
 
-    /// Gives a link that is slow or narrow, and delivers a probe's bytes in that time, a flaw if a rival is much better.
+    /// Gives a link that is slow or narrow, and delivers a probe's bytes in that time, a flaw if a
+    /// rival is much better.
     fn compare(
         &mut self,
         it: &Measurement,
@@ -217,7 +223,8 @@ impl Link {
     ) -> Option<Verdict> {
         let Scene { limits, now, .. } = *scene;
         let ratio = Thresholds::RATIO.pow(if scene.is_starved { 2 } else { 1 });
-        // A pause of the peer may have ended just before a rival did, so the link gets a moment more.
+        // A pause of the peer may have ended just before a rival did, so the link gets a moment
+        // more.
         for rival in it.rivals.iter().filter(|it| !is_within(it.ended, limits.late / 2, now)) {
             let Some(time) = rival.time else { continue };
             let flaw = if slow_time > Some(time * ratio / 2) {
@@ -259,7 +266,8 @@ impl Link {
                 Thresholds::HOLD_MIN
             };
         }
-        (self.rival_time, self.good_since) = (rival_time, None);
+        self.rival_time = rival_time;
+        self.good_since = None;
     }
 
     fn conclude(
@@ -269,7 +277,9 @@ impl Link {
         scene: &Scene,
         actions: &mut Vec<Action>,
     ) {
-        let (peer, now, before) = (scene.peer, scene.now, self.relay);
+        let peer = scene.peer;
+        let now = scene.now;
+        let before = self.relay;
         let is_good = matches!(verdict, Verdict::Good);
         self.good_since = is_good.then(|| self.good_since.unwrap_or(now));
         let has_held = self.good_since.is_some_and(|since| {
@@ -278,9 +288,12 @@ impl Link {
         if let Verdict::Relay(relay) = verdict {
             self.relay = Some(relay);
         } else if self.flaw.is_some() && (has_held || matches!(verdict, Verdict::Return)) {
-            (self.flaw, self.relay, self.returned) = (None, None, Some(now));
+            self.flaw = None;
+            self.relay = None;
+            self.returned = Some(now);
         }
-        (self.measured, self.paths) = (Some(now), scene.paths.len());
+        self.measured = Some(now);
+        self.paths = scene.paths.len();
         self.pause = match self.flaw {
             None if !is_good => {
                 (2 * self.pause).clamp(4 * Thresholds::PAUSE_MIN, Thresholds::PAUSE_MAX)

@@ -1,7 +1,9 @@
-//! The machine: turns observations into the state of each peer and of this node, and gives each change its reason.
+//! The machine: turns observations into the state of each peer and of this node, and gives each
+//! change its reason.
 //!
-//! Pure. Invariants: this node gives way only to two zones with a better link between them, so a cluster that is slow
-//! everywhere keeps its leaders. Down and isolated end at the first contact. Must not know how an action is carried out.
+//! Pure. Invariants: this node gives way only to two zones with a better link between them, so a
+//! cluster that is slow everywhere keeps its leaders. Down and isolated end at the first contact.
+//! Must not know how an action is carried out.
 
 mod words;
 
@@ -74,7 +76,8 @@ impl Machine {
         let mut actions = Vec::new();
         match observation {
             Observation::Tick { members, disk_wait } => {
-                (self.members, self.disk_wait) = (members, disk_wait);
+                self.members = members;
+                self.disk_wait = disk_wait;
                 self.note_tick(now);
                 self.review_links(now, &mut actions);
                 self.update_states(now, &mut actions);
@@ -101,8 +104,8 @@ impl Machine {
         self.links.get(&peer).map(|link| &link.contact)
     }
 
-    /// Whether a peer's silence indicates a failure. It does not just after this process was paused, because pulses may
-    /// be waiting in its sockets.
+    /// Whether a peer's silence indicates a failure. It does not just after this process was
+    /// paused, because pulses may be waiting in its sockets.
     pub(crate) fn can_detect_failures(&self, now: Instant) -> bool {
         now - self.ticked <= self.limits.paused && !is_within(self.resumed, self.limits.late, now)
     }
@@ -127,27 +130,33 @@ impl Machine {
     }
 
     fn note_tick(&mut self, now: Instant) {
-        let (limits, gap) = (&self.limits, now - std::mem::replace(&mut self.ticked, now));
+        let limits = &self.limits;
+        let gap = now - std::mem::replace(&mut self.ticked, now);
         self.resumed = (gap > limits.paused).then_some(now).or(self.resumed);
         // One pause, however long, is no starvation.
         self.lateness =
             smoothed(self.lateness, gap.min(limits.paused).saturating_sub(limits.pulse));
-        self.starved = match self.lateness > limits.starved {
-            true => Some((self.starved.map_or(now, |(first, _)| first), now)),
-            false => self.starved.filter(|(_, last)| now - *last < limits.lost),
+        self.starved = if self.lateness > limits.starved {
+            Some((self.starved.map_or(now, |(first, _)| first), now))
+        } else {
+            self.starved.filter(|(_, last)| now - *last < limits.lost)
         };
     }
 
     fn are_most_starved(&self) -> bool {
-        self.members.has_most_zones(|it| match it.node == self.members.me {
-            true => self.is_starved(),
-            false => self.contact(it.node).is_some_and(|contact| contact.is_starved),
+        self.members.has_most_zones(|it| {
+            if it.node == self.members.me {
+                self.is_starved()
+            } else {
+                self.contact(it.node).is_some_and(|contact| contact.is_starved)
+            }
         })
     }
 
     fn review_links(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let (limits, members, listens) =
-            (self.limits, self.members.clone(), self.can_detect_failures(now));
+        let limits = self.limits;
+        let members = self.members.clone();
+        let listens = self.can_detect_failures(now);
         for (&peer, link) in &mut self.links {
             if !listens || members.is_gone(peer) {
                 link.abandon(peer, actions);
@@ -158,7 +167,8 @@ impl Machine {
         if self.peers().all(|(_, link)| link.is_calm(&limits, now)) {
             return;
         }
-        let (pair, is_starved) = (self.pair(now), self.are_most_starved());
+        let pair = self.pair(now);
+        let is_starved = self.are_most_starved();
         self.had_pair = pair.map(|_| now).or(self.had_pair);
         let has_pair = is_within(self.had_pair, limits.lasting, now);
         // A starved process cannot measure, and need not: it knows that it is the cause.
@@ -212,7 +222,8 @@ impl Machine {
         }
     }
 
-    /// The nodes that could relay to `peer`. Those with a good direct link come first, in an order that spreads the load.
+    /// The nodes that could relay to `peer`. Those with a good direct link come first, in an order
+    /// that spreads the load.
     fn relays(&self, peer: NodeId, link: &Link, now: Instant) -> impl Iterator<Item = Path> {
         let is_silent = !link.contact.has_responded(self.limits.late, now);
         let mut relays = Vec::from_iter(self.peers().filter(|(_, Link { contact, relay, .. })| {
@@ -232,7 +243,8 @@ impl Machine {
         relays.take(Thresholds::RELAYS_MAX).map(|(it, _)| Path::Relay(it.node))
     }
 
-    /// Two nodes of the other zones that are in service and in prompt contact, as far as they last said.
+    /// Two nodes of the other zones that are in service and in prompt contact, as far as they last
+    /// said.
     fn pair(&self, now: Instant) -> Option<Path> {
         let useful =
             self.peers().filter(|(it, link)| self.is_elsewhere(it.node) && !link.contact.gives_way);
@@ -256,7 +268,8 @@ impl Machine {
     }
 
     fn update_states(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let (limits, members) = (self.limits, self.members.clone());
+        let limits = self.limits;
+        let members = self.members.clone();
         // Without CPU time, everything is late. That begins no outage, but it ends none either.
         let is_lenient = !self.can_detect_failures(now) || self.are_most_starved();
         self.states.retain(|peer, _| !members.is_gone(*peer));
@@ -309,7 +322,8 @@ impl Machine {
         };
         let before = std::mem::replace(&mut self.outage, outage);
         if before != outage && (self.has_served || outage.is_some()) {
-            let (text, is_warning) = (self.node_reason(before), outage == Some(Outage::Slow));
+            let text = self.node_reason(before);
+            let is_warning = outage == Some(Outage::Slow);
             actions.push(Action::Report { text, is_warning });
         }
         self.has_served |= before != outage;

@@ -1,8 +1,8 @@
 //! One measurement of a direct link, and of the other paths with which it is compared.
 //!
-//! Probes keep the link busy, and every byte that it delivers counts, so the result is its capacity whatever its load.
-//! On another path only the probe counts. Pure. Invariant: load therefore never makes a link look worse than an equal
-//! path. Must not know what is decided from it.
+//! Probes keep the link busy, and every byte that it delivers counts, so the result is its capacity
+//! whatever its load. On another path only the probe counts. Pure. Invariant: load therefore never
+//! makes a link look worse than an equal path. Must not know what is decided from it.
 
 use std::time::Duration;
 
@@ -84,8 +84,8 @@ impl Measurement {
         self.warm.map_or(Duration::ZERO, |warm| now - warm.at)
     }
 
-    /// The time that the link needs for a probe's bytes in its worse direction. The counters are used once they cover
-    /// `window_min`. `Err` has a lower bound, while nothing more is known.
+    /// The time that the link needs for a probe's bytes in its worse direction. The counters are
+    /// used once they cover `window_min`. `Err` has a lower bound, while nothing more is known.
     pub(super) fn time(
         &self,
         contact: &Contact,

@@ -104,16 +104,19 @@ proptest! {
     #[test]
     fn a_bad_link_is_relayed_within_six_seconds_and_the_node_stays(bad in bad_wire(), link in 0..2_usize) {
         let mut world = World::new(FAST);
-        (world.wires[link], world.load[link]) = (bad, [1; 2]);
+        world.wires[link] = bad;
+        world.load[link] = [1; 2];
         world.run(6_000);
-        prop_assert!(world.is_relayed[link] && !world.is_relayed[1 - link]);
+        prop_assert!(world.is_relayed[link]);
+        prop_assert!(!world.is_relayed[1 - link]);
         prop_assert!(world.reports.iter().all(|(_, text)| !text.contains("service")), "{:?}", world.reports);
     }
 
     #[test]
     fn a_bad_node_beside_a_good_pair_leaves_within_ten_seconds(bad in [bad_wire(), bad_wire()], link in 0..2_usize) {
         let mut world = World::new(FAST);
-        (world.wires, world.load[link]) = ([bad[0], bad[1], FAST], [1; 2]);
+        world.wires = [bad[0], bad[1], FAST];
+        world.load[link] = [1; 2];
         world.run(10_000);
         for _ in 0..300 {
             prop_assert!(world.machine.outage.is_some(), "{:?}", world.reports);
@@ -127,7 +130,8 @@ proptest! {
     ) {
         let mut world = World::new(FAST);
         for (wires, load, ms) in history {
-            (world.wires, world.load) = (wires, load);
+            world.wires = wires;
+            world.load = load;
             world.run(ms);
         }
         world.run(120_000);
@@ -227,7 +231,8 @@ fn a_fault_that_moves_to_another_node_ends_any_hold() {
 #[test]
 fn an_older_peer_is_relayed_for_a_gray_link_but_not_for_a_busy_one() {
     let mut world = World::new(Wire { kbits: [10_000; 2], queue_ms: 50, ..FAST });
-    (world.are_peers_older, world.load[0]) = (true, [4; 2]);
+    world.are_peers_older = true;
+    world.load[0] = [4; 2];
     world.run(60_000);
     assert_eq!(world.reports, []);
     world.wires[0] = GRAY;
@@ -242,7 +247,8 @@ fn neither_a_busy_link_nor_a_dead_peer_costs_probes() {
     world.run(1_000);
     let before = world.measurements;
     world.run(30_000);
-    (world.wires[1], world.wires[BETWEEN]) = (CUT, CUT);
+    world.wires[1] = CUT;
+    world.wires[BETWEEN] = CUT;
     world.run(30_000);
     assert_eq!(world.measurements, before);
 }
@@ -256,7 +262,8 @@ fn a_node_that_was_paused_waits_for_pulses_before_it_detects_failures() {
     world.run(300);
     assert!(!world.machine.can_detect_failures(world.now()));
     world.run(100);
-    assert!(world.machine.can_detect_failures(world.now()) && !world.machine.is_starved());
+    assert!(world.machine.can_detect_failures(world.now()));
+    assert!(!world.machine.is_starved());
     assert_eq!(world.reports, []);
 }
 
@@ -267,9 +274,11 @@ fn every_change_has_its_reason() {
     world.observe(Observation::Peer(NodeId(2), Sign::Died));
     world.run(1_000);
     assert_eq!(world.machine.outage, Some(Outage::Isolated));
-    (world.wires, world.load[0]) = ([GRAY, FAST, FAST], [1; 2]);
+    world.wires = [GRAY, FAST, FAST];
+    world.load[0] = [1; 2];
     world.run(3_000);
-    (world.wires, world.disk_wait) = ([FAST; 3], Duration::from_secs(2));
+    world.wires = [FAST; 3];
+    world.disk_wait = Duration::from_secs(2);
     world.observe(Observation::MetadataLags(true));
     world.run(10_000);
     world.disk_wait = Duration::ZERO;

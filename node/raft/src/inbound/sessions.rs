@@ -1,7 +1,8 @@
-//! The sessions on one leader's stream of entries: passes each request to its group, and sends back the responses.
+//! The sessions on one leader's stream of entries: passes each request to its group, and sends back
+//! the responses.
 //!
-//! Invariants: a group has at most one session on a stream, the newest; its responses are sent in the order of its
-//! requests. Must not know what is in an entry.
+//! Invariants: a group has at most one session on a stream, the newest; its responses are sent in
+//! the order of its requests. Must not know what is in an entry.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -38,7 +39,8 @@ impl Sessions {
     }
 
     pub(super) async fn take(&mut self, frame: wire::ReplicateFrame) {
-        let (group, session) = (frame.group, frame.session);
+        let group = frame.group;
+        let session = frame.session;
         let request = match convert::from_wire_append(frame.append.unwrap_or_default()) {
             Ok(request) => request,
             Err(error) => return self.unreachable(group, session, error).await,

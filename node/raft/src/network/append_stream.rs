@@ -1,7 +1,8 @@
-//! The AppendEntries requests of one `stream_append` call on their way to a peer, and the responses on their way back.
+//! The AppendEntries requests of one `stream_append` call on their way to a peer, and the responses
+//! on their way back.
 //!
-//! Invariants: responses come in the order of the requests; a request without a response is recorded in
-//! `retry_backlog`. Must not know what is in an entry.
+//! Invariants: responses come in the order of the requests; a request without a response is
+//! recorded in `retry_backlog`. Must not know what is in an entry.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ use crate::types::Types;
 const IDLE: Duration = Duration::from_millis(100);
 /// The pause before a group tries again to reach a member that this node has not learned of yet.
 const UNKNOWN_PAUSE: Duration = Duration::from_millis(200);
-/// The pause before a group reconsiders sending records to a nearly full peer, and the maximum number of pauses between
-/// two attempts while it needs that peer.
+/// The pause before a group reconsiders sending records to a nearly full peer, and the maximum
+/// number of pauses between two attempts while it needs that peer.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 const FULL_PAUSES_MAX: u32 = 64;
 
@@ -36,15 +37,16 @@ pub(super) struct Retry {
     full_pauses: Mutex<u32>,
 }
 
-/// The requests of one `stream_append`. Until one has entries, each is sent as a heartbeat; from then on all go through
-/// one pipeline.
+/// The requests of one `stream_append`. Until one has entries, each is sent as a heartbeat; from
+/// then on all go through one pipeline.
 pub(super) struct AppendStream<'s, S> {
     to: &'s Connection,
     input: S,
     deadline: Duration,
     pipeline: Option<(Pipeline<'s>, Baseline)>,
     state: State,
-    /// The catch-up permit, which is held after a failure until the peer's match index reaches `goal`.
+    /// The catch-up permit, which is held after a failure until the peer's match index reaches
+    /// `goal`.
     permit: Option<SemaphorePermit<'s>>,
     goal: Option<u64>,
 }
@@ -55,7 +57,8 @@ enum State {
     /// No request awaits a response, except for those in the pipeline.
     Responded,
     AwaitingResponse,
-    /// The peer has rejected a request, and responds to no further ones. openraft handles the rejection.
+    /// The peer has rejected a request, and responds to no further ones. openraft handles the
+    /// rejection.
     Refused,
 }
 
@@ -101,8 +104,9 @@ impl<S> Drop for AppendStream<'_, S> {
     }
 }
 
-/// After a failure: whether to skip this attempt, because the peer would decline the records that it reads and sends.
-/// The attempt fails instead of waiting, so that openraft can purge the log and send a snapshot.
+/// After a failure: whether to skip this attempt, because the peer would decline the records that
+/// it reads and sends. The attempt fails instead of waiting, so that openraft can purge the log and
+/// send a snapshot.
 async fn skips_full_peer(to: &Connection) -> bool {
     let Connection { transport, retry: Some(retry), group, to, .. } = to else { return false };
     let is_full = || transport.may_decline() && transport.room.is_low_at(*to);
@@ -122,12 +126,14 @@ async fn skips_full_peer(to: &Connection) -> bool {
 /// After a failure: waits until the group may try again, and then for a catch-up permit.
 async fn permit_after_failure(to: &Connection) -> Option<SemaphorePermit<'_>> {
     let failed = (*to.retry.as_ref()?.failed.lock())?;
-    let (backlog, peer) = (&to.link().ok()?.backlog, to.transport.liveness.get(to.to)?);
+    let backlog = &to.link().ok()?.backlog;
+    let peer = to.transport.liveness.get(to.to)?;
     backlog.pause(failed, peer).await;
     backlog.catch_up_permit().await
 }
 
-/// For a planted bug: whether the peer was replaced, and its successor soon acknowledges the entries of `request`.
+/// For a planted bug: whether the peer was replaced, and its successor soon acknowledges the
+/// entries of `request`.
 async fn has_successor_acknowledged(
     to: &Connection,
     request: &AppendEntriesRequest<Types>,
@@ -159,8 +165,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, S> 
             Err(_) => State::AwaitingResponse,
         };
         if let (Ok(Ok(matched)), Ok(link)) = (&response, self.to.link()) {
-            // This happens before openraft sees the response, so that a receipt names the disks that committed its
-            // entry.
+            // This happens before openraft sees the response, so that a receipt names the disks
+            // that committed its entry.
             if let Some(upto) = matched {
                 self.to.transport.copies.synced(self.to.group, self.to.to, convert::entry_id(upto));
             }
@@ -196,8 +202,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, S> 
         };
         if self.pipeline.is_none() {
             let request = self.request().await?;
-            (self.state, self.goal) =
-                (State::AwaitingResponse, request.leader_commit.map(|id| id.index()));
+            self.state = State::AwaitingResponse;
+            self.goal = request.leader_commit.map(|id| id.index());
             if request.entries.is_empty() {
                 return Some(self.to.probe(request, self.deadline).await);
             }

@@ -1,7 +1,7 @@
 //! Sends checkpoints to a peer and fetches them from one, over the `bulk` connection.
 //!
-//! Invariant: a checkpoint of any size that the log can store arrives. A peer of release 0.4.0 or older accepts only
-//! whole messages, so that is the fallback. Must not know what is in a state.
+//! Invariant: a checkpoint of any size that the log can store arrives. A peer of release 0.4.0 or
+//! older accepts only whole messages, so that is the fallback. Must not know what is in a state.
 
 use std::time::Duration;
 
@@ -23,9 +23,11 @@ use crate::types::{RaftVote, Types};
 
 /// What each piece adds to the deadline of a transfer.
 const TIME_PER_PIECE: Duration = Duration::from_secs(1);
-/// Each timeout doubles the deadline, because the link may be slow. The connection itself detects a dead peer.
+/// Each timeout doubles the deadline, because the link may be slow. The connection itself detects a
+/// dead peer.
 const DOUBLINGS_MAX: u32 = 8;
-/// What each piece adds to the pause after a failed transfer. Every attempt reads the whole checkpoint from the disk.
+/// What each piece adds to the pause after a failed transfer. Every attempt reads the whole
+/// checkpoint from the disk.
 const PAUSE_PER_PIECE: Duration = Duration::from_millis(100);
 
 impl Connection {
@@ -36,7 +38,8 @@ impl Connection {
         snapshot: SnapshotOf,
         deadline: Duration,
     ) -> Result<SnapshotResponse<Types>, RpcError> {
-        let (backlog, peer) = (&self.link()?.backlog, self.transport.liveness.get(self.to));
+        let backlog = &self.link()?.backlog;
+        let peer = self.transport.liveness.get(self.to);
         let bytes = snapshot.snapshot.len();
         let more_pieces = (bytes.saturating_sub(1) / PIECE_BYTES) as u32;
         let permit = backlog.try_catch_up_permit();
@@ -83,7 +86,8 @@ impl Connection {
         if let (Err(error), Some(peer), 1..) = (&response, peer, more_pieces) {
             let mut returns = peer.returns();
             if peer.health().responds {
-                let (group, to) = (self.group, self.to);
+                let group = self.group;
+                let to = self.to;
                 tracing::warn!(%group, %to, bytes, %error, "cannot send a checkpoint to a node that needs it; retrying");
             }
             let _ = timeout(PAUSE_PER_PIECE * more_pieces, returns.changed()).await;
@@ -92,8 +96,8 @@ impl Connection {
         Ok(SnapshotResponse::new(vote))
     }
 
-    /// Fetches a checkpoint of the peer that covers `index`: its last entry and the state. `deadline` applies to each
-    /// piece.
+    /// Fetches a checkpoint of the peer that covers `index`: its last entry and the state.
+    /// `deadline` applies to each piece.
     pub(crate) async fn fetch_checkpoint(
         &self,
         index: u64,

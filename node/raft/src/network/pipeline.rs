@@ -1,11 +1,14 @@
-//! Pipelines the AppendEntries requests of one group and receives their responses, without a task of its own.
+//! Pipelines the AppendEntries requests of one group and receives their responses, without a task
+//! of its own.
 //!
-//! A shard that is catching up uses another stream than a live one. It changes streams only while no request is in
-//! flight, so its requests stay in order. No request has a timeout, because the connection fails when it makes no progress.
+//! A shard that is catching up uses another stream than a live one. It changes streams only while
+//! no request is in flight, so its requests stay in order. No request has a timeout, because the
+//! connection fails when it makes no progress.
 //!
-//! A *commit notice* is a request without entries, which only carries the commit index. While the follower says that it
-//! can wait (`readers`), a notice is held back, and any later request replaces it. Invariant: the follower learns of
-//! every commit within the delay, or the session fails. Must not know what is in an entry.
+//! A *commit notice* is a request without entries, which only carries the commit index. While the
+//! follower says that it can wait (`readers`), a notice is held back, and any later request
+//! replaces it. Invariant: the follower learns of every commit within the delay, or the session
+//! fails. Must not know what is in an entry.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -24,13 +27,14 @@ use crate::convert;
 use crate::peer_stream::{IN_FLIGHT_MAX, Reply, Session};
 use crate::types::Types;
 
-/// A session sends no further request while this many bytes of committed entries are in flight. No put waits for those,
-/// and a replica that copies a long log would otherwise keep `IN_FLIGHT_MAX` full requests in memory.
+/// A session sends no further request while this many bytes of committed entries are in flight. No
+/// put waits for those, and a replica that copies a long log would otherwise keep `IN_FLIGHT_MAX`
+/// full requests in memory.
 const CATCH_UP_BYTES_MAX: usize = 2 * REPLICATION_BYTES_TARGET;
 /// A request with fewer catch-up bytes is live.
 const BACKLOG_BYTES_MIN: usize = 16 << 10;
-/// A request with this many is part of a long backlog. Below it a live shard stays live, because the slower of two
-/// followers often gets committed entries.
+/// A request with this many is part of a long backlog. Below it a live shard stays live, because
+/// the slower of two followers often gets committed entries.
 const RELAPSE_BYTES_MIN: usize = REPLICATION_BYTES_TARGET / 2;
 
 type Request = AppendEntriesRequest<Types>;
@@ -60,8 +64,8 @@ pub(super) struct Pipeline<'s> {
     lag: Lag,
     /// The next request.
     waiting: Option<Request>,
-    /// The *catch-up bytes* of each request that the peer has not accepted yet: the size of its entries that are
-    /// committed already.
+    /// The *catch-up bytes* of each request that the peer has not accepted yet: the size of its
+    /// entries that are committed already.
     in_flight: VecDeque<usize>,
     input_ended: bool,
     commit_can_wait: bool,
@@ -99,11 +103,13 @@ impl<'s> Pipeline<'s> {
     /// `None` if either stream is broken.
     async fn change_stream(&mut self, lag: Lag) -> Option<()> {
         let session = self.to.link().ok()?.session(self.to.group, lag).await.ok()?;
-        // The peer may have restarted meanwhile, and its next response must then be checked as a first one.
+        // The peer may have restarted meanwhile, and its next response must then be checked as a
+        // first one.
         while let Some(reply) = self.session.responses.next().now_or_never() {
             reply?;
         }
-        (self.session, self.lag) = (session, lag);
+        self.session = session;
+        self.lag = lag;
         Some(())
     }
 
@@ -180,7 +186,8 @@ impl<'s> Pipeline<'s> {
         if holds && !self.is_held {
             self.due.as_mut().reset(Instant::now() + self.delay);
         }
-        (self.waiting, self.is_held) = (Some(request), holds);
+        self.waiting = Some(request);
+        self.is_held = holds;
     }
 
     fn handle_response(

@@ -1,8 +1,8 @@
 //! What the groups that this node leads could not deliver to one peer, and when they try again.
 //!
-//! Without periodic heartbeats, nothing else repeats a lost message. Invariants: a group whose request failed has a
-//! pending heartbeat for the peer, which carries the commit index; retries have a bounded rate and use bounded memory,
-//! however many groups fail. Must not know openraft.
+//! Without periodic heartbeats, nothing else repeats a lost message. Invariants: a group whose
+//! request failed has a pending heartbeat for the peer, which carries the commit index; retries
+//! have a bounded rate and use bounded memory, however many groups fail. Must not know openraft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::peer_liveness::PeerLiveness;
 
 /// The minimum pause after a request failed.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
-/// What each failing group adds to the pause of all groups, while the peer responds to pulses and while it does not.
+/// What each failing group adds to the pause of all groups, while the peer responds to pulses and
+/// while it does not.
 const RETRY_PAUSE_PER_GROUP: Duration = Duration::from_micros(250);
 const ABSENT_PAUSE_PER_GROUP: Duration = Duration::from_millis(5);
 /// How many groups bring the peer up to date at a time. Each holds a request of up to 2 MiB.
@@ -36,7 +37,8 @@ struct Groups {
     pending_heartbeats: BTreeSet<GroupId>,
     /// The groups whose trim point has passed what the peer is being sent.
     expired: BTreeSet<GroupId>,
-    /// Where `take_pending_heartbeats` resumes, so that groups that fail repeatedly do not starve the others.
+    /// Where `take_pending_heartbeats` resumes, so that groups that fail repeatedly do not starve
+    /// the others.
     next: u64,
 }
 
@@ -51,12 +53,14 @@ impl RetryBacklog {
         groups.pending_heartbeats.insert(group);
     }
 
-    /// Records that the peer has responded to the group, or that the group no longer sends it requests.
+    /// Records that the peer has responded to the group, or that the group no longer sends it
+    /// requests.
     pub(crate) fn settled(&self, group: GroupId) {
         self.groups.lock().failing.remove(&group);
     }
 
-    /// Makes the group end its session at the next response, so that the peer continues from a checkpoint.
+    /// Makes the group end its session at the next response, so that the peer continues from a
+    /// checkpoint.
     pub(crate) fn mark_expired(&self, group: GroupId) {
         self.groups.lock().expired.insert(group);
     }
@@ -73,7 +77,8 @@ impl RetryBacklog {
         self.groups.lock().failing.keys().copied().collect()
     }
 
-    /// Takes up to `count` groups with a pending heartbeat. If a heartbeat fails, it becomes pending again.
+    /// Takes up to `count` groups with a pending heartbeat. If a heartbeat fails, it becomes
+    /// pending again.
     pub(crate) fn take_pending_heartbeats(&self, count: usize) -> Vec<GroupId> {
         let mut groups = self.groups.lock();
         let next = GroupId(groups.next);
@@ -94,8 +99,9 @@ impl RetryBacklog {
         groups.expired.retain(|group| is_open(*group));
     }
 
-    /// Waits until a group whose request failed `at` that time may try again: when the peer returns, or after a pause.
-    /// The pause ends even while the peer is down, because openraft purges no log while it waits for a request.
+    /// Waits until a group whose request failed `at` that time may try again: when the peer
+    /// returns, or after a pause. The pause ends even while the peer is down, because openraft
+    /// purges no log while it waits for a request.
     pub(super) async fn pause(&self, at: Instant, peer: &PeerLiveness) {
         let mut returns = peer.returns();
         let each =
@@ -109,7 +115,8 @@ impl RetryBacklog {
         self.catching_up.acquire().await.ok()
     }
 
-    /// Takes a catch-up permit without waiting, for a caller that already holds a snapshot in memory.
+    /// Takes a catch-up permit without waiting, for a caller that already holds a snapshot in
+    /// memory.
     pub(super) fn try_catch_up_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.catching_up.try_acquire().ok()
     }

@@ -53,13 +53,15 @@ impl Raft for Seen {
         request: Request<Streaming<wire::ReplicateFrame>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
         let (responses, out) = mpsc::channel(16);
-        let (seen, mut frames) = (self.clone(), request.into_inner());
+        let seen = self.clone();
+        let mut frames = request.into_inner();
         tokio::spawn(async move {
             while let Some(Ok(frame)) = frames.next().await {
                 if frame.hello.is_some() {
                     continue;
                 }
-                let (group, session) = (frame.group, frame.session);
+                let group = frame.group;
+                let session = frame.session;
                 seen.sessions.lock().insert(session);
                 let append = Some(seen.response(frame.append.unwrap_or_default()));
                 let _ = responses
@@ -81,14 +83,16 @@ impl Raft for Seen {
         request: Request<Streaming<wire::ReplicateFrame>>,
     ) -> Result<Response<Self::BeatStream>, Status> {
         let (responses, out) = mpsc::channel(16);
-        let (seen, mut frames) = (self.clone(), request.into_inner());
+        let seen = self.clone();
+        let mut frames = request.into_inner();
         tokio::spawn(async move {
             while let Some(Ok(frame)) = frames.next().await {
                 if frame.hello.is_some() {
                     continue;
                 }
                 *seen.heartbeats.lock() += 1;
-                let (group, session) = (frame.group, frame.session);
+                let group = frame.group;
+                let session = frame.session;
                 let append = frame.append.unwrap_or_default();
                 let append = Some(seen.response(append));
                 let _ = responses

@@ -1,7 +1,7 @@
 //! `Transport`: the streams to every peer, and what this node has learned over them.
 //!
-//! Invariant: a pulse never waits behind the messages of groups, and neither the metadata nor live entries wait
-//! behind a backlog. Must not know openraft.
+//! Invariant: a pulse never waits behind the messages of groups, and neither the metadata nor live
+//! entries wait behind a backlog. Must not know openraft.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -49,15 +49,17 @@ pub(crate) struct Transport {
     pub(crate) may_decline: AtomicBool,
 }
 
-/// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need not wait.
+/// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need
+/// not wait.
 pub(super) struct Link {
-    /// The entries of the metadata and the tables. They use the connection for requests, which no shard's entries or
-    /// snapshots fill.
+    /// The entries of the metadata and the tables. They use the connection for requests, which no
+    /// shard's entries or snapshots fill.
     urgent: PeerStream,
     live: PeerStream,
     /// The entries of shards that are catching up, on a connection of their own.
     catching_up: PeerStream,
-    /// Shares that connection, whose streams take turns, so that a short backlog does not wait for all long ones.
+    /// Shares that connection, whose streams take turns, so that a short backlog does not wait for
+    /// all long ones.
     nearly_live: PeerStream,
     pub(super) heartbeats: PeerStream,
     pub(super) control: Channel,
@@ -106,8 +108,10 @@ impl Transport {
         room: &FreeSpace,
         tasks: &Tasks,
     ) -> Self {
-        let (roster, witness) = (peers.roster().clone(), peers.witness().clone());
-        let (cluster, me) = (roster.now().cluster.clone(), roster.now().me);
+        let roster = peers.roster().clone();
+        let witness = peers.witness().clone();
+        let cluster = roster.now().cluster.clone();
+        let me = roster.now().me;
         let copies = Copies::start(&roster, tasks);
         let hello = wire::Hello {
             cluster: cluster.clone(),
@@ -118,7 +122,8 @@ impl Transport {
         };
         let parts = (peers.clone(), room.clone(), copies.clone(), tasks.clone());
         let link = move |&Member { node, ref name, .. }: &Member| {
-            let (bulk, control) = (parts.0.bulk(node)?, parts.0.control(node)?);
+            let bulk = parts.0.bulk(node)?;
+            let control = parts.0.control(node)?;
             let stream = |lane, channel: &Channel| {
                 let (_, room, copies, tasks) = parts.clone();
                 let hello = wire::Hello { to: node.0, ..hello.clone() };
@@ -179,7 +184,8 @@ impl Transport {
         self.peers.get(from)?.votes.ask(frame).await.ok()
     }
 
-    /// Asks a peer for a sample of its replica. Concurrent requests share a write, and each is answered when it is ready.
+    /// Asks a peer for a sample of its replica. Concurrent requests share a write, and each is
+    /// answered when it is ready.
     pub(crate) async fn sample(&self, from: NodeId, group: GroupId) -> Option<wire::AppendAnswer> {
         let frame =
             wire::ReplicateFrame { group: group.0, asks_for_sample: true, ..Default::default() };
@@ -205,8 +211,8 @@ impl Transport {
         self.copies.retain(&is_open);
     }
 
-    /// How many peers have lost acknowledged entries in the groups that this node leads. Warns about each of them, and
-    /// forgets what the peers acknowledged in all other groups.
+    /// How many peers have lost acknowledged entries in the groups that this node leads. Warns
+    /// about each of them, and forgets what the peers acknowledged in all other groups.
     pub(crate) fn peers_with_lost_entries(
         &self,
         is_leader_of: impl Fn(GroupId) -> bool,

@@ -1,7 +1,8 @@
 //! A bounded channel with many senders and one receiver: a `VecDeque` under a lock.
 //!
-//! tokio's channel takes a semaphore for each message and keeps room for 32 of them, in each channel of each group.
-//! Invariants: the messages of one sender arrive in order; no message or waker is dropped or woken under the lock.
+//! tokio's channel takes a semaphore for each message and keeps room for 32 of them, in each
+//! channel of each group. Invariants: the messages of one sender arrive in order; no message or
+//! waker is dropped or woken under the lock.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -165,7 +166,8 @@ impl<T> Receiver<T> {
         Poll::Ready(Some(message))
     }
 
-    /// A receiver that always finds a message must still let other tasks run, so it uses tokio's budget.
+    /// A receiver that always finds a message must still let other tasks run, so it uses tokio's
+    /// budget.
     fn poll_recv(&self, cx: &mut Context<'_>) -> Poll<Option<T>> {
         if !coop::has_budget_remaining() {
             drop(ready!(coop::poll_proceed(cx)));

@@ -42,7 +42,8 @@ async fn no_message_or_wake_up_is_lost_between_threads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn watchers_on_other_threads_miss_no_change_and_see_the_close() {
-    let ((ping, mut pinged), (pong, mut ponged)) = (Watch::channel(0), Watch::channel(0));
+    let (ping, mut pinged) = Watch::channel(0);
+    let (pong, mut ponged) = Watch::channel(0);
     let echo = Runtime::spawn(async move {
         while pinged.changed().await.is_ok() {
             let value = *pinged.borrow_and_update();
@@ -62,7 +63,8 @@ async fn watchers_on_other_threads_miss_no_change_and_see_the_close() {
 
 #[tokio::test]
 async fn a_loop_over_a_closed_watch_lets_other_tasks_run() {
-    let (other, (_, mut closed)) = (Runtime::spawn(async {}), Watch::channel(0));
+    let other = Runtime::spawn(async {});
+    let (_, mut closed) = Watch::channel(0);
     for _ in 0..1_000 {
         assert!(closed.changed().await.is_err());
     }

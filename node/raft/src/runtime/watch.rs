@@ -1,8 +1,8 @@
 //! A channel that keeps only its newest value.
 //!
-//! tokio's notifies eight lists of waiters at each change, and its receivers join and leave a list at each poll. Here a
-//! receiver stays in the one list until the value changes. Invariant: a receiver that waits is woken by the next change
-//! and when the last sender is dropped.
+//! tokio's notifies eight lists of waiters at each change, and its receivers join and leave a list
+//! at each poll. Here a receiver stays in the one list until the value changes. Invariant: a
+//! receiver that waits is woken by the next change and when the last sender is dropped.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ pub(crate) struct Receiver<T> {
 struct Shared<T> {
     /// Readers take the lock recursively, because they call each other.
     value: RwLock<T>,
-    /// Counts the changes. It is raised, and `waiting` is emptied, under the locks of both `value` and `waiting`.
+    /// Counts the changes. It is raised, and `waiting` is emptied, under the locks of both `value`
+    /// and `waiting`.
     version: AtomicU64,
     /// Wakers with the ids of their receivers.
     waiting: Mutex<Vec<(u64, Waker)>>,
@@ -135,7 +136,8 @@ impl<T> Receiver<T> {
             return news;
         }
         let mut waiting = self.shared.waiting.lock();
-        // In its old place, so that the order of wake-ups does not depend on `will_wake`, which differs between builds.
+        // In its old place, so that the order of wake-ups does not depend on `will_wake`, which
+        // differs between builds.
         let former = match waiting.iter_mut().find(|(id, _)| *id == self.id) {
             Some((_, listed)) => Some(std::mem::replace(listed, waker.clone())),
             None => {
@@ -151,11 +153,15 @@ impl<T> Receiver<T> {
 
     fn news(&mut self) -> Poll<Result<(), RecvError>> {
         // In this order, so that a last change before the close is seen.
-        let (is_closed, version) = (self.shared.is_closed(), self.shared.version());
-        match std::mem::replace(&mut self.seen, version) != version {
-            true => Poll::Ready(Ok(())),
-            false if is_closed => Poll::Ready(Err(RecvError(()))),
-            false => Poll::Pending,
+        let is_closed = self.shared.is_closed();
+        let version = self.shared.version();
+        let has_changed = std::mem::replace(&mut self.seen, version) != version;
+        if has_changed {
+            Poll::Ready(Ok(()))
+        } else if is_closed {
+            Poll::Ready(Err(RecvError(())))
+        } else {
+            Poll::Pending
         }
     }
 }

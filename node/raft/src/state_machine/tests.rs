@@ -40,7 +40,8 @@ fn id(index: u64) -> EntryId {
 
 async fn open(disk: &SimulatedDisk) -> (Log, GroupLog) {
     let config = log::Config { segment_bytes: 1 << 20, ..log::Config::new("log".into()) };
-    let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
+    let tasks = Tasks::new();
+    let metrics = Arc::new(Metrics::new());
     let disk = Arc::new(disk.clone());
     let log = Log::open(config, disk, Arc::new(OsEntropy), tasks, metrics).await.expect("opens");
     let group = log.group(GroupId(7));
@@ -52,7 +53,8 @@ async fn disk(purged: Option<u64>) -> SimulatedDisk {
     let disk = SimulatedDisk::new();
     let (log, group) = open(&disk).await;
     let entry = |index| {
-        let (kind, payload) = (EntryKind::Command, Bytes::from_static(b"x"));
+        let kind = EntryKind::Command;
+        let payload = Bytes::from_static(b"x");
         Entry { id: id(index), kind, stamp_ms: 0, payload }
     };
     group.append((0..10).map(entry).collect(), Box::new(|_| {})).await.expect("taken");
@@ -77,8 +79,8 @@ async fn damage(disk: &SimulatedDisk, state: &str) {
     disk.flip_bit(path, at.expect("it is there") as u64, 1).expect("flipped");
 }
 
-/// Restores a machine from a log in which the checkpoints `corrupted` were damaged after it was opened. (A log that opens
-/// does not report checkpoints that are damaged already.)
+/// Restores a machine from a log in which the checkpoints `corrupted` were damaged after it was
+/// opened. (A log that opens does not report checkpoints that are damaged already.)
 async fn restored(disk: &SimulatedDisk, corrupted: &str) -> io::Result<(String, Option<u64>)> {
     let (log, _) = open(disk).await;
     if !corrupted.is_empty() {
@@ -105,7 +107,8 @@ async fn the_end_of_a_group_waits_for_what_is_being_applied() {
     assert!(futures::poll!(&mut end).is_pending());
     let entry = RaftEntry::new_blank(convert::log_id(id(9)));
     let applied = driver.apply(futures::stream::iter([Ok((entry, None))])).await;
-    assert!(applied.is_err() && *shared.applied.borrow() == Some(8), "it applies nothing more");
+    assert!(applied.is_err(), "it applies nothing more");
+    assert!(*shared.applied.borrow() == Some(8), "it applies nothing more");
     assert!(futures::poll!(&mut end).is_pending());
     drop(driver);
     end.await;
@@ -122,7 +125,8 @@ async fn a_damaged_checkpoint_is_stepped_over_to_the_one_before() {
     assert_eq!(none, (String::new(), None));
 }
 
-/// openraft tells the leader that everything up to there is durable once the checkpoint is installed.
+/// openraft tells the leader that everything up to there is durable once the checkpoint is
+/// installed.
 #[tokio::test(start_paused = true)]
 async fn an_installed_checkpoint_outlives_a_power_loss() {
     for seed in 0..4 {

@@ -1,7 +1,8 @@
-//! The events that the rest of this crate reports to the `takeover` task, and the state that it reads from that task.
+//! The events that the rest of this crate reports to the `takeover` task, and the state that it
+//! reads from that task.
 //!
-//! Invariant: reporting an event never waits, and repeated events of a group take no further memory. Must not know how
-//! the task reacts.
+//! Invariant: reporting an event never waits, and repeated events of a group take no further
+//! memory. Must not know how the task reacts.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,8 @@ pub(super) struct PendingEvents {
 }
 
 impl Events {
-    /// Reports that a group was opened or closed here, or that its leader or a leadership claim on it has changed.
+    /// Reports that a group was opened or closed here, or that its leader or a leadership claim on
+    /// it has changed.
     pub(crate) fn changed(&self, id: GroupId) {
         let mut state = self.state.lock();
         state.pending.changed.insert(id);
@@ -55,8 +57,8 @@ impl Events {
         self.arrived.notify_one();
     }
 
-    /// The groups that may have no leader. Every other open group is claimed by this node, or by a peer that renews its
-    /// claims.
+    /// The groups that may have no leader. Every other open group is claimed by this node, or by a
+    /// peer that renews its claims.
     pub(crate) fn unclaimed(&self) -> BTreeSet<GroupId> {
         self.state.lock().unclaimed.clone()
     }

@@ -1,10 +1,10 @@
-//! The pre-vote lock: for a short time, a replica supports only one candidate. That is the peer to which it has granted
-//! a pre-vote, or the replica itself if it has started an election. Pure.
+//! The pre-vote lock: for a short time, a replica supports only one candidate. That is the peer to
+//! which it has granted a pre-vote, or the replica itself if it has started an election. Pure.
 //!
-//! Two candidates that start elections at once may depose each other, and then both wait for a leader that never
-//! appears. That is common when replicas open their groups at different times. Invariant: the lock is held briefly and
-//! at most once per term, so a candidate that never starts its election delays the others by no more than that. Must
-//! not know how an election works.
+//! Two candidates that start elections at once may depose each other, and then both wait for a
+//! leader that never appears. That is common when replicas open their groups at different times.
+//! Invariant: the lock is held briefly and at most once per term, so a candidate that never starts
+//! its election delays the others by no more than that. Must not know how an election works.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ impl PreVoteLock {
         self.0.as_ref().is_some_and(|holder| holder.candidate != candidate && now < holder.until)
     }
 
-    /// Returns whether the replica may support `candidate`, which it may unless another node holds the lock. The first
-    /// candidate that it supports in a term acquires the lock.
+    /// Returns whether the replica may support `candidate`, which it may unless another node holds
+    /// the lock. The first candidate that it supports in a term acquires the lock.
     pub(crate) fn try_acquire(&mut self, candidate: NodeId, term: u64, now: Instant) -> bool {
         if self.is_held_by_other(candidate, now) {
             return false;
@@ -43,8 +43,9 @@ impl PreVoteLock {
         true
     }
 
-    /// Records that `peer` has granted a pre-vote to this replica, `me`. If two replicas have granted each other
-    /// pre-votes, the one with the greater id takes over its own lock and starts the election.
+    /// Records that `peer` has granted a pre-vote to this replica, `me`. If two replicas have
+    /// granted each other pre-votes, the one with the greater id takes over its own lock and starts
+    /// the election.
     pub(super) fn break_tie(&mut self, peer: NodeId, me: NodeId) {
         if let Some(holder) = self.0.as_mut().filter(|holder| holder.candidate == peer && peer < me)
         {
@@ -63,13 +64,17 @@ mod tests {
 
     #[test]
     fn a_candidate_that_starts_no_election_blocks_the_others_once_per_term() {
-        let (mut lock, now) = (PreVoteLock::default(), Instant::now());
-        assert!(lock.try_acquire(A, 4, now) && lock.try_acquire(A, 4, now + HOLD_TIME / 2));
+        let mut lock = PreVoteLock::default();
+        let now = Instant::now();
+        assert!(lock.try_acquire(A, 4, now));
+        assert!(lock.try_acquire(A, 4, now + HOLD_TIME / 2));
         assert!(!lock.try_acquire(B, 4, now + HOLD_TIME / 2));
         assert!(!lock.try_acquire(B, 5, now + HOLD_TIME / 2), "its election has begun");
         let later = now + HOLD_TIME;
-        assert!(lock.try_acquire(A, 4, later) && lock.try_acquire(B, 4, later));
-        assert!(lock.try_acquire(B, 5, later) && !lock.try_acquire(A, 5, later));
+        assert!(lock.try_acquire(A, 4, later));
+        assert!(lock.try_acquire(B, 4, later));
+        assert!(lock.try_acquire(B, 5, later));
+        assert!(!lock.try_acquire(A, 5, later));
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Decides when this node starts elections in the groups that have no leader, and in which order. Pure.
+//! Decides when this node starts elections in the groups that have no leader, and in which order.
+//! Pure.
 //!
-//! Invariants: replicas take turns, so that they seldom depose each other; the rate of failing attempts is bounded,
-//! however many groups there are. Must not know how an election works.
+//! Invariants: replicas take turns, so that they seldom depose each other; the rate of failing
+//! attempts is bounded, however many groups there are. Must not know how an election works.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -41,7 +42,8 @@ pub(super) struct ElectionSchedule {
 struct Item {
     leaderless: LeaderlessGroup,
     since: Instant,
-    /// When the next attempt is due. `None`: the grace period and the replica's turn determine that.
+    /// When the next attempt is due. `None`: the grace period and the replica's turn determine
+    /// that.
     next_attempt: Option<Instant>,
     attempts: u32,
     /// How many consecutive terms began without a leader.
@@ -58,8 +60,8 @@ impl Item {
 }
 
 impl ElectionSchedule {
-    /// Records whether a group has no leader. A new term restarts the wait, because it means that an election has
-    /// begun.
+    /// Records whether a group has no leader. A new term restarts the wait, because it means that
+    /// an election has begun.
     pub(super) fn update(
         &mut self,
         id: GroupId,
@@ -88,11 +90,12 @@ impl ElectionSchedule {
         }
     }
 
-    /// Resets the backoff, so that the replicas take turns from the start. For when a peer has gone down or returned,
-    /// because an attempt that failed before may succeed now.
+    /// Resets the backoff, so that the replicas take turns from the start. For when a peer has gone
+    /// down or returned, because an attempt that failed before may succeed now.
     pub(super) fn reset_backoff(&mut self, now: Instant) {
         for item in self.items.values_mut().filter(|item| item.attempts > 0) {
-            (item.next_attempt, item.attempts) = (Some(now + TURN * item.leaderless.turn), 0);
+            item.next_attempt = Some(now + TURN * item.leaderless.turn);
+            item.attempts = 0;
         }
     }
 
@@ -116,12 +119,14 @@ impl ElectionSchedule {
         let Some(item) = self.items.get_mut(&id) else { return PAUSE_MIN };
         let longest = if id.is_meta() { PAUSE_MAX } else { PAUSE_MAX + others };
         let pause = (PAUSE_MIN * (1 << item.attempts.min(16))).min(longest);
-        (item.next_attempt, item.attempts) = (Some(now + pause), item.attempts.saturating_add(1));
+        item.next_attempt = Some(now + pause);
+        item.attempts = item.attempts.saturating_add(1);
         pause
     }
 
-    /// The groups that are due, the most urgent first: the metadata group, then those that requests are waiting for,
-    /// those with fewer attempts, those in which it is this replica's turn, and those that were written most recently.
+    /// The groups that are due, the most urgent first: the metadata group, then those that requests
+    /// are waiting for, those with fewer attempts, those in which it is this replica's turn, and
+    /// those that were written most recently.
     pub(super) fn due(&self, now: Instant) -> Vec<GroupId> {
         let mut due: Vec<_> = self.items.iter().filter(|(_, item)| item.due() <= now).collect();
         due.sort_by_key(|(id, Item { leaderless, is_wanted, attempts, .. })| {
@@ -142,8 +147,9 @@ impl ElectionSchedule {
     }
 }
 
-/// How many of the `candidates`, in the order of their ids, go before `me`. The starting point differs by group, which
-/// spreads the leaderships. If all nodes are candidates, the first is the preferred leader of a new stream's shard.
+/// How many of the `candidates`, in the order of their ids, go before `me`. The starting point
+/// differs by group, which spreads the leaderships. If all nodes are candidates, the first is the
+/// preferred leader of a new stream's shard.
 pub(super) fn turn(candidates: &[NodeId], me: NodeId, id: GroupId) -> u32 {
     let count = candidates.len().max(1) as u64;
     let position = candidates.iter().filter(|node| **node < me).count() as u64;
@@ -159,7 +165,8 @@ mod tests {
 
     #[test]
     fn the_metadata_comes_first_then_what_is_wanted_then_what_was_written_last() {
-        let (mut schedule, now) = (ElectionSchedule::default(), Instant::now());
+        let mut schedule = ElectionSchedule::default();
+        let now = Instant::now();
         for id in 0..5 {
             let last_contact = Some(now + TURN * [0, 1, 3, 2, 0][id]);
             schedule.update(
@@ -174,7 +181,9 @@ mod tests {
 
     #[test]
     fn a_replica_waits_for_its_turn_and_for_an_election_unless_it_is_expedited() {
-        let (mut schedule, now, id) = (ElectionSchedule::default(), Instant::now(), GroupId(1));
+        let mut schedule = ElectionSchedule::default();
+        let now = Instant::now();
+        let id = GroupId(1);
         schedule.update(id, Some(LeaderlessGroup { turn: 1, ..FIRST }), now);
         assert_eq!(schedule.next(), Some(now + TURN));
         schedule.update(
@@ -201,7 +210,8 @@ mod tests {
 
     #[test]
     fn many_groups_that_fail_try_seldom_until_a_peer_comes_or_goes() {
-        let (mut schedule, now) = (ElectionSchedule::default(), Instant::now());
+        let mut schedule = ElectionSchedule::default();
+        let now = Instant::now();
         for id in (1..=5_000).map(GroupId) {
             schedule.update(id, Some(FIRST), now);
         }

@@ -99,7 +99,8 @@ fn a_replaced_policy_is_parsed_again() {
     let parsed =
         |directory: &Directory| format!("{:?}", directory.policies_of(&directory.users["ann"]));
     let expected = |text| format!("{:?}", [("p", Policy::parse_or_deny(text, Kind::Identity))]);
-    let (before, text) = (sample(), administrator());
+    let before = sample();
+    let text = administrator();
     assert_eq!(parsed(&before), expected("{}"));
     assert_eq!(parsed(&after(before, [put("p", &text), put("unused", "{}")])), expected(&text));
 }
@@ -162,7 +163,8 @@ fn fill(directory: Directory, add: impl Fn(&str) -> Change, limit: &str) -> Dire
 #[test]
 fn a_cluster_has_limits() {
     let mut directory = sample();
-    let (ann, policy) = (directory.users["ann"].clone(), directory.policies["p"].clone());
+    let ann = directory.users["ann"].clone();
+    let policy = directory.policies["p"].clone();
     directory.users.extend((2..USERS_MAX).map(|n| (n.to_string(), ann.clone())));
     directory.policies.extend((2..POLICIES_MAX).map(|n| (n.to_string(), policy.clone())));
     let directory = fill(directory, user, "5000 users");

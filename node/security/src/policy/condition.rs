@@ -1,4 +1,5 @@
-//! The Condition element: its keys, its operators, and IAM's rules for missing keys and sets of values.
+//! The Condition element: its keys, its operators, and IAM's rules for missing keys and sets of
+//! values.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -114,7 +115,8 @@ impl Condition {
             ));
         }
         let label = format!("{operator} on {name}");
-        let (is_negated, if_exists) = (base.contains("Not"), base != rest);
+        let is_negated = base.contains("Not");
+        let if_exists = base != rest;
         let operands = values.each(&label, |text| match key {
             Key::PrincipalArn => parser(&paths::resolve(text, denies != is_negated)),
             _ => parser(text),
@@ -188,7 +190,8 @@ impl Condition {
                 || self.quantifier.map_or(self.is_negated, |it| it == Quantifier::All);
         }
         let passes = |value| self.operands.iter().any(|it| it.matches(value)) != self.is_negated;
-        // Tags whose keys differ only in case give one condition key several values. The stricter reading applies.
+        // Tags whose keys differ only in case give one condition key several values. The stricter
+        // reading applies.
         match self.quantifier.unwrap_or(if denies { Quantifier::Any } else { Quantifier::All }) {
             Quantifier::Any => values.any(passes),
             Quantifier::All => values.all(passes),
@@ -305,7 +308,8 @@ fn network(text: &str) -> Option<IpNet> {
     let Some((address, length)) = text.split_once('/') else {
         return Some(text.parse::<IpAddr>().ok()?.to_canonical().into());
     };
-    let (address, length): (IpAddr, u8) = (address.parse().ok()?, length.parse().ok()?);
+    let address: IpAddr = address.parse().ok()?;
+    let length: u8 = length.parse().ok()?;
     let canonical = address.to_canonical();
     IpNet::new(canonical, if canonical == address { length } else { length.checked_sub(96)? }).ok()
 }

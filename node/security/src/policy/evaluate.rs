@@ -1,4 +1,5 @@
-//! Combines the statements of all policies into a decision. An explanation is a transcript of the same evaluation.
+//! Combines the statements of all policies into a decision. An explanation is a transcript of the
+//! same evaluation.
 
 use super::statement::{Match, Statement};
 use super::{Decision, Error, Facts, Kind, Policy, Request};
@@ -45,8 +46,9 @@ impl Facts {
         evaluate(request, self, identity, resource, |_, _| {})
     }
 
-    /// The explicit Deny that the consumer or group with the ARN `part` inherits from its stream. `request` has the ARN and
-    /// the tags of the stream, and `resource` is the stream's policy, which may name either ARN.
+    /// The explicit Deny that the consumer or group with the ARN `part` inherits from its stream.
+    /// `request` has the ARN and the tags of the stream, and `resource` is the stream's policy,
+    /// which may name either ARN.
     pub fn inherited_denial(
         &self,
         request: &Request<'_>,

@@ -1,7 +1,7 @@
 //! The condition keys whose values are not in a [`Request`].
 //!
-//! Invariant: a value that nobody has supplied is unknown, which is not the same as absent. A condition on it never
-//! widens access: it fails in an Allow, and holds in a Deny.
+//! Invariant: a value that nobody has supplied is unknown, which is not the same as absent. A
+//! condition on it never widens access: it fails in an Allow, and holds in a Deny.
 
 use super::{Request, Shape};
 
@@ -29,7 +29,8 @@ pub enum Fact {
     Other,
 }
 
-/// The services whose keys are all accepted, because policies for streams, deliveries and functions mention them.
+/// The services whose keys are all accepted, because policies for streams, deliveries and functions
+/// mention them.
 pub(super) const SERVICES: &str = "cloudwatch dynamodb ec2 es firehose glue iam kinesis kms lambda logs s3 secretsmanager sns sqs sts";
 /// The accepted keys that begin with `aws:`. Any other is more likely a mistake.
 const GLOBAL_KEYS: &str = "calledvia calledviafirst calledvialast epochtime multifactorauthage multifactorauthpresent principalisawsservice \
@@ -77,8 +78,8 @@ pub struct Facts(Vec<(Fact, Option<String>)>, Vec<Shape>);
 pub(super) struct Unknown;
 
 impl Facts {
-    /// Sets the value of a key, or states that it is absent. A value that no operation accepts stays unknown, because
-    /// matching patterns against it could take long.
+    /// Sets the value of a key, or states that it is absent. A value that no operation accepts
+    /// stays unknown, because matching patterns against it could take long.
     pub fn set(&mut self, fact: Fact, value: Option<&str>) {
         self.0.retain(|it| it.0 != fact);
         if value.is_none_or(|it| it.len() <= 1_224) {
@@ -86,7 +87,8 @@ impl Facts {
         }
     }
 
-    /// States which objects the ARNs of the form `BUCKET/PREFIX*` stand for. A restriction on any of them applies.
+    /// States which objects the ARNs of the form `BUCKET/PREFIX*` stand for. A restriction on any
+    /// of them applies.
     pub fn set_objects(&mut self, objects: Vec<Shape>) {
         self.1 = objects;
     }

@@ -1,4 +1,5 @@
-//! A JSON value that keeps duplicate keys. `serde_json::Value` keeps only the last, which could drop a restriction.
+//! A JSON value that keeps duplicate keys. `serde_json::Value` keeps only the last, which could
+//! drop a restriction.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +16,8 @@ pub(super) enum Json {
 }
 
 impl Json {
-    /// The members of an object without duplicate keys. `name` identifies the value in errors, here and below.
+    /// The members of an object without duplicate keys. `name` identifies the value in errors, here
+    /// and below.
     pub(super) fn object(&self, name: &str) -> Result<BTreeMap<&str, &Json>, String> {
         let Json::Object(members) = self else { return Err(format!("{name} must be an object")) };
         let mut unique = BTreeMap::new();

@@ -1,7 +1,8 @@
 //! The paths in the ARNs of roles and users, such as `role/service-role/NAME`.
 //!
-//! Roles and users have no paths here, and a caller can invent one, so both policies and requests lose theirs.
-//! Invariant: a pattern that selects by path restricts everyone who could have that path, and grants nothing.
+//! Roles and users have no paths here, and a caller can invent one, so both policies and requests
+//! lose theirs. Invariant: a pattern that selects by path restricts everyone who could have that
+//! path, and grants nothing.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Wildcards in strings and ARNs. Matching a text does not allocate, and its time is polynomial in the lengths.
+//! Wildcards in strings and ARNs. Matching a text does not allocate, and its time is polynomial in
+//! the lengths.
 //!
 //! The errors complete the sentence "the value V of E ...".
 
@@ -14,8 +15,9 @@ enum Token<T> {
     Many,
 }
 
-/// The ARNs that a job can give its objects: texts, each followed by any number of characters from a set. A set that
-/// begins with `^` has all characters except the listed ones. The first text includes the bucket.
+/// The ARNs that a job can give its objects: texts, each followed by any number of characters from
+/// a set. A set that begins with `^` has all characters except the listed ones. The first text
+/// includes the bucket.
 pub type Shape = Vec<(String, &'static str)>;
 
 impl Pattern {
@@ -105,8 +107,8 @@ pub(super) fn escape(text: &str) -> String {
 
 /// `*`, or an ARN with wildcards. The partition is ignored.
 ///
-/// The service, the region and the account each match only their own segment. In the rest, a `*` that ends a segment
-/// also matches across colons, as in IAM.
+/// The service, the region and the account each match only their own segment. In the rest, a `*`
+/// that ends a segment also matches across colons, as in IAM.
 #[derive(Clone, Debug)]
 pub(super) struct ArnPattern(Vec<Token<Pattern>>);
 
@@ -158,7 +160,8 @@ impl ArnPattern {
     }
 }
 
-/// Matches a sequence of items. After a mismatch, only the latest [`Token::Many`] needs to take another item.
+/// Matches a sequence of items. After a mismatch, only the latest [`Token::Many`] needs to take
+/// another item.
 fn glob<T, I: Iterator + Clone>(
     mut tokens: &[Token<T>],
     mut items: I,
@@ -181,7 +184,8 @@ fn glob<T, I: Iterator + Clone>(
                 if start.next().is_none() {
                     return false;
                 }
-                (tokens, items) = (*rest, start.clone());
+                tokens = *rest;
+                items = start.clone();
             }
         }
     }

@@ -180,7 +180,8 @@ impl Statement {
         if !self.actions.covers(|it| it.matches_ignoring_case(request.action)) {
             return Match::OtherAction;
         }
-        // NotPrincipal exempts only those whom it names: an account there exempts its root, but not its users.
+        // NotPrincipal exempts only those whom it names: an account there exempts its root, but not
+        // its users.
         let applies = match &self.principals {
             None => Match::Applies,
             Some(all) if all.covers(|it| it.is_caller(request)) => Match::Applies,
@@ -189,11 +190,15 @@ impl Statement {
             }
             Some(_) => return Match::OtherPrincipal,
         };
-        let (arn, objects) = (request.resource, || facts.objects(request.resource));
-        let names = |it: &ArnPattern, restricts| match restricts {
-            true => it.matches(arn) || objects().any(|shape| it.overlaps(shape)),
-            // A `?` matches the `*` that stands for the objects, but not their keys.
-            false => it.matches(arn) && objects().all(|shape| it.overlaps(shape)),
+        let arn = request.resource;
+        let objects = || facts.objects(request.resource);
+        let names = |it: &ArnPattern, restricts| {
+            if restricts {
+                it.matches(arn) || objects().any(|shape| it.overlaps(shape))
+            } else {
+                // A `?` matches the `*` that stands for the objects, but not their keys.
+                it.matches(arn) && objects().all(|shape| it.overlaps(shape))
+            }
         };
         if let Some(all) = &self.resources
             && !all.covers(|it| names(it, self.denies != all.is_negated))

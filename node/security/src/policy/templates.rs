@@ -1,6 +1,7 @@
 //! Ready-made identity policies with the least privilege for their purpose.
 //!
-//! The actions of a consumer follow "IAM permissions required for KCL consumer applications" in AWS's guide.
+//! The actions of a consumer follow "IAM permissions required for KCL consumer applications" in
+//! AWS's guide.
 
 use serde_json::{Value, json};
 
@@ -17,14 +18,15 @@ pub fn observer() -> String {
     document(&[allow("Observe", "tristream", "Observe", &["*"])])
 }
 
-/// The least that a producer needs, with any SDK, the KPL or the native client. `stream_arn` may have wildcards.
+/// The least that a producer needs, with any SDK, the KPL or the native client. `stream_arn` may
+/// have wildcards.
 pub fn producer(stream_arn: &str) -> String {
     let actions = "PutRecord PutRecords ListShards DescribeStreamSummary";
     document(&[allow("Write", "kinesis", actions, &[stream_arn]), metrics()])
 }
 
-/// The least that a consumer needs. With an `application`, it may also keep the checkpoints of that KCL application or
-/// native consumer group. Wildcards in `application` are ordinary characters.
+/// The least that a consumer needs. With an `application`, it may also keep the checkpoints of that
+/// KCL application or native consumer group. Wildcards in `application` are ordinary characters.
 pub fn consumer(stream_arn: &str, application: Option<&str>) -> String {
     let stream_arn = if stream_arn == "*" { "arn:aws:kinesis:*:*:stream/*" } else { stream_arn };
     let read = "GetRecords GetShardIterator ListShards DescribeStream DescribeStreamSummary \
@@ -39,8 +41,8 @@ pub fn consumer(stream_arn: &str, application: Option<&str>) -> String {
         let segment = |index| stream_arn.split(':').nth(index).unwrap_or("*");
         let table =
             format!("arn:{}:dynamodb:{}:{}:table/{name}", segment(1), segment(3), segment(4));
-        let (workers, coordinator) =
-            (format!("{table}-WorkerMetricStats"), format!("{table}-CoordinatorState"));
+        let workers = format!("{table}-WorkerMetricStats");
+        let coordinator = format!("{table}-CoordinatorState");
         let state = "CreateTable DescribeTable Scan GetItem PutItem UpdateItem DeleteItem";
         statements.extend([
             allow("Leases", "dynamodb", &format!("{state} UpdateTable"), &[&table]),

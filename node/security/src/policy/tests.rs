@@ -1,4 +1,5 @@
-//! Fixtures for the tests of policies, and tests of decisions, explanations and ready-made policies.
+//! Fixtures for the tests of policies, and tests of decisions, explanations and ready-made
+//! policies.
 
 mod fuzz;
 mod matching;
@@ -74,8 +75,9 @@ fn policies_combine_within_and_across_accounts() {
     let to = |who: Value| vec![json!({"Principal": {"AWS": who}, "Resource": null})];
     let deny_to = |who: &str| vec![json!({"Effect": "Deny", "Principal": {"AWS": who}})];
     let deny_but = |who: Value| vec![json!({"Effect": "Deny", "NotPrincipal": {"AWS": who}})];
-    let (none, allow, deny) =
-        (&[][..], &[json!({})][..], &[json!({}), json!({"Effect": "Deny"})][..]);
+    let none = &[][..];
+    let allow = &[json!({})][..];
+    let deny = &[json!({}), json!({"Effect": "Deny"})][..];
     let cases = [
         (ANN, none, vec![], ImplicitDeny(Identity)),
         (ANN, allow, vec![], Allow),
@@ -165,7 +167,8 @@ fn an_explanation_names_near_misses() {
 
 #[test]
 fn an_unparsable_policy_denies_everything_and_says_why() {
-    let (all, broken) = (policy(Identity, &[json!({})]), Policy::parse_or_deny("{}", Identity));
+    let all = policy(Identity, &[json!({})]);
+    let broken = Policy::parse_or_deny("{}", Identity);
     assert_eq!(decide(&request(ANN), &[("all", &all)], Some(&broken)), ExplicitDeny(Resource));
     let identity = [("all", &all), ("old", &broken)];
     assert_eq!(decide(&request(ANN), &identity, None), ExplicitDeny(Identity));
@@ -274,7 +277,8 @@ fn a_deleted_user_loses_its_grants_and_exemptions_but_no_deny() {
             json!({"Effect": "Deny", "Principal": {"AWS": ANN}}),
         ])
     };
-    let (before, after) = (text(ANN), text(&ANN.replace("ann", "deleted/ann")));
+    let before = text(ANN);
+    let after = text(&ANN.replace("ann", "deleted/ann"));
     for spelling in [before.replace("ann", r"\u0061nn"), format!("\u{feff} {before}"), before] {
         assert_eq!(without(&spelling).as_ref(), Some(&after));
     }

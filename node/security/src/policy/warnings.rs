@@ -4,8 +4,8 @@ use super::Policy;
 use super::facts::SERVICES;
 use super::pattern::Pattern;
 
-/// The services that a node serves, with the actions of their operations. The others are only the destinations of jobs, whose
-/// policies from AWS's guides name many more actions.
+/// The services that a node serves, with the actions of their operations. The others are only the
+/// destinations of jobs, whose policies from AWS's guides name many more actions.
 const ACTIONS: [(&str, &str); 8] = [
     ("cloudwatch", "GetMetricData GetMetricStatistics ListMetrics PutMetricData"),
     (
@@ -61,9 +61,10 @@ impl Policy {
                     "in {label}, {action} is no action that Tristream knows, so it matches nothing"
                 ));
             }
-            let effect = match statement.denies {
-                true => "the Deny applies as if it always held",
-                false => "the statement allows nothing",
+            let effect = if statement.denies {
+                "the Deny applies as if it always held"
+            } else {
+                "the statement allows nothing"
             };
             for condition in statement.conditions.iter().filter(|it| it.is_never_evaluated()) {
                 warnings.push(format!(

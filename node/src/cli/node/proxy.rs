@@ -1,4 +1,5 @@
-//! The flags of `tristream node` for a TCP proxy in front of it, and the key by which it recognizes the proxy of `up`.
+//! The flags of `tristream node` for a TCP proxy in front of it, and the key by which it recognizes
+//! the proxy of `up`.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Compares flags with the values that a restored cluster has adopted, which its settings files do not name.
+//! Compares flags with the values that a restored cluster has adopted, which its settings files do
+//! not name.
 //!
 //! Invariant: it changes nothing, and reads a log only if a flag differs from the saved settings.
 

@@ -1,7 +1,8 @@
 //! The commands that `tristream up` advises.
 //!
-//! Invariants: a command has every flag that it needs to reach this cluster. A directory is called deletable only after
-//! an ordinary removal, and a rejoin is advised only if it can finish. Must not read what a node has logged.
+//! Invariants: a command has every flag that it needs to reach this cluster. A directory is called
+//! deletable only after an ordinary removal, and a rejoin is advised only if it can finish. Must
+//! not read what a node has logged.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +28,8 @@ pub(super) fn client_flags<'a>(
     flags
 }
 
-/// What to do about the `refused` directories. `unusable` also has the nodes that are empty or rejoining, and `members`
-/// has all.
+/// What to do about the `refused` directories. `unusable` also has the nodes that are empty or
+/// rejoining, and `members` has all.
 pub(super) fn for_refused(
     layout: &Layout,
     [refused, unusable, members]: [&[&Place]; 3],
@@ -51,9 +52,10 @@ pub(super) fn for_refused(
     }
     let mut new = layout.dir.components().as_path().as_os_str().to_owned();
     new.push("-restored");
-    let secret = match is_secure {
-        true => format!(" --secret-file {}", quoted(&layout.dir.join(security::UP_SECRETS))),
-        false => String::new(),
+    let secret = if is_secure {
+        format!(" --secret-file {}", quoted(&layout.dir.join(security::UP_SECRETS)))
+    } else {
+        String::new()
     };
     format!(
         "{cause} Begin a new cluster from a backup, or from one of the directories with `tristream restore {} \

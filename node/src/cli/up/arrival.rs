@@ -1,7 +1,8 @@
 //! Decides which nodes of `tristream up` have lost their data and must join in their own places.
 //!
-//! Invariants: it changes nothing; a node that was only interrupted while the cluster was founded, and one that
-//! `tristream restore` wrote, do not count as lost. Whatever it cannot read is left to the node, which reports it.
+//! Invariants: it changes nothing; a node that was only interrupted while the cluster was founded,
+//! and one that `tristream restore` wrote, do not count as lost. Whatever it cannot read is left to
+//! the node, which reports it.
 
 use std::fs;
 use std::io;
@@ -14,8 +15,8 @@ use tristream_control::recovery;
 use super::layout::{CONFIG_NAME, Place};
 use crate::cli::node;
 
-/// The first nodes of zones that have lost their data or are to `rejoin`. An additional node needs no such
-/// decision, because its settings say `join`.
+/// The first nodes of zones that have lost their data or are to `rejoin`. An additional node needs
+/// no such decision, because its settings say `join`.
 ///
 /// # Errors
 /// There are three, which could found a new cluster.
@@ -88,8 +89,8 @@ mod tests {
     use crate::cli::up::layout::Layout;
     use tristream_base::identity::{Founder, Founding};
 
-    /// `states` has a letter for each directory: a member, a founder that has not seen the document, a directory that
-    /// has applied, a restored one, or none.
+    /// `states` has a letter for each directory: a member, a founder that has not seen the
+    /// document, a directory that has applied, a restored one, or none.
     fn lost_among(states: &str, rejoin: Option<&str>) -> Result<Option<String>, String> {
         let dir = tempfile::tempdir().expect("a directory");
         let places = Layout::find(dir.path(), None, None, None, None, &Tuning::default())

@@ -1,7 +1,8 @@
-//! The TCP load balancer of `up`: checks `/readyz?node`, and relays each connection to one of the healthiest nodes.
+//! The TCP load balancer of `up`: checks `/readyz?node`, and relays each connection to one of the
+//! healthiest nodes.
 //!
-//! Invariants: a connection is reset when another node is healthier than its own, and never because all are unwell. No
-//! byte of a client is sent twice. Must not know what a connection carries.
+//! Invariants: a connection is reset when another node is healthier than its own, and never because
+//! all are unwell. No byte of a client is sent twice. Must not know what a connection carries.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,7 +24,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const CONFIRM_AFTER: Duration = Duration::from_millis(250);
 /// How long a check or a connection attempt may take.
 const PATIENCE: Duration = Duration::from_millis(750);
-/// No younger connection is reset. Node.js takes a reset for an orderly close while it has yet to read the node's settings.
+/// No younger connection is reset. Node.js takes a reset for an orderly close while it has yet to
+/// read the node's settings.
 const RESET_AFTER: Duration = Duration::from_millis(750);
 /// How long a client may read nothing of a response.
 const WRITE_WAIT: Duration = Duration::from_secs(60);
@@ -33,7 +35,8 @@ const CONNECTIONS_MAX: usize = 4_096;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
-    /// It refuses connections. It has died, which has ended those that it had, or it is stopping and finishes their calls.
+    /// It refuses connections. It has died, which has ended those that it had, or it is stopping
+    /// and finishes their calls.
     Closed,
     Silent,
     /// It fails its check, but can still show the console and explain its errors.
@@ -87,7 +90,8 @@ impl Balancer {
             let stream = match self.connect(node, Some(from)).await {
                 Ok(stream) => stream,
                 Err(error) => {
-                    // Until its next checks, a dead node would otherwise hide one that still responds.
+                    // Until its next checks, a dead node would otherwise hide one that still
+                    // responds.
                     if error.kind() == io::ErrorKind::ConnectionRefused {
                         self.health.send_modify(|all| all[node] = Health::Closed);
                     }
@@ -129,7 +133,8 @@ impl Balancer {
     }
 
     async fn check(&self, node: usize) -> Health {
-        let (request, limits) = (Request::get("/readyz?node"), Limits::new(PATIENCE, 4096));
+        let request = Request::get("/readyz?node");
+        let limits = Limits::new(PATIENCE, 4096);
         let connecting = match self.connect(node, None).await {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 return Health::Closed;
@@ -185,8 +190,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_reaches_the_survivor_before_the_checks_have_noticed_a_death() {
-        let (dead, survivor) =
-            (TcpSocket::new_v4().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let dead = TcpSocket::new_v4().unwrap();
+        let survivor = TcpListener::bind("127.0.0.1:0").await.unwrap();
         dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let addresses = [dead.local_addr().unwrap(), survivor.local_addr().unwrap()];
         let balancer = Balancer {

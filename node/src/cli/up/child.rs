@@ -51,8 +51,8 @@ impl Child {
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("cannot share the log")?)
             .stderr(log)
-            // In a process group of its own, so that Ctrl-C at the terminal signals only `up`, which then stops the
-            // nodes.
+            // In a process group of its own, so that Ctrl-C at the terminal signals only `up`,
+            // which then stops the nodes.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start node {}", place.name))?;
@@ -130,7 +130,8 @@ mod tests {
         let lines: String = (0..20).map(|i| format!("line {i}\n")).collect();
         fs::write(&place.log, format!("earlier\n{lines}")).expect("written");
         let tail = log_tail(&place, 8);
-        assert!(tail.starts_with("  line 8\n") && tail.contains("\n  line 19\n"), "{tail}");
+        assert!(tail.starts_with("  line 8\n"), "{tail}");
+        assert!(tail.contains("\n  line 19\n"), "{tail}");
         assert!(!log_tail(&place, 0).contains("earlier"));
     }
 }

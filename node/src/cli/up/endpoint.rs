@@ -1,7 +1,9 @@
-//! The port of `up` that stands for all nodes: which one it is, and the key by which the nodes recognize its connections.
+//! The port of `up` that stands for all nodes: which one it is, and the key by which the nodes
+//! recognize its connections.
 //!
-//! Invariants: `up` starts without this port if it is taken, unless the command asks for it. A cluster on other ports than
-//! the default ones takes no port that it was not given, because that could be the port of another cluster.
+//! Invariants: `up` starts without this port if it is taken, unless the command asks for it. A
+//! cluster on other ports than the default ones takes no port that it was not given, because that
+//! could be the port of another cluster.
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! The folder of a `tristream up`: the settings, files and ports of its nodes.
 //!
-//! Invariant: a settings file changes only where a flag asks for it, and only after all new texts are known to be
-//! valid. A start without flags uses the files as they are.
+//! Invariant: a settings file changes only where a flag asks for it, and only after all new texts
+//! are known to be valid. A start without flags uses the files as they are.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -67,7 +67,8 @@ impl Place {
 }
 
 impl Layout {
-    /// Reads the settings in `dir`, or chooses those of a new folder, and applies the flags. Writes nothing.
+    /// Reads the settings in `dir`, or chooses those of a new folder, and applies the flags. Writes
+    /// nothing.
     pub(super) fn find(
         dir: &Path,
         wanted: Option<u16>,
@@ -104,13 +105,15 @@ impl Layout {
         let model = places.iter().find(|place| place.config.exists());
         let model = model.map(|place| node::load(&place.config)).transpose()?;
         let inherited = model.as_ref().map_or_else(|| tuning.clone(), Tuning::of);
-        let (mut unwritten, mut changed_by) = (Vec::new(), BTreeSet::new());
+        let mut unwritten = Vec::new();
+        let mut changed_by = BTreeSet::new();
         for place in &mut places {
-            let (path, exists) = (place.config.display(), place.config.exists());
-            let text = match exists {
-                true => fs::read_to_string(&place.config)
-                    .with_context(|| format!("cannot read {path}"))?,
-                false => new_settings(place.number, &nodes, &inherited),
+            let path = place.config.display();
+            let exists = place.config.exists();
+            let text = if exists {
+                fs::read_to_string(&place.config).with_context(|| format!("cannot read {path}"))?
+            } else {
+                new_settings(place.number, &nodes, &inherited)
             };
             let listen = listen.or(model.as_ref().filter(|_| !exists).and_then(wildcard));
             let edited = settings::apply(&text, tuning, &nodes, listen)
@@ -124,7 +127,8 @@ impl Layout {
         Ok(Layout { dir: dir.to_owned(), places, ports, unwritten, changed_by })
     }
 
-    /// What the user must know of the durability in the nodes' settings; `None` if all have the default.
+    /// What the user must know of the durability in the nodes' settings; `None` if all have the
+    /// default.
     pub(super) fn durability_warning(&self) -> anyhow::Result<Option<String>> {
         let levels = self.places.iter().map(|place| Ok(node::load(&place.config)?.durability));
         let levels = levels.collect::<anyhow::Result<Vec<_>>>()?;
@@ -255,8 +259,8 @@ impl SavedSettings {
     }
 }
 
-/// The addresses of `count` nodes on this machine: those that the flags name, or else the `known` ones and the ports
-/// after them, or else the default ones.
+/// The addresses of `count` nodes on this machine: those that the flags name, or else the `known`
+/// ones and the ports after them, or else the default ones.
 fn addresses(
     known: Option<Vec<NodeAddress>>,
     count: u16,
@@ -305,8 +309,9 @@ fn addresses(
     Ok(nodes)
 }
 
-/// The nodes that the settings in the directory name, or `None` in a new one. All files must agree, except that some may
-/// lack the last nodes, because a start that added them was interrupted. The files of `removed` nodes are out of date.
+/// The nodes that the settings in the directory name, or `None` in a new one. All files must agree,
+/// except that some may lack the last nodes, because a start that added them was interrupted. The
+/// files of `removed` nodes are out of date.
 fn read_nodes(dir: &Path, removed: &BTreeSet<u16>) -> anyhow::Result<Option<Vec<NodeAddress>>> {
     let mut known: Option<(PathBuf, Vec<NodeAddress>)> = None;
     for name in (0..size::MAX).filter(|number| !removed.contains(number)).map(size::name) {
@@ -370,7 +375,8 @@ fn write_settings(place: &Place, text: &str) -> anyhow::Result<()> {
         .create_dir_all(&place.dir)
         .with_context(|| format!("cannot create {}", place.dir.display()))?;
     let draft = place.dir.join(format!("{CONFIG_NAME}.new"));
-    // The settings may contain a token, so they are private unless the user has chosen another mode.
+    // The settings may contain a token, so they are private unless the user has chosen another
+    // mode.
     let written = durable::write_via(&draft, &place.config, text.as_bytes(), 0o600, |from, to| {
         if let Ok(old) = fs::metadata(to) {
             fs::set_permissions(from, old.permissions())?;
@@ -380,8 +386,8 @@ fn write_settings(place: &Place, text: &str) -> anyhow::Result<()> {
     written.with_context(|| format!("cannot write {}", place.config.display()))
 }
 
-/// The text of a new `node.toml`. A relative `data_dir` starts from the folder of the file, so that the folder can be
-/// moved.
+/// The text of a new `node.toml`. A relative `data_dir` starts from the folder of the file, so that
+/// the folder can be moved.
 fn new_settings(number: u16, nodes: &[NodeAddress], tuning: &Tuning) -> String {
     let az = size::zone(number);
     let mut text = format!(

@@ -14,7 +14,8 @@ use crate::cli::security::is_enforced;
 const STEP: Duration = Duration::from_millis(50);
 const LIMITS: Limits = Limits::new(Duration::from_secs(1), 4096);
 
-/// Returns when all addresses answer 200 in the same check, and the nodes in the `secured` directories enforce.
+/// Returns when all addresses answer 200 in the same check, and the nodes in the `secured`
+/// directories enforce.
 pub(super) async fn all_ready(addresses: &[String], secured: &[PathBuf]) {
     while !not_ready(addresses).await.is_empty() || !secured.iter().all(|dir| is_enforced(dir)) {
         sleep(STEP).await;

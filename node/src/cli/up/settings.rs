@@ -1,7 +1,7 @@
 //! Applies the flags of `tristream up` to the text of a `node.toml`.
 //!
-//! Pure. Invariant: only the values that the flags change are replaced, so comments and other keys stay as the user
-//! wrote them, and the result is a valid configuration. Must not know files.
+//! Pure. Invariant: only the values that the flags change are replaced, so comments and other keys
+//! stay as the user wrote them, and the result is a valid configuration. Must not know files.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -29,7 +29,8 @@ pub(super) struct Edited {
     pub(super) kinesis_listen: Option<String>,
 }
 
-/// Makes `text` agree with the flags and with the addresses in `nodes`. Appends the nodes that it lacks.
+/// Makes `text` agree with the flags and with the addresses in `nodes`. Appends the nodes that it
+/// lacks.
 pub(super) fn apply(
     text: &str,
     tuning: &Tuning,
@@ -67,7 +68,8 @@ pub(super) fn apply(
         edited.flags.push(if listen.is_some() { "--listen" } else { "--port" });
     }
     while let Some((setting, old)) = tuning.contradiction(&config) {
-        let (flag, key) = (setting.flag, setting.key);
+        let flag = setting.flag;
+        let key = setting.key;
         if let Some((_, harm)) = FIXED.iter().find(|(fixed, _)| *fixed == key) {
             let old = old.map_or(format!("no {key}"), |value| format!("{key} = {value}"));
             bail!(
@@ -96,7 +98,8 @@ pub(super) fn entry(node: &NodeAddress) -> String {
     format!("\n[[nodes]]\naz = \"{az}\"\n{name}peer = \"{peer}\"\nkinesis = \"{kinesis}\"\n")
 }
 
-/// The new value of `kinesis_listen`. Only a wildcard address needs the key, because it cannot be given to clients.
+/// The new value of `kinesis_listen`. Only a wildcard address needs the key, because it cannot be
+/// given to clients.
 fn kinesis_listen(old: &Config, nodes: &[NodeAddress], listen: Option<IpAddr>) -> Option<String> {
     let port = |nodes: &[NodeAddress]| {
         listen::port(&nodes.iter().find(|node| node.name() == old.name())?.kinesis)
@@ -113,7 +116,8 @@ fn kinesis_listen(old: &Config, nodes: &[NodeAddress], listen: Option<IpAddr>) -
     Some(format!("{host}:{}", port(nodes)?))
 }
 
-/// Replaces the value of a key, which may be `table.key`, or adds the key below the comments at the top.
+/// Replaces the value of a key, which may be `table.key`, or adds the key below the comments at the
+/// top.
 fn set(text: &mut String, key: &str, value: &toml::Value) {
     let found = span(text, |root| match key.split_once('.') {
         Some((table, key)) => root.get(table)?.get_ref().get(key),

@@ -1,7 +1,7 @@
 //! The names of the nodes of `tristream up`, and which of them a start runs.
 //!
-//! Pure. Invariants: a node's number determines its zone, its name and its ports; a node that was removed from the cluster
-//! returns only if `--nodes` asks for it and its data is gone.
+//! Pure. Invariants: a node's number determines its zone, its name and its ports; a node that was
+//! removed from the cluster returns only if `--nodes` asks for it and its data is gone.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,8 @@ pub(super) fn parse_name(text: &str) -> Result<String, &'static str> {
     number(text).map(name).ok_or("expected the name of a node, such as az-b or az-b-2")
 }
 
-/// The numbers of the nodes that have left the cluster, according to the best informed of the `identities`.
+/// The numbers of the nodes that have left the cluster, according to the best informed of the
+/// `identities`.
 pub(super) fn removed(identities: &[Identity]) -> BTreeSet<u16> {
     let newest = identities.iter().max_by_key(|it| it.successors.len() + it.removed.len());
     let is_removed = |number: &u16| {
@@ -52,7 +53,8 @@ pub(super) fn removed(identities: &[Identity]) -> BTreeSet<u16> {
     (0..MAX).filter(is_removed).collect()
 }
 
-/// The numbers of the nodes to run, rising. The settings list `known` nodes, and `wanted` is the value of `--nodes`.
+/// The numbers of the nodes to run, rising. The settings list `known` nodes, and `wanted` is the
+/// value of `--nodes`.
 pub(super) fn choose(
     known: u16,
     wanted: Option<u16>,
@@ -62,7 +64,8 @@ pub(super) fn choose(
     let count = known.max(wanted.unwrap_or(3));
     let (gone, mut numbers): (Vec<u16>, Vec<u16>) =
         (0..count).partition(|number| removed.contains(number));
-    let (has, wanted) = (numbers.len(), wanted.map_or(numbers.len(), usize::from));
+    let has = numbers.len();
+    let wanted = wanted.map_or(numbers.len(), usize::from);
     ensure!(
         wanted >= has,
         "the cluster has {has} nodes, and --nodes {wanted} would abandon the data of the others: start it \

@@ -1,7 +1,7 @@
 //! Starts, watches, restarts and stops the node processes of `tristream up`, and reports on them.
 //!
-//! Invariants: a node that was removed from the cluster is never started again. Why a node has ended follows from its exit
-//! status, never from its log. Must not know the command line.
+//! Invariants: a node that was removed from the cluster is never started again. Why a node has
+//! ended follows from its exit status, never from its log. Must not know the command line.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -112,8 +112,8 @@ impl Up {
         Ok(up)
     }
 
-    /// Only the first start passes `streams` and `rejoin`, so that a restarted node neither recreates a deleted stream nor
-    /// is replaced again.
+    /// Only the first start passes `streams` and `rejoin`, so that a restarted node neither
+    /// recreates a deleted stream nor is replaced again.
     fn spawn(
         &mut self,
         at: usize,
@@ -124,10 +124,8 @@ impl Up {
         let rejoins = rejoin == Some(&place.name);
         let lost = arrival::lost(&self.layout.places, rejoin)?;
         let is_lost = rejoins || lost.contains(&place);
-        let (flag, why) = match rejoins {
-            true => ("--rejoin", "sets its data aside"),
-            false => ("--join", "has no data"),
-        };
+        let (flag, why) =
+            if rejoins { ("--rejoin", "sets its data aside") } else { ("--join", "has no data") };
         if is_lost && lost.len() < 2 {
             screen::say(format!(
                 "tristream: {} {why}, so a new node replaces it in about 10 s and copies the data from the \
@@ -169,8 +167,8 @@ impl Up {
         Ok(())
     }
 
-    /// Waits until all nodes are ready, prints the `ready` line, and then watches the processes. Returns only with an
-    /// error.
+    /// Waits until all nodes are ready, prints the `ready` line, and then watches the processes.
+    /// Returns only with an error.
     pub(super) async fn watch(
         &mut self,
         respawn: bool,
@@ -211,8 +209,8 @@ impl Up {
         }
     }
 
-    /// Starts every dead node, except one that was removed or that the user started with `tristream node`. While
-    /// `tristream fault` asks for certain nodes, it starts only those.
+    /// Starts every dead node, except one that was removed or that the user started with
+    /// `tristream node`. While `tristream fault` asks for certain nodes, it starts only those.
     fn revive(&mut self) {
         let is_asked = |at: &usize| {
             let request = self.layout.dir.join(format!("{}.revive", self.layout.places[*at].name));
@@ -311,11 +309,15 @@ impl Up {
             || up_has_outage(&self.layout.dir).await
     }
 
-    /// Records the end of a node's process, and returns the end of its log. A removal is reported here instead.
+    /// Records the end of a node's process, and returns the end of its log. A removal is reported
+    /// here instead.
     fn record_end(&mut self, at: usize, status: &std::io::Result<ExitStatus>) -> Option<String> {
-        let (node, place) = (&mut self.nodes[at], &self.layout.places[at]);
-        let (tail, dir) = (child::log_tail(place, node.log_from), place.dir.display());
-        (node.pid, node.refusal) = (None, status.as_ref().ok().and_then(Refusal::of_process));
+        let node = &mut self.nodes[at];
+        let place = &self.layout.places[at];
+        let tail = child::log_tail(place, node.log_from);
+        let dir = place.dir.display();
+        node.pid = None;
+        node.refusal = status.as_ref().ok().and_then(Refusal::of_process);
         let fate = match node.refusal {
             Some(Refusal::Removed) => format!("you can delete {dir}"),
             Some(Refusal::GivenUpAndRemoved) => {
@@ -339,9 +341,11 @@ impl Up {
 
     /// What to do about the nodes whose directories were refused.
     fn advice_for_refused(&self) -> String {
-        let (mut refused, mut unusable) = (Vec::new(), Vec::new());
+        let mut refused = Vec::new();
+        let mut unusable = Vec::new();
         for (at, place) in self.members() {
-            let (node, identity) = (&self.nodes[at], arrival::identity(&place.dir));
+            let node = &self.nodes[at];
+            let identity = arrival::identity(&place.dir);
             let is_old = |it: &Identity| it.is_stale || node.former.as_ref() == Some(&it.nonce);
             if node.refusal.is_some() || identity.as_ref().is_some_and(is_old) {
                 refused.push(place);
@@ -359,7 +363,8 @@ impl Up {
         let join = |address: fn(&Place) -> &str| {
             self.members().map(|(_, place)| address(place)).collect::<Vec<_>>().join(",")
         };
-        let (kinesis, peer) = (join(|place| &place.kinesis), join(|place| &place.peer));
+        let kinesis = join(|place| &place.kinesis);
+        let peer = join(|place| &place.peer);
         let shared = self.endpoint.as_ref().map(|endpoint| endpoint.address.as_str());
         let first = shared.or(kinesis.split(',').next()).unwrap_or_default();
         let url = std::env::var("TRISTREAM_PUBLIC_URL").ok().filter(|url| !url.is_empty());
@@ -376,17 +381,16 @@ impl Up {
         let endpoint = advice::client_flags(&self.layout, members, self.is_secure);
         let tls = self.tls.as_ref().map(|tls| format!("\n{}", tls.advice())).unwrap_or_default();
         let secrets = self.layout.dir.join(security::UP_SECRETS);
-        let console = match self.is_secure {
-            true => {
-                let credentials = std::path::absolute(secrets.join(secrets::CREDENTIALS))?;
-                screen::say(format!(
-                    "The cluster is secured, so every request needs a key. For the root key:\n  \
+        let console = if self.is_secure {
+            let credentials = std::path::absolute(secrets.join(secrets::CREDENTIALS))?;
+            screen::say(format!(
+                "The cluster is secured, so every request needs a key. For the root key:\n  \
                      export AWS_SHARED_CREDENTIALS_FILE={}",
-                    quoted(&credentials)
-                ));
-                format!("tristream console{endpoint}")
-            }
-            false => format!("{url}/console/"),
+                quoted(&credentials)
+            ));
+            format!("tristream console{endpoint}")
+        } else {
+            format!("{url}/console/")
         };
         screen::say(format!(
             "{running}; their files and logs are in {}/az-*/ (node.log). Try:\n  \
@@ -419,7 +423,8 @@ impl Up {
             screen::say(format!("{what}; restarting it"));
             self.respawn_later(at);
         } else {
-            let (config, heal) = (quoted(&place.config), heal_command(&self.layout.dir));
+            let config = quoted(&place.config);
+            let heal = heal_command(&self.layout.dir);
             screen::say(format!(
                 "{what}; restart it with: tristream node --config {config} (or {heal})"
             ));

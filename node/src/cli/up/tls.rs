@@ -25,9 +25,9 @@ pub(super) struct TlsPorts {
 }
 
 impl TlsPorts {
-    /// Gives each node a TLS port: `port` and those after it, by default those that it had, or some beside its others.
-    /// `listen` replaces their IP address, and `names` are added to the certificate.
-    /// `None`, with a word about the reason, if there can be none.
+    /// Gives each node a TLS port: `port` and those after it, by default those that it had, or some
+    /// beside its others. `listen` replaces their IP address, and `names` are added to the
+    /// certificate. `None`, with a word about the reason, if there can be none.
     pub(super) fn prepare(
         layout: &Layout,
         listen: Option<IpAddr>,
@@ -52,8 +52,10 @@ impl TlsPorts {
         names.extend(listen.map(|ip| listen::reachable(ip).to_string()));
         let files = Files::find_or_make(&layout.dir.join("tls"), &names)?;
         let mut addresses = Vec::new();
-        // The host and the first port of the range that the earlier nodes use. An added node continues it.
-        let (mut earlier_host, mut earlier_first) = ("127.0.0.1".to_owned(), None);
+        // The host and the first port of the range that the earlier nodes use. An added node
+        // continues it.
+        let mut earlier_host = "127.0.0.1".to_owned();
+        let mut earlier_first = None;
         for place in &layout.places {
             let config = node::load(&place.config)?;
             let known = config.tls_listen.as_deref();
@@ -121,9 +123,11 @@ fn give(place: &Place, address: &str) -> anyhow::Result<()> {
     .write(&place.dir)
 }
 
-/// The first port of the range: the `wanted` one, or else the `earlier` one or another that fits beside the other ranges.
+/// The first port of the range: the `wanted` one, or else the `earlier` one or another that fits
+/// beside the other ranges.
 fn first_port(layout: &Layout, wanted: Option<u16>, earlier: Option<u16>) -> anyhow::Result<u16> {
-    let (place, count) = (&layout.places[0], layout.ports);
+    let place = &layout.places[0];
+    let count = layout.ports;
     let first = |address: &str| listen::port(address)?.checked_sub(place.number);
     let others = [first(&place.kinesis), first(&place.peer)];
     let fits = |port: &u16| {

@@ -1,4 +1,5 @@
-//! The worker of `tristream up`: its directory, and its process, which is restarted whenever it dies.
+//! The worker of `tristream up`: its directory, and its process, which is restarted whenever it
+//! dies.
 //!
 //! Invariant: the worker stops when its standard input closes, so it does not outlive `up`.
 
@@ -41,7 +42,8 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Writes `worker.toml` if it is missing or empty. The worker reports a file that cannot be read.
+    /// Writes `worker.toml` if it is missing or empty. The worker reports a file that cannot be
+    /// read.
     pub(super) fn prepare(layout: &Layout) -> anyhow::Result<Worker> {
         let dir = layout.dir.join("worker");
         let file = dir.join("worker.toml");

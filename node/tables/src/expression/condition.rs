@@ -1,4 +1,5 @@
-//! Evaluates conditions. A missing attribute or a wrong type makes a test false and is never an error.
+//! Evaluates conditions. A missing attribute or a wrong type makes a test false and is never an
+//! error.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

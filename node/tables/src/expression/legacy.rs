@@ -1,4 +1,5 @@
-//! Turns the parameters that preceded expressions into the same syntax trees. Their names are never paths.
+//! Turns the parameters that preceded expressions into the same syntax trees. Their names are never
+//! paths.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +90,8 @@ fn compare(name: &str, operator: &str, values: Vec<Value>) -> Result<Condition> 
     }
     let values: Vec<_> = values.into_iter().map(|value| Operand::Value(Arc::new(value))).collect();
     let path = Path::attribute(name);
-    let (own, exists) = (Operand::Path(path.clone()), Condition::Exists(path));
+    let own = Operand::Path(path.clone());
+    let exists = Condition::Exists(path);
     let comparator = COMPARATORS.iter().find(|(_, _, legacy)| *legacy == operator);
     Ok(match (operator, comparator, &values[..]) {
         (_, Some((comparator, ..)), [other]) => Condition::Compare(own, *comparator, other.clone()),
@@ -116,7 +118,8 @@ pub(crate) fn update(changes: BTreeMap<String, Change>) -> Result<Update> {
     let action = |(name, Change { value, action }): (String, Change)| {
         one_of("action", action.as_deref(), &["ADD", "PUT", "DELETE"])?;
         let path = Path::attribute(&name);
-        let (verb, value) = (action.as_deref().unwrap_or("PUT"), value.map(Arc::new));
+        let verb = action.as_deref().unwrap_or("PUT");
+        let value = value.map(Arc::new);
         let action = match (verb, value) {
             ("DELETE", None) => Action::Remove,
             (_, None) => {

@@ -1,7 +1,8 @@
-//! The syntax trees of conditions, updates and projections. Expressions and legacy parameters both become these.
+//! The syntax trees of conditions, updates and projections. Expressions and legacy parameters both
+//! become these.
 //!
-//! A tree holds attribute names and values in place of their placeholders. They are shared, so that a short expression
-//! cannot multiply a large value. Must not know tables or rows.
+//! A tree holds attribute names and values in place of their placeholders. They are shared, so that
+//! a short expression cannot multiply a large value. Must not know tables or rows.
 
 mod condition;
 pub(crate) mod legacy;

@@ -1,4 +1,5 @@
-//! Parses expressions by recursive descent. Keywords are case-insensitive, and function names are not.
+//! Parses expressions by recursive descent. Keywords are case-insensitive, and function names are
+//! not.
 //!
 //! ```text
 //!  condition   = conjunction {OR conjunction}          conjunction = test {AND test}
@@ -23,7 +24,8 @@ use crate::error::{Error, Result};
 use crate::value::{DEPTH_MAX, Value};
 
 const EXPRESSION_BYTES_MAX: usize = 4096;
-/// The most levels of parentheses, functions and `NOT`. It bounds the stack of the parser and of the evaluation.
+/// The most levels of parentheses, functions and `NOT`. It bounds the stack of the parser and of
+/// the evaluation.
 const NESTING_MAX: usize = 100;
 
 const TESTS: [&str; 5] =
@@ -82,7 +84,8 @@ impl<'a> Parser<'a> {
                 text.len()
             ));
         }
-        let (mut tokens, mut rest) = (Vec::new(), text.trim_ascii_start());
+        let mut tokens = Vec::new();
+        let mut rest = text.trim_ascii_start();
         while let Some(first) = rest.chars().next() {
             let length = if is_word(first) || first == '#' || first == ':' {
                 rest[1..].find(|letter| !is_word(letter)).map_or(rest.len(), |end| end + 1)
@@ -200,7 +203,8 @@ impl<'a> Parser<'a> {
     }
 
     fn update(&mut self) -> Parsed<Update> {
-        let (mut actions, mut seen) = (Vec::new(), Vec::new());
+        let mut actions = Vec::new();
+        let mut seen = Vec::new();
         while let Some(section) =
             ["SET", "REMOVE", "ADD", "DELETE"].into_iter().find(|section| self.eat(section))
         {
@@ -347,7 +351,8 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Whether the parenthesis at the next token encloses an operand, as in `(a) = :b`, and not a condition.
+    /// Whether the parenthesis at the next token encloses an operand, as in `(a) = :b`, and not a
+    /// condition.
     fn encloses_operand(&self) -> bool {
         let after = self.after_parentheses(0);
         let symbols = COMPARATORS.iter().map(|(_, symbol, _)| *symbol);

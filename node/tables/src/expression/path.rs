@@ -37,7 +37,8 @@ impl Path {
         self.steps.iter().try_fold(item.get(&*self.name)?, |value, step| step.get(value))
     }
 
-    /// Refuses ascending paths of which one contains another, or which take one value for both a map and a list.
+    /// Refuses ascending paths of which one contains another, or which take one value for both a
+    /// map and a list.
     pub(super) fn check_disjoint<'a>(
         paths: impl Iterator<Item = &'a Path> + Clone,
     ) -> Result<(), String> {
@@ -96,7 +97,8 @@ fn select(value: &Value, paths: &[Path], depth: usize) -> Option<Value> {
     if paths[0].steps.len() == depth {
         return Some(value.clone());
     }
-    let (mut map, mut list) = (Item::new(), Vec::new());
+    let mut map = Item::new();
+    let mut list = Vec::new();
     for paths in paths.chunk_by(|a, b| a.steps[depth] == b.steps[depth]) {
         let step = &paths[0].steps[depth];
         let selected = step.get(value).and_then(|value| select(value, paths, depth + 1));

@@ -1,4 +1,5 @@
-//! `ExpressionAttributeNames` and `ExpressionAttributeValues`. The expressions of a request must use all of them.
+//! `ExpressionAttributeNames` and `ExpressionAttributeValues`. The expressions of a request must
+//! use all of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

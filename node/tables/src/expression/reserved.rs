@@ -1,4 +1,5 @@
-//! The words that an expression may not use as attribute names, as the DynamoDB Developer Guide lists them.
+//! The words that an expression may not use as attribute names, as the DynamoDB Developer Guide
+//! lists them.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;

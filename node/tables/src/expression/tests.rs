@@ -91,9 +91,11 @@ fn join<T>(parts: &[T], separator: &str, print: impl Fn(&T) -> String) -> String
     parts.iter().map(print).collect::<Vec<_>>().join(separator)
 }
 
-/// Prints only the parentheses that the precedence needs. `least` is 0 at the top, 1 within OR and 2 within AND or NOT.
+/// Prints only the parentheses that the precedence needs. `least` is 0 at the top, 1 within OR and
+/// 2 within AND or NOT.
 fn print_condition(condition: &Condition, least: u8) -> String {
-    let (o, p) = (print_operand, print_path);
+    let o = print_operand;
+    let p = print_path;
     match condition {
         Condition::Or(_) if least > 0 => format!("({})", print_condition(condition, 0)),
         Condition::And(_) if least > 1 => format!("({})", print_condition(condition, 0)),

@@ -1,4 +1,5 @@
-//! Applies updates. Every action reads the item as it was before the update, and list indexes refer to that item.
+//! Applies updates. Every action reads the item as it was before the update, and list indexes refer
+//! to that item.
 
 use super::{Action, Path, Projection, Step, Term, Update};
 use crate::error::{Error, Result};
@@ -28,14 +29,17 @@ impl Update {
     }
 
     pub(crate) fn apply(&self, old: &Item) -> Result<Item> {
-        let (mut new, mut removed, mut bytes) = (old.clone(), Vec::new(), 0);
+        let mut new = old.clone();
+        let mut removed = Vec::new();
+        let mut bytes = 0;
         for (path, action) in &self.0 {
             let Some(value) = action.result(path, old)? else {
                 slot(&mut new, path)?;
                 removed.extend(path.get(old).map(|_| path));
                 continue;
             };
-            // All results end up in the item, so this stops a small request before it builds a huge one.
+            // All results end up in the item, so this stops a small request before it builds a huge
+            // one.
             bytes += value.size();
             if bytes > ITEM_BYTES_MAX {
                 return Err(too_large());

@@ -1,4 +1,5 @@
-//! The `TableDescription` of a table. Tables and indexes are active at once, and their sizes are always current.
+//! The `TableDescription` of a table. Tables and indexes are active at once, and their sizes are
+//! always current.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -57,7 +57,8 @@ impl Reader {
 
 pub(crate) fn item(call: &Call) -> Result<Request> {
     let mut members: Members = body(call)?;
-    let (reader, consumed) = (Reader::new(call, &mut members)?, members.consumed()?);
+    let reader = Reader::new(call, &mut members)?;
+    let consumed = members.consumed()?;
     let key = required("key", members.key)?;
     Ok(Request::reading(move |rows| {
         let mut consumed = consumed.clone();
@@ -81,10 +82,14 @@ pub(crate) fn batch(call: &Call) -> Result<Request> {
         return Err(Error::invalid("Too many items requested for the BatchGetItem call"));
     }
     Ok(Request::reading(move |rows| {
-        let (mut consumed, mut seen, mut bytes) = (consumed.clone(), BTreeSet::new(), 0);
-        let (mut responses, mut unprocessed) = (BTreeMap::new(), BTreeMap::new());
+        let mut consumed = consumed.clone();
+        let mut seen = BTreeSet::new();
+        let mut bytes = 0;
+        let mut responses = BTreeMap::new();
+        let mut unprocessed = BTreeMap::new();
         for (reader, keys, members) in &tables {
-            let (mut items, mut left) = (Vec::new(), Vec::new());
+            let mut items = Vec::new();
+            let mut left = Vec::new();
             for key in keys {
                 let row = reader.row(rows, key)?;
                 if bytes < PAGE_BYTES_MAX {
@@ -142,7 +147,9 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
         gets.push((reader, required("key", get.key)?));
     }
     Ok(Request::reading(move |rows| {
-        let (mut consumed, mut seen, mut bytes) = (consumed.clone(), BTreeSet::new(), 0);
+        let mut consumed = consumed.clone();
+        let mut seen = BTreeSet::new();
+        let mut bytes = 0;
         let mut responses = Vec::new();
         for (reader, key) in &gets {
             let row = reader.row(rows, key)?;

@@ -77,7 +77,8 @@ impl KeyCondition {
             }
             _ => return Err(unsupported()),
         };
-        let (start, end) = (prefix.clone(), after_prefix(&prefix));
+        let start = prefix.clone();
+        let end = after_prefix(&prefix);
         // The rows with this sort key. An index may have several.
         let equal = |value: &Value| {
             let mut key = prefix.clone();

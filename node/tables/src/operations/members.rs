@@ -1,4 +1,5 @@
-//! The members of the operations on items. They share one shape, and each operation takes the members that it has.
+//! The members of the operations on items. They share one shape, and each operation takes the
+//! members that it has.
 
 use std::collections::BTreeMap;
 
@@ -93,15 +94,17 @@ impl Members {
 impl Trees<'_> {
     pub(super) fn condition(&mut self) -> Result<Option<Condition>> {
         let m = &mut *self.members;
-        let (text, tests) = (m.condition_expression.take(), m.expected.take());
+        let text = m.condition_expression.take();
+        let tests = m.expected.take();
         self.either(("ConditionExpression", text), ("Expected", tests))
     }
 
     pub(super) fn filter(&mut self, is_query: bool) -> Result<Option<Condition>> {
         let text = self.members.filter_expression.take();
-        let tests = match is_query {
-            true => ("QueryFilter", self.members.query_filter.take()),
-            false => ("ScanFilter", self.members.scan_filter.take()),
+        let tests = if is_query {
+            ("QueryFilter", self.members.query_filter.take())
+        } else {
+            ("ScanFilter", self.members.scan_filter.take())
         };
         self.either(("FilterExpression", text), tests)
     }
@@ -109,7 +112,8 @@ impl Trees<'_> {
     /// Must follow [`Trees::filter`], to which the `ConditionalOperator` belongs.
     pub(super) fn key_condition(&mut self) -> Result<Option<Condition>> {
         let m = &mut *self.members;
-        let (text, tests) = (m.key_condition_expression.take(), m.key_conditions.take());
+        let text = m.key_condition_expression.take();
+        let tests = m.key_conditions.take();
         self.either(("KeyConditionExpression", text), ("KeyConditions", tests))
     }
 
@@ -129,7 +133,8 @@ impl Trees<'_> {
 
     pub(super) fn update(&mut self) -> Result<Update> {
         let m = &mut *self.members;
-        let (text, changes) = (m.update_expression.take(), m.attribute_updates.take());
+        let text = m.update_expression.take();
+        let changes = m.attribute_updates.take();
         self.note(("UpdateExpression", text.is_some()), ("AttributeUpdates", changes.is_some()));
         match text {
             Some(text) => self.placeholders.update(&text),
@@ -139,7 +144,8 @@ impl Trees<'_> {
 
     pub(super) fn projection(&mut self) -> Result<Option<Projection>> {
         let m = &*self.members;
-        let (text, names) = (m.projection_expression.clone(), m.attributes_to_get.clone());
+        let text = m.projection_expression.clone();
+        let names = m.attributes_to_get.clone();
         self.note(("ProjectionExpression", text.is_some()), ("AttributesToGet", names.is_some()));
         match text {
             Some(text) => self.placeholders.projection(&text).map(Some),

@@ -1,4 +1,5 @@
-//! The operations. Each is a function that validates a call and returns the request that will run on the rows.
+//! The operations. Each is a function that validates a call and returns the request that will run
+//! on the rows.
 
 mod definition;
 mod description;

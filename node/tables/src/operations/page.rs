@@ -49,7 +49,8 @@ impl Page {
         let mut members: Members = body(call)?;
         let table = TableName::to_read(call, members.table_name.take())?;
         let (filter, projection, keys) = members.trees(|trees| {
-            let (filter, projection) = (trees.filter(is_query)?, trees.projection()?);
+            let filter = trees.filter(is_query)?;
+            let projection = trees.projection()?;
             Ok((filter, projection, if is_query { trees.key_condition()? } else { None }))
         })?;
         check_choices(&members, projection.is_some())?;
@@ -84,7 +85,10 @@ impl Page {
         let table = self.table.load_for_items(rows)?;
         let index = self.index.as_deref().map(|name| self.index(&table, name)).transpose()?;
         let range = self.range(&table, index)?;
-        let (mut items, mut scanned, mut bytes, mut last) = (Vec::new(), 0, 0, None);
+        let mut items = Vec::new();
+        let mut scanned = 0;
+        let mut bytes = 0;
+        let mut last = None;
         for row in rows.scan(&range.start, &range.end, self.direction) {
             let item = layout::decode_item(&row?.1)?;
             scanned += 1;

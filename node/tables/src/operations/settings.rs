@@ -1,5 +1,5 @@
-//! The settings of a table that have their own operations: time to live, tags and continuous backups. Also
-//! DescribeLimits.
+//! The settings of a table that have their own operations: time to live, tags and continuous
+//! backups. Also DescribeLimits.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +92,8 @@ struct Recovery {
 
 pub(crate) fn update_backups(call: &Call) -> Result<Request> {
     let UpdateBackups { table_name, point_in_time_recovery_specification: wanted } = body(call)?;
-    let (name, days) = (TableName::to_write(call, table_name)?, wanted.recovery_period_in_days);
+    let name = TableName::to_write(call, table_name)?;
+    let days = wanted.recovery_period_in_days;
     let path = "pointInTimeRecoverySpecification.recoveryPeriodInDays";
     check(|checks| checks.integer(path, days, 1, RECOVERY_DAYS_MAX))?;
     let days = wanted.point_in_time_recovery_enabled.then(|| days.unwrap_or(RECOVERY_DAYS_MAX));

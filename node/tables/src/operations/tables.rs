@@ -1,4 +1,5 @@
-//! CreateTable, UpdateTable, DeleteTable, DescribeTable, ListTables, and the cluster's own ListAllTables.
+//! CreateTable, UpdateTable, DeleteTable, DescribeTable, ListTables, and the cluster's own
+//! ListAllTables.
 
 use std::io;
 
@@ -198,7 +199,8 @@ pub(crate) fn list(call: &Call) -> Result<Request> {
     })?;
     let limit = limit.unwrap_or(LISTED_MAX) as usize;
     let key = |name: &str| layout::table_key(&call.account, &call.region, name);
-    let (from, to) = (key(&(start.unwrap_or_default() + "\0")), layout::after_prefix(&key("")));
+    let from = key(&(start.unwrap_or_default() + "\0"));
+    let to = layout::after_prefix(&key(""));
     Ok(Request::reading(move |rows| {
         let tables = rows.scan(&from, &to, Direction::Forward).take(limit + 1);
         let names = tables.map(|row| Ok(layout::decode_table(&row?.1)?.name));

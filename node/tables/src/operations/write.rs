@@ -1,6 +1,7 @@
 //! PutItem, UpdateItem, DeleteItem, BatchWriteItem and TransactWriteItems.
 //!
-//! Batches and transactions write item by item. If one item fails, `Request::run` drops the changes of all.
+//! Batches and transactions write item by item. If one item fails, `Request::run` drops the changes
+//! of all.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +79,8 @@ impl Progress {
         }
     }
 
-    /// Refuses a second write of one item with this message, and a request that has written too much.
+    /// Refuses a second write of one item with this message, and a request that has written too
+    /// much.
     fn finish_item(&mut self, row: Vec<u8>, duplicate: &str) -> Result<()> {
         if !self.rows.insert(row) {
             return Err(Error::invalid(duplicate));
@@ -192,7 +194,8 @@ pub(crate) fn delete(call: &Call) -> Result<Request> {
 
 fn single(call: &Call, kind: Kind) -> Result<Request> {
     let mut members: Members = body(call)?;
-    let (write, consumed) = (Write::new(call, kind, &mut members)?, members.consumed()?);
+    let write = Write::new(call, kind, &mut members)?;
+    let consumed = members.consumed()?;
     let metrics = members.return_item_collection_metrics.as_deref();
     one_of("returnItemCollectionMetrics", metrics, &["SIZE", "NONE"])?;
     let returns = members.return_values;
@@ -309,7 +312,9 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
     let writes = writes.collect::<Result<Vec<_>>>()?;
     let request = Request::writing(move |rows, _| {
         let mut progress = Progress::new(&consumed, 2.0);
-        let (mut codes, mut reasons, mut returned_bytes) = (Vec::new(), Vec::new(), 0);
+        let mut codes = Vec::new();
+        let mut reasons = Vec::new();
+        let mut returned_bytes = 0;
         for write in &writes {
             let (table, row) = write.locate(rows)?;
             let (code, message, item) = match write.run(rows, &table, &row, &mut progress) {
@@ -324,7 +329,8 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
             if progress.item_bytes > TRANSACTION_BYTES_MAX {
                 return Err(Error::invalid(TRANSACTION_TOO_LARGE));
             }
-            // The caller keeps the response for repeated calls, so its items are limited like a page.
+            // The caller keeps the response for repeated calls, so its items are limited like a
+            // page.
             returned_bytes += item.as_ref().map_or(0, item_size);
             let item = item.filter(|_| returned_bytes <= PAGE_BYTES_MAX);
             codes.push(code);

@@ -33,7 +33,8 @@ fn keys(count: usize) -> Value {
 #[test]
 fn a_batch_writes_all_of_its_items_or_none() {
     let mut store = filled(1, &json!(1));
-    let (put, delete) = (put_request(json!({"p": "1"})), json!({"DeleteRequest": key("0")}));
+    let put = put_request(json!({"p": "1"}));
+    let delete = json!({"DeleteRequest": key("0")});
     for (requests, expected) in [
         (json!([put, delete, put]), "contains duplicates"),
         (json!([put, put_request(json!({"q": 1}))]), "Missing the key p"),
@@ -99,7 +100,8 @@ fn a_transaction_takes_effect_entirely_or_gives_its_reasons() {
 #[test]
 fn bad_transactions_are_refused() {
     let mut store = Store::simple();
-    let (delete, get) = (action("Delete", "k", json!({})), action("Get", "k", json!({})));
+    let delete = action("Delete", "k", json!({}));
+    let get = action("Get", "k", json!({}));
     for (items, expected) in [
         (json!([delete, delete]), "multiple operations on one item"),
         (json!([{}]), "can only contain one of"),

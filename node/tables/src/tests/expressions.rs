@@ -1,4 +1,5 @@
-//! What conditions, updates and projections mean, as expressions and as legacy parameters, and which are refused.
+//! What conditions, updates and projections mean, as expressions and as legacy parameters, and
+//! which are refused.
 
 use super::*;
 
@@ -177,7 +178,8 @@ fn expressions_are_limited_in_length_and_depth() {
 
 #[test]
 fn placeholders_must_be_well_formed_and_used() {
-    let (names, values) = ("ExpressionAttributeNames", "ExpressionAttributeValues");
+    let names = "ExpressionAttributeNames";
+    let values = "ExpressionAttributeValues";
     let test = "ConditionExpression";
     for (input, expected) in [
         (json!({test: "n = s", names: {"#a": "a"}}), "Names unused in expressions: keys: {#a}"),

@@ -50,7 +50,8 @@ fn a_lease_is_stored_compactly() {
     store.put(lease);
     let (key, value) = store.changes.pop_first().unwrap();
     let stored = key.len() + value.unwrap().len();
-    assert!(size >= 350 && stored <= size + 70, "{size} bytes take {stored}");
+    assert!(size >= 350, "{size} bytes take {stored}");
+    assert!(stored <= size + 70, "{size} bytes take {stored}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Fuzz targets for expressions and for whole requests (docs/internals/testing.md).
 //!
-//! Valid inputs are damaged, the same way for the same seed. Each input meets the same rows, so a failure can be
-//! repeated from the input that it prints. `Store::send` checks each response.
+//! Valid inputs are damaged, the same way for the same seed. Each input meets the same rows, so a
+//! failure can be repeated from the input that it prints. `Store::send` checks each response.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -118,7 +118,8 @@ type Mutator = fn(&[u8], &[u8], &mut StdRng) -> Vec<u8>;
 /// Gives the target the corpus as it is, and then damaged.
 fn fuzz(corpus: &[Vec<u8>], mutate: Mutator, target: impl Fn(&[u8])) {
     let setting = |name, default| std::env::var(name).map_or(default, |n| n.parse().expect(name));
-    let (seed, rounds) = (setting("TRISTREAM_SEED", 1_u64), setting("TRISTREAM_FUZZ_ROUNDS", 500));
+    let seed = setting("TRISTREAM_SEED", 1_u64);
+    let rounds = setting("TRISTREAM_FUZZ_ROUNDS", 500);
     let mut random = StdRng::seed_from_u64(seed);
     let damaged = (0..rounds).map(|_| {
         let mut input = corpus.choose(&mut random).unwrap().clone();
@@ -150,7 +151,8 @@ fn mutated_bytes(input: &[u8], other: &[u8], random: &mut StdRng) -> Vec<u8> {
         (6, _) => {
             let (open, close) = NESTS.choose(random).unwrap();
             let depth = *[1, 31, 99, 101, 700].choose(random).unwrap();
-            let (open, close) = (open.repeat(depth), close.repeat(depth));
+            let open = open.repeat(depth);
+            let close = close.repeat(depth);
             [front, open.as_bytes(), piece, close.as_bytes(), rest].concat()
         }
         _ => [front, &[*b"()[].,:#=<>+- 0\xc3".choose(random).unwrap()], back].concat(),
@@ -161,7 +163,8 @@ fn split(input: &[u8]) -> (&[u8], &[u8]) {
     input.split_at(input.iter().position(|byte| *byte == b' ').unwrap_or(0))
 }
 
-/// Mostly replaces a part of the JSON, because few bodies with damaged bytes get past the JSON parser.
+/// Mostly replaces a part of the JSON, because few bodies with damaged bytes get past the JSON
+/// parser.
 fn mutated_request(input: &[u8], other: &[u8], random: &mut StdRng) -> Vec<u8> {
     let (operation, body) = split(input);
     let parse = serde_json::from_slice::<Value>;
@@ -170,7 +173,8 @@ fn mutated_request(input: &[u8], other: &[u8], random: &mut StdRng) -> Vec<u8> {
     else {
         return mutated_bytes(input, other, random);
     };
-    let (own, other) = (some_part(&mut body, random), some_part(&mut other, random).take());
+    let own = some_part(&mut body, random);
+    let other = some_part(&mut other, random).take();
     *own = match (random.random_range(0..6), own.take()) {
         (0, _) => Value::Null,
         (1, Value::Object(own)) if other.is_object() => merge(own.into(), other),

@@ -1,4 +1,5 @@
-//! Single items: values and their limits, what writes return, which rows they change, and time to live.
+//! Single items: values and their limits, what writes return, which rows they change, and time to
+//! live.
 
 use tristream_aws::Exception;
 
@@ -215,7 +216,8 @@ fn items_expire_in_the_order_of_their_time_to_live() {
     }
     store.put(json!({"p": "later", "t": now as f64 - 0.5}));
     store.expire(NOW, 1).unwrap();
-    assert!(store.get("earlier").is_null() && !store.get("later").is_null());
+    assert!(store.get("earlier").is_null());
+    assert!(!store.get("later").is_null());
     store.expire(NOW, 100).unwrap();
     assert!(store.get("later").is_null());
     store.ok("UpdateTimeToLive", time_to_live(false));

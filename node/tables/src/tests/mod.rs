@@ -1,6 +1,7 @@
 //! Tests through the crate's interface, on rows in a `BTreeMap`.
 //!
-//! Every call of every test also checks that a read or an error changes nothing, and that an error has a known code.
+//! Every call of every test also checks that a read or an error changes nothing, and that an error
+//! has a known code.
 
 mod batches;
 mod expressions;
@@ -63,7 +64,8 @@ impl Store {
         };
         let changes = draft.into_changes();
         assert!(changes.is_empty() || (is_write && response.status == 200), "{response:?}");
-        assert!(response.status < 500 && response.code() != "UnknownError", "{response:?}");
+        assert!(response.status < 500, "{response:?}");
+        assert!(response.code() != "UnknownError", "{response:?}");
         self.commit(changes);
         Ok(response)
     }
@@ -98,7 +100,8 @@ impl Store {
         let (code, output) = self.call(operation, input);
         let message = output["message"].as_str().or(output["Message"].as_str());
         let error = format!("{code}: {}", message.unwrap_or_default());
-        assert!(code != "ok" && error.contains(expected), "{error:.500} lacks {expected}");
+        assert!(code != "ok", "{error:.500} lacks {expected}");
+        assert!(error.contains(expected), "{error:.500} lacks {expected}");
         output
     }
 
@@ -144,7 +147,8 @@ fn merge(mut object: Value, more: Value) -> Value {
     object
 }
 
-/// Adds DynamoDB's types to plain JSON. An object whose member is named after a type has its type already.
+/// Adds DynamoDB's types to plain JSON. An object whose member is named after a type has its type
+/// already.
 fn typed(plain: Value) -> Value {
     match plain {
         Value::Null => json!({"NULL": true}),
@@ -205,7 +209,8 @@ fn index(name: &str, keys: &[&str], projection: &str) -> Value {
     json!({"IndexName": name, "KeySchema": key_schema(keys), "Projection": projection})
 }
 
-/// The input of CreateTable. A key is written as `p:S`, and an index as its name, keys and projection type.
+/// The input of CreateTable. A key is written as `p:S`, and an index as its name, keys and
+/// projection type.
 fn table(keys: &[&str], indexes: &[(&str, &[&str], &str)]) -> Value {
     let all = keys.iter().chain(indexes.iter().flat_map(|index| index.1)).copied();
     json!({

@@ -90,7 +90,8 @@ proptest! {
 
     #[test]
     fn numbers_keep_their_value_and_order(a in literal(), b in literal()) {
-        let (left, right) = (Number::parse(&a).unwrap(), Number::parse(&b).unwrap());
+        let left = Number::parse(&a).unwrap();
+        let right = Number::parse(&b).unwrap();
         prop_assert_eq!(decimal(&left.to_string()), decimal(&a));
         prop_assert_eq!(left.as_bytes().cmp(right.as_bytes()), decimal(&a).cmp(&decimal(&b)));
         let both = [left.as_bytes(), right.as_bytes()].concat();

@@ -159,7 +159,8 @@ fn accounts_and_regions_have_their_own_tables() {
     let rest = json!({"Limit": 1, "ExclusiveStartTableName": "tab"});
     assert_eq!(store.ok("ListTables", rest), json!({"TableNames": ["tab2"]}));
     for (account, region) in [("000000000001", "us-east-1"), ("000000000000", "us-east-")] {
-        (store.caller.account, store.caller.region) = (account.into(), region.into());
+        store.caller.account = account.into();
+        store.caller.region = region.into();
         assert_eq!(store.ok("ListTables", json!({})), json!({"TableNames": []}));
         store.fails("Scan", json!({"TableName": ARN}), "AccessDeniedException");
         store.ok("CreateTable", named("tab"));
@@ -176,7 +177,8 @@ fn accounts_and_regions_have_their_own_tables() {
 
 #[test]
 fn only_the_cluster_changes_its_own_tables() {
-    let (name, mut store) = ("tristream.groups", Store::empty());
+    let name = "tristream.groups";
+    let mut store = Store::empty();
     let arn = ARN.replace("/tab", &format!("/{name}"));
     let one = merge(key("k"), json!({"TableName": arn, "Item": key("k")["Key"]}));
     let input = merge(

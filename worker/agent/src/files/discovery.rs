@@ -10,7 +10,8 @@ use crate::tail::{Identity, Tail};
 use crate::{metrics, notice};
 
 impl Files {
-    /// Appends the new and the truncated files that have content, oldest first. They appeared after `earlier`.
+    /// Appends the new and the truncated files that have content, oldest first. They appeared after
+    /// `earlier`.
     pub(super) fn discover(&mut self, at_end: bool, earlier: u64, now: u64) {
         let intact = self.tails.values().filter(|tail| !tail.is_truncated);
         let known: BTreeSet<Identity> = intact.map(|tail| tail.cursor.identity).collect();
@@ -20,7 +21,8 @@ impl Files {
             .collect();
         new.sort();
         for (_, _, identity, path, seen) in new {
-            // The former pattern cannot have missed a file that was last written before the first run.
+            // The former pattern cannot have missed a file that was last written before the first
+            // run.
             let is_older = self.former.as_ref().is_some_and(|former| !former.matches(&path))
                 && seen.1 / 1_000_000 <= self.listing.since
                 && self.departed.values().all(|it| it.identity != identity);

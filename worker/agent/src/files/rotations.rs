@@ -1,9 +1,11 @@
-//! Finds the files that were rotated out of the pattern before a scan saw them, and serves `--resend`.
+//! Finds the files that were rotated out of the pattern before a scan saw them, and serves
+//! `--resend`.
 //!
-//! Invariant: every scan searches, whether or not the agent was stopped since the one before. A file outside the pattern
-//! is read only if it was seen in the pattern, or has the whole name of such a file with a number and did not exist beside
-//! it. It must have been modified after a scan of the last minutes. Unless the user asks to resend, the file in the
-//! pattern must be new, replaced or truncated, or too short to tell.
+//! Invariant: every scan searches, whether or not the agent was stopped since the one before. A
+//! file outside the pattern is read only if it was seen in the pattern, or has the whole name of
+//! such a file with a number and did not exist beside it. It must have been modified after a scan
+//! of the last minutes. Unless the user asks to resend, the file in the pattern must be new,
+//! replaced or truncated, or too short to tell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
@@ -19,7 +21,8 @@ use crate::tail::{Cursor, Identity, Stamp, Tail, stamp, written};
 
 /// How far the modification time of a file may be behind the clock.
 const SLACK_MILLIS: u64 = 2_000;
-/// How long after a scan could have seen it a rotated file may turn out to be one, by a truncation or a new file.
+/// How long after a scan could have seen it a rotated file may turn out to be one, by a truncation
+/// or a new file.
 const ROTATION_MILLIS: u64 = 60_000;
 
 #[derive(Default)]
@@ -35,11 +38,13 @@ pub(super) struct Rotations {
     empty: Vec<(Identity, PathBuf)>,
     /// The paths that were left without content, and up to when their rotations are known.
     vacant: BTreeMap<PathBuf, u64>,
-    /// The names that files of the pattern were seen to get, with these files and their former paths.
+    /// The names that files of the pattern were seen to get, with these files and their former
+    /// paths.
     renamed: BTreeMap<PathBuf, (Identity, PathBuf)>,
     /// A time at which each path still had its known file. Its later files are created after that.
     held: BTreeMap<PathBuf, u64>,
-    /// The known and the new files that the present scan has found outside the pattern, with their former paths.
+    /// The known and the new files that the present scan has found outside the pattern, with their
+    /// former paths.
     left: BTreeMap<Identity, PathBuf>,
     found: BTreeMap<Identity, PathBuf>,
 }
@@ -53,7 +58,8 @@ enum Evidence {
 }
 
 impl Files {
-    /// Gives up on the files that are old enough to have departed, so that a forgotten one is not found as new.
+    /// Gives up on the files that are old enough to have departed, so that a forgotten one is not
+    /// found as new.
     pub(super) fn pass_old_files(&mut self, now: u64) {
         for time in self.rotations.vacant.values_mut().chain([&mut self.rotations.searched]) {
             *time = now.saturating_sub(LINGER_MILLIS - SLACK_MILLIS).max(*time);
@@ -65,7 +71,8 @@ impl Files {
         self.rotations.searched
     }
 
-    /// The first scan of a run, whose checkpoint is from `saved`. Returns whether it found rotations outside the pattern.
+    /// The first scan of a run, whose checkpoint is from `saved`. Returns whether it found
+    /// rotations outside the pattern.
     pub(crate) fn start(&mut self, searched: u64, saved: u64, at_end: bool, now: u64) -> bool {
         self.rotations = Rotations { scanned: searched, searched, next: now, ..<_>::default() };
         self.note_holders(searched.min(saved));
@@ -78,7 +85,8 @@ impl Files {
         let paths = self.listing.files.values().map(|it| (it.0.clone(), Evidence::Replaced));
         self.rotations.wanted.extend(paths);
         self.rotations.held.clear();
-        (self.rotations.searched, self.is_stale) = (since, true);
+        self.rotations.searched = since;
+        self.is_stale = true;
         self.scan(false, now);
         let chosen = BTreeSet::from_iter(self.tails.iter().filter_map(|(rank, tail)| {
             let modified = stamp(&tail.file().ok()?.metadata().ok()?).1;
@@ -96,7 +104,8 @@ impl Files {
         self.is_stale = true;
     }
 
-    /// Adds the rotations that are not followed yet to the listing. Returns `false` if they were being renamed.
+    /// Adds the rotations that are not followed yet to the listing. Returns `false` if they were
+    /// being renamed.
     pub(super) fn list_rotations(&mut self) -> bool {
         self.gather_evidence();
         if self.rotations.wanted.is_empty() {
@@ -117,14 +126,16 @@ impl Files {
     fn gather_evidence(&mut self) {
         let Rotations { wanted, renamed, empty, left, scanned, .. } = &mut self.rotations;
         let changed = self.listing.files.iter().filter(|it| it.1.1.1 / 1_000_000 >= *scanned);
-        let (mut changed, mut renames) = (BTreeMap::from_iter(changed), Renames::default());
+        let mut changed = BTreeMap::from_iter(changed);
+        let mut renames = Renames::default();
         let mut follow = |path: &PathBuf, identity| {
             let name = renames.find(path, identity);
             name.map(|name| renamed.insert(name, (identity, path.clone()))).is_some()
         };
         let mut archives = Archives::default();
         for tail in self.tails.values() {
-            let (cursor, mut path) = (&tail.cursor, &tail.path);
+            let cursor = &tail.cursor;
+            let mut path = &tail.path;
             let has_changed = changed.remove(&cursor.identity).is_some();
             let evidence = if tail.is_truncated {
                 path = left.get(&cursor.identity).unwrap_or(path);
@@ -162,14 +173,16 @@ impl Files {
         let directories = BTreeSet::from_iter(wanted.keys().filter_map(|it| it.parent()));
         let entries = directories.into_iter().flat_map(Path::read_dir).flatten().flatten();
         Found::from_iter(entries.filter_map(|entry| {
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let path = entry.path();
+            let name = entry.file_name().to_string_lossy().into_owned();
             let suffix = |base: &str| name[base.len()..].trim_end_matches(".gz");
             let bases = unrotated(&name).filter(|it| !suffix(it).contains(char::is_alphabetic));
             let seen = renamed.get(&path).filter(|it| it.0.is_at(&path)).map(|it| &it.1);
             let mut formers = bases.map(|it| path.with_file_name(it)).chain(seen.cloned());
             let (former, evidence) = formers.find_map(|it| wanted.get_key_value(&it))?;
             let file = entry.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
-            let (identity, modified) = (Identity::of(&file), stamp(&file).1 / 1_000_000);
+            let identity = Identity::of(&file);
+            let modified = stamp(&file).1 / 1_000_000;
             if self.listing.files.get(&identity).is_some_and(|it| identity.is_at(&it.0)) {
                 return None;
             }
@@ -195,9 +208,11 @@ impl Files {
         self.rotations.held.get(path).copied().unwrap_or(0)
     }
 
-    /// Reports the unknown files that may have had the former path of a rotated file, between it and the present one.
+    /// Reports the unknown files that may have had the former path of a rotated file, between it
+    /// and the present one.
     ///
-    /// Such a file is named like the rotated one apart from numbers or, if that is deleted, has the letters of the path.
+    /// Such a file is named like the rotated one apart from numbers or, if that is deleted, has the
+    /// letters of the path.
     pub(super) fn report_unsent(&mut self, rotated: &[(PathBuf, Metadata)]) {
         let form = |path: &Path| without(path, |it| it.is_ascii_digit());
         let letters = |path: &Path| without(path, |it| !it.is_alphabetic());
@@ -231,7 +246,8 @@ impl Files {
         let mut unsent = Vec::new();
         for entry in directories.into_iter().flat_map(Path::read_dir).flatten().flatten() {
             let Ok(file) = entry.metadata() else { continue };
-            let (path, identity) = (entry.path(), Identity::of(&file));
+            let path = entry.path();
+            let identity = Identity::of(&file);
             let is_within = |&(former, modified, held, next): &(&PathBuf, u64, u64, u64)| {
                 let is_timely = |it: u64| it >= held && (it <= next || gzip::is_named(&path));
                 stamp(&file).1 >= modified
@@ -262,7 +278,8 @@ impl Files {
             || self.cursors().chain(self.departed.values()).any(|it| it.identity == identity)
     }
 
-    /// Whether a gzip file is still being made from a known file, or has the content of one, or has none.
+    /// Whether a gzip file is still being made from a known file, or has the content of one, or has
+    /// none.
     pub(super) fn is_compressed_copy(&self, path: &Path) -> bool {
         let source =
             gzip::is_named(path).then(|| path.with_extension("").metadata().ok()).flatten();
@@ -292,7 +309,8 @@ impl Files {
         match self.rotations.wanted.get_mut(&former) {
             // A file that is newer than the truncated one is not its copy.
             Some(Evidence::Truncated(old)) if tail.cursor.identity == old.identity => old.rewind(),
-            // The original may have been read beyond the end of this copy, and can no longer be compared with it.
+            // The original may have been read beyond the end of this copy, and can no longer be
+            // compared with it.
             Some(Evidence::Truncated(old))
                 if old.place.offset > 0
                     && tail.cursor.length < old.length
@@ -316,7 +334,8 @@ impl Files {
         } = &mut self.rotations;
         *scanned = now.saturating_sub(SLACK_MILLIS);
         if now.abs_diff(*next) >= ROTATION_MILLIS {
-            (*searched, *next) = (next.saturating_sub(SLACK_MILLIS).max(*searched), now);
+            *searched = next.saturating_sub(SLACK_MILLIS).max(*searched);
+            *next = now;
         }
         *searched = now.min(*searched);
         for path in std::mem::take(wanted).into_keys() {
@@ -343,7 +362,8 @@ impl Files {
     }
 }
 
-/// Whether a path has the numbers in the stem of a former one: `web1.log` is rotated to neither `web2.log.1` nor `web10.log.1`.
+/// Whether a path has the numbers in the stem of a former one: `web1.log` is rotated to neither
+/// `web2.log.1` nor `web10.log.1`.
 fn keeps_number(former: &Path, path: &Path) -> bool {
     let [stem, name] =
         [former.file_stem(), path.file_name()].map(|it| it.unwrap_or_default().to_string_lossy());

@@ -1,4 +1,5 @@
-//! Flows on real files, with a clock that the test sets and a destination that deduplicates as the cluster does.
+//! Flows on real files, with a clock that the test sets and a destination that deduplicates as the
+//! cluster does.
 
 mod checkpoints;
 mod dialect;
@@ -150,9 +151,11 @@ proptest! {
         by_copy in any::<bool>(),
         events in prop::collection::vec((0..7, 1..5_u8), 1..39),
     ) {
-        let (mut world, mut lines) = (World::new("log*"), vec![]);
+        let mut world = World::new("log*");
+        let mut lines = vec![];
         world.append("log", "");
-        let (mut flow, mut name) = (world.start(), "log");
+        let mut flow = world.start();
+        let mut name = "log";
         for (event, number) in events {
             match event {
                 0..=2 => {
@@ -282,8 +285,8 @@ fn more_files_than_may_be_open_are_read() {
 
 /// Answers one request, and returns its invocation id and body.
 async fn respond(listener: &TcpListener, status: u16, reply: &Value) -> (String, String) {
-    let (mut stream, mut head) =
-        (BufReader::new(listener.accept().await.unwrap().0), String::new());
+    let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         assert!(stream.read_line(&mut head).await.unwrap() > 0);
     }
@@ -305,8 +308,8 @@ async fn a_call_is_repeated_unchanged_after_a_partial_failure_and_a_restart() {
         #[command(flatten)]
         args: crate::Args,
     }
-    let (root, listener) =
-        (TempDir::new().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let root = TempDir::new().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let path = |name| root.path().join(name).display().to_string();
     let config = json!({
         "firehose.endpoint": format!("http://{}", listener.local_addr().unwrap()),
@@ -329,7 +332,8 @@ async fn a_call_is_repeated_unchanged_after_a_partial_failure_and_a_restart() {
     let stored = json!({"RequestResponses": [{}, {}]});
     let (ended, third) = tokio::join!(run(), respond(&listener, 200, &stored));
     ended.unwrap();
-    assert!(first == second && first == third);
+    assert!(first == second);
+    assert!(first == third);
     assert_eq!(
         first.1,
         r#"{"DeliveryStreamName":"d","Records":[{"Data":"YQo="},{"Data":"Ygo="}]}"#

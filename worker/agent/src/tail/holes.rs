@@ -1,6 +1,7 @@
 //! Finds the data in sparse and preallocated files.
 //!
-//! Invariant: the time that this takes does not depend on the size of a hole, if the file system reports its holes.
+//! Invariant: the time that this takes does not depend on the size of a hole, if the file system
+//! reports its holes.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +21,8 @@ pub(super) fn data_start(file: &File, Range { start, end }: Range<u64>) -> u64 {
     }
 }
 
-/// The end of a range without the hole in which it ends. No call searches backward, so this bisects.
+/// The end of a range without the hole in which it ends. No call searches backward, so this
+/// bisects.
 fn data_end(file: &File, Range { mut start, mut end }: Range<u64>) -> u64 {
     let mut probe = end.saturating_sub(1);
     while start < end {
@@ -33,7 +35,8 @@ fn data_end(file: &File, Range { mut start, mut end }: Range<u64>) -> u64 {
     end
 }
 
-/// The end of a range without the NUL bytes that pad a preallocated file. In UTF-16, they may belong to a character.
+/// The end of a range without the NUL bytes that pad a preallocated file. In UTF-16, they may
+/// belong to a character.
 pub(crate) fn written(file: &File, Range { start, mut end }: Range<u64>) -> io::Result<u64> {
     if end <= start
         || read(file, end - 1..end)? != [0]

@@ -1,6 +1,8 @@
-//! What a file keeps from before its truncation: its header, and its place in case the same content returns.
+//! What a file keeps from before its truncation: its header, and its place in case the same content
+//! returns.
 //!
-//! Invariant: after a truncation, lines are passed over only if they are recognized. In doubt, they are sent.
+//! Invariant: after a truncation, lines are passed over only if they are recognized. In doubt, they
+//! are sent.
 
 use std::fs::File;
 use std::io;
@@ -23,9 +25,11 @@ pub(crate) enum Rewrite {
 }
 
 impl Cursor {
-    /// What is remembered until a truncated file has content again. Content that moved to a copy does not return.
+    /// What is remembered until a truncated file has content again. Content that moved to a copy
+    /// does not return.
     pub(crate) fn into_truncated(mut self, has_header: bool, is_copied: bool, now: u64) -> Cursor {
-        (self.has_departed, self.truncated) = (true, Some(now));
+        self.has_departed = true;
+        self.truncated = Some(now);
         if has_header && self.header.is_none() {
             self.header = Some(self.first_line().unwrap_or_default());
         }
@@ -37,7 +41,8 @@ impl Cursor {
         self
     }
 
-    /// Keeps the first lines from being skipped unless they begin with the known header. Returns whether it did.
+    /// Keeps the first lines from being skipped unless they begin with the known header. Returns
+    /// whether it did.
     pub(crate) fn check_header(&mut self) -> bool {
         let differs = |header: &String| {
             let head = String::from_utf8_lossy(&self.head);
@@ -53,7 +58,8 @@ impl Cursor {
             && other.is_ok_and(|it| it.is_none() || self.opening.is_none() || it == self.opening)
     }
 
-    /// The first line as far as the head has room for it, unless it is unfinished or follows a hole.
+    /// The first line as far as the head has room for it, unless it is unfinished or follows a
+    /// hole.
     fn first_line(&self) -> Option<String> {
         let line = self.head.split_inclusive(|it| *it == b'\n').next()?;
         let is_known = line.ends_with(b"\n") || line.len() as u64 == HEAD_BYTES;
@@ -77,12 +83,15 @@ impl Tail {
         }
     }
 
-    /// Compares the file with its former content, which is forgotten unless the result is `Unfinished`.
+    /// Compares the file with its former content, which is forgotten unless the result is
+    /// `Unfinished`.
     pub(crate) fn compare(&mut self, header_lines: usize, may_grow: bool) -> io::Result<Rewrite> {
         let Some(former) = self.cursor.former.clone() else { return Ok(Rewrite::New) };
-        let (file, cursor) = (self.file()?, &mut self.cursor);
+        let file = self.file()?;
+        let cursor = &mut self.cursor;
         let opening = opening(&file, cursor.length, header_lines)?;
-        let (is_alike, is_prompt) = (opening == former.opening, former.truncated.is_some());
+        let is_alike = opening == former.opening;
+        let is_prompt = former.truncated.is_some();
         let is_short = cursor.length < former.place.offset;
         let may_become = (is_alike || opening.is_none()) && former.head.starts_with(&cursor.head);
         let is_same = is_alike && is_prompt && !is_short && former.is_read_part_in(&file)?;
@@ -91,7 +100,9 @@ impl Tail {
         }
         cursor.former = None;
         if is_same {
-            (cursor.place, cursor.before, cursor.copied) = (former.place, former.before, None);
+            cursor.place = former.place;
+            cursor.before = former.before;
+            cursor.copied = None;
             cursor.has_grown = true;
             return Ok(Rewrite::Continued);
         }
@@ -99,7 +110,8 @@ impl Tail {
     }
 }
 
-/// A hash of a file up to the end of its first line that cannot be a header, or else of its first block.
+/// A hash of a file up to the end of its first line that cannot be a header, or else of its first
+/// block.
 pub(super) fn opening(file: &File, length: u64, header_lines: usize) -> io::Result<Option<String>> {
     let bytes = read(file, 0..length.min(DETECT_BYTES))?;
     let end = (0..bytes.len()).filter(|at| bytes[*at] == b'\n').nth(header_lines.max(1));

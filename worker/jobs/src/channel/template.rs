@@ -1,7 +1,7 @@
 //! The `OutputKeyTemplate` of a channel.
 //!
-//! Invariants: a key depends only on its batch and the template, and two batches never share one. Every key of an accepted
-//! template is a path within its bucket.
+//! Invariants: a key depends only on its batch and the template, and two batches never share one.
+//! Every key of an accepted template is a path within its bucket.
 
 use tristream_proto::domain::Timestamp;
 
@@ -141,7 +141,8 @@ mod tests {
             if let Ok(template) = parse(&text) {
                 let key = template.key(Timestamp(time), u128::MAX);
                 prop_assert!(key.split('/').all(|it| !["", ".", ".."].contains(&it) && it.len() < 256));
-                prop_assert!(key.len() <= 1024 && key.starts_with(template.fixed_part()));
+                prop_assert!(key.len() <= 1024);
+                prop_assert!(key.starts_with(template.fixed_part()));
                 prop_assert_ne!(key, template.key(Timestamp(time), 1));
             }
         }

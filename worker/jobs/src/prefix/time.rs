@@ -8,11 +8,15 @@ use crate::Invalid;
 /// The letters that release 0.7.0 knows.
 const BASIC: &str = "yyyy uuuu YYYY yy MMMM MMM MM M dd d DDD D ww HH H mm m ss s SSS";
 
-/// Formats a time, and says whether the pattern has letters beyond the basic ones. An error does not depend on the time.
+/// Formats a time, and says whether the pattern has letters beyond the basic ones. An error does
+/// not depend on the time.
 pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<(String, bool), Invalid> {
     let invalid = |what: &str| Invalid(format!("The timestamp pattern {pattern:?} {what}."));
-    let (mut out, mut rest, mut padding) = (String::new(), pattern, 0);
-    let (mut is_quoted, mut is_extended) = (false, false);
+    let mut out = String::new();
+    let mut rest = pattern;
+    let mut padding = 0;
+    let mut is_quoted = false;
+    let mut is_extended = false;
     while let Some(first) = rest.chars().next() {
         let mut length = first.len_utf8();
         match first {
@@ -50,7 +54,8 @@ pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<(String, bool
 
 fn field(letter: char, count: usize, time: &DateTime<Tz>) -> Option<String> {
     let text = |format| time.format(format).to_string();
-    let (weekday, quarter) = (time.weekday().number_from_monday(), time.month0() / 3 + 1);
+    let weekday = time.weekday().number_from_monday();
+    let quarter = time.month0() / 3 + 1;
     let millis = time.num_seconds_from_midnight() * 1000 + time.timestamp_subsec_millis();
     let number = match (letter, count) {
         ('y' | 'u', 2) => return Some(text("%y")),

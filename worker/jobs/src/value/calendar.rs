@@ -139,7 +139,8 @@ fn year_last(scan: &mut Scan<'_>, is_day_first: Option<bool>) -> Result<Date, Mi
     }
 }
 
-/// `15:04`, `3:04:05.5 PM` or `150405`. An hour alone needs AM, PM, or a mark such as `T` before it.
+/// `15:04`, `3:04:05.5 PM` or `150405`. An hour alone needs AM, PM, or a mark such as `T` before
+/// it.
 fn clock(scan: &mut Scan<'_>, is_marked: bool) -> Result<TimeDelta, Misfit> {
     let (hour, minute, second) = sexagesimal(scan, 1).ok_or(Misfit::Form)?;
     let fraction =
@@ -173,7 +174,8 @@ fn sexagesimal(scan: &mut Scan<'_>, width: usize) -> Option<Sexagesimal> {
 
 /// No target has leap seconds.
 fn seconds((hour, minute, second): Sexagesimal) -> Option<i32> {
-    let (minute, second) = (minute.unwrap_or(0), second.unwrap_or(0));
+    let minute = minute.unwrap_or(0);
+    let second = second.unwrap_or(0);
     (minute < 60 && second < 60).then(|| (hour * 3_600 + minute * 60 + second).cast_signed())
 }
 
@@ -188,12 +190,14 @@ fn region(scan: &mut Scan<'_>) -> Option<Tz> {
     TZ_VARIANTS.iter().copied().find(|it| it.name().eq_ignore_ascii_case(name))
 }
 
-/// UTC, an offset or a region. An abbreviation such as IST has several meanings, so it may only label an offset.
+/// UTC, an offset or a region. An abbreviation such as IST has several meanings, so it may only
+/// label an offset.
 fn zone(scan: &mut Scan<'_>) -> Option<Zone> {
     scan.attempt(region).map(Zone::Region).or_else(|| {
         scan.attempt(|scan| {
             let is_utc = scan.word(&UTC).is_some();
-            // POSIX puts GMT+2 and GMT+02:00 west of Greenwich, and Java east. GMT+0200 is JavaScript's.
+            // POSIX puts GMT+2 and GMT+02:00 west of Greenwich, and Java east. GMT+0200 is
+            // JavaScript's.
             let is_clear = !is_utc || { *scan }.after("+-", 4..=4).is_some();
             let east = offset(scan).or(is_utc.then_some(0)).filter(|it| is_clear || *it == 0)?;
             scan.attempt(|scan| label(scan, east));
@@ -206,7 +210,8 @@ fn zone(scan: &mut Scan<'_>) -> Option<Zone> {
     })
 }
 
-/// What follows an offset in Java (`[Europe/Paris]`), Go (`CET`, `+01`) and JavaScript (`(India Standard Time)`).
+/// What follows an offset in Java (`[Europe/Paris]`), Go (`CET`, `+01`) and JavaScript
+/// (`(India Standard Time)`).
 fn label(scan: &mut Scan<'_>, east: i32) -> Option<()> {
     let open = scan.gap().mark("[(");
     let is_utc = scan.word(&UTC).is_some();

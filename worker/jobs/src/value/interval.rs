@@ -1,4 +1,5 @@
-//! Reads the intervals of ISO 8601, SQL, Go, .NET and Python, and writes them in the one form that databases get.
+//! Reads the intervals of ISO 8601, SQL, Go, .NET and Python, and writes them in the one form that
+//! databases get.
 //!
 //! Invariant: every character belongs to an amount, a sign or a unit, and each unit occurs once.
 
@@ -31,7 +32,8 @@ const UNITS: [(&str, usize, i128); 14] = [
 /// Signs, amounts and units.
 type Terms<'a> = Vec<(i32, &'a str, &'a str)>;
 
-/// `fields` are those of the column, such as `day to hour`. The last one is the unit of a bare number.
+/// `fields` are those of the column, such as `day to hour`. The last one is the unit of a bare
+/// number.
 pub(super) fn literal(
     text: &str,
     fields: &str,
@@ -43,10 +45,12 @@ pub(super) fn literal(
     if has("M") && !has("H") && !has("S") && !text.contains(['P', 'p']) {
         return Err(Misfit::Form);
     }
-    let (text, last) = (text.to_ascii_lowercase(), fields.rsplit(' ').next().unwrap_or(fields));
+    let text = text.to_ascii_lowercase();
+    let last = fields.rsplit(' ').next().unwrap_or(fields);
     let bare = Number::parse(&text).map(|_| vec![(1, &*text, last)]);
     let terms = bare.or_else(|| iso(Scan(&text))).or_else(|| spelled(Scan(&text), fields));
-    let (mut sum, mut seen) = ([0; 3], Vec::new());
+    let mut sum = [0; 3];
+    let mut seen = Vec::new();
     for (sign, amount, name) in terms.filter(|it| !it.is_empty()).ok_or(Misfit::Form)? {
         let (part, size) = unit(name).filter(|it| !seen.contains(it)).ok_or(Misfit::Form)?;
         seen.push((part, size));
@@ -68,8 +72,9 @@ pub(super) fn literal(
     else {
         return Err(Misfit::Range);
     };
-    let (hours, minutes, micros) =
-        (micros / 3_600_000_000, micros / 60_000_000 % 60, micros % 60_000_000);
+    let hours = micros / 3_600_000_000;
+    let minutes = micros / 60_000_000 % 60;
+    let micros = micros % 60_000_000;
     // With IntervalStyle = sql_standard, a sign at the very start would apply to all parts.
     Ok(format!("0 years {months} months {days} days {hours} hours {minutes} minutes {micros} us"))
 }
@@ -80,12 +85,15 @@ fn unit(name: &str) -> Option<(usize, i128)> {
 
 /// `P1Y2M3DT4H5M6.5S`, where the whole and each amount may have a sign.
 fn iso(mut scan: Scan<'_>) -> Option<Terms<'_>> {
-    let (outer, mut terms, mut is_time) = (scan.sign().unwrap_or(1), Terms::new(), false);
+    let outer = scan.sign().unwrap_or(1);
+    let mut terms = Terms::new();
+    let mut is_time = false;
     scan.mark("p")?;
     while !scan.0.is_empty() {
         is_time = is_time || scan.mark("t").is_some();
         let sign = outer * scan.sign().unwrap_or(1);
-        let (amount, rest) = (scan.take(|it| is_decimal(it) || it == ','), scan.0);
+        let amount = scan.take(|it| is_decimal(it) || it == ',');
+        let rest = scan.0;
         let mark = scan.mark(if is_time { "hms" } else { "ymwd" })?;
         terms.push((sign, amount, if mark == 'm' && !is_time { "month" } else { &rest[..1] }));
     }
@@ -95,7 +103,8 @@ fn iso(mut scan: Scan<'_>) -> Option<Terms<'_>> {
 /// Groups such as `2 days`, `1h30m`, `1-2` and `04:05:06`, each with its own sign.
 fn spelled<'a>(mut scan: Scan<'a>, fields: &str) -> Option<Terms<'a>> {
     let ago = scan.0.strip_suffix(" ago").inspect(|rest| scan.0 = rest).map_or(1, |_| -1);
-    let (mut terms, mut needs_sign) = (Terms::new(), false);
+    let mut terms = Terms::new();
+    let mut needs_sign = false;
     scan.mark("@");
     while !scan.gap().0.is_empty() {
         if terms.len() > UNITS.len() {
@@ -105,7 +114,8 @@ fn spelled<'a>(mut scan: Scan<'a>, fields: &str) -> Option<Terms<'a>> {
         let is_clear = !needs_sign || is_rest_zero();
         let sign = scan.sign().or(is_clear.then_some(1))?;
         let named = scan.attempt(named);
-        // Python and the databases write "-1 day 02:00:00" for -22 hours. Other minus signs may cover what follows.
+        // Python and the databases write "-1 day 02:00:00" for -22 hours. Other minus signs may
+        // cover what follows.
         let last = named.as_ref().and_then(|it| it.last()).map(|it| it.1);
         needs_sign =
             sign < 0 && last.is_none_or(|it| it.len() == 1 || matches!(unit(it), Some((NANOS, _))));
@@ -118,7 +128,8 @@ fn spelled<'a>(mut scan: Scan<'a>, fields: &str) -> Option<Terms<'a>> {
 fn named<'a>(scan: &mut Scan<'a>) -> Option<Vec<(&'a str, &'a str)>> {
     let mut group = Vec::new();
     while group.is_empty() || scan.0.starts_with(is_decimal) {
-        let (amount, name) = (scan.take(is_decimal), scan.gap().take(char::is_alphabetic));
+        let amount = scan.take(is_decimal);
+        let name = scan.gap().take(char::is_alphabetic);
         group.push(unit(name).map(|_| (amount, name))?);
     }
     Some(group)

@@ -47,7 +47,8 @@ impl Number {
     /// The number without an exponent, if SQL's `DECIMAL(precision, scale)` holds it.
     pub(super) fn decimal(&self, precision: u16, scale: i16) -> Result<String, Misfit> {
         let Number { sign, point, digits } = self;
-        let (minus, width) = (if *sign < 0 { "-" } else { "" }, point.unsigned_abs() as usize);
+        let minus = if *sign < 0 { "-" } else { "" };
+        let width = point.unsigned_abs() as usize;
         match digits.len() as i64 - point {
             _ if *sign == 0 => Ok("0".to_owned()),
             _ if !self.is_below(i64::from(precision) - i64::from(scale)) => Err(Misfit::Range),
@@ -72,8 +73,9 @@ impl PartialOrd for Number {
     }
 }
 
-/// The nearest `F`, if printing it gives the same number again, either in its shortest form or with as many digits as
-/// were written. So a double holds `0.1` and `0.10000000000000001`, but not `9007199254740993`.
+/// The nearest `F`, if printing it gives the same number again, either in its shortest form or with
+/// as many digits as were written. So a double holds `0.1` and `0.10000000000000001`, but not
+/// `9007199254740993`.
 pub(crate) fn real<F: FromStr + LowerExp + Into<f64> + Copy>(text: &str) -> Result<f64, Misfit> {
     /// No double has more significant digits.
     const DIGITS_MAX: usize = 767;

@@ -1,4 +1,5 @@
-//! The rule by example, and its parsers against those of libraries. The pipeline tests ask the real readers.
+//! The rule by example, and its parsers against those of libraries. The pipeline tests ask the real
+//! readers.
 
 mod times;
 
@@ -76,7 +77,8 @@ proptest! {
         for text in [json!(a).to_string(), a.to_string(), format!("{a:.16e}")] {
             prop_assert_eq!(cell(Type::Double, &text), Ok(Cell::Real(a)));
         }
-        let (left, right) = (Number::parse(&a.to_string()), Number::parse(&format!("{b:e}")));
+        let left = Number::parse(&a.to_string());
+        let right = Number::parse(&format!("{b:e}"));
         prop_assert_eq!(left.partial_cmp(&right), a.partial_cmp(&b));
         prop_assert_eq!(right.unwrap().decimal(800, 400), Ok((b + 0.0).to_string()));
     }

@@ -21,7 +21,8 @@ impl Reading {
         if time.time() == NaiveTime::MIN { Ok(time) } else { Err(Misfit::TimeOfDay) }
     }
 
-    /// The time, and whether it had a zone, in which case it is now in UTC. `is_text` makes `20170207` a date.
+    /// The time, and whether it had a zone, in which case it is now in UTC. `is_text` makes
+    /// `20170207` a date.
     pub(super) fn timestamp(
         self,
         text: &str,
@@ -94,6 +95,7 @@ fn since_1970(number: Number) -> Result<NaiveDateTime, Misfit> {
     // 10^11 seconds are in the year 5138, and 10^11 milliseconds in 1973.
     let exponent = if number.is_below(11) { 9 } else { 6 };
     let nanos = number.scaled(exponent)?;
-    let (seconds, nanos) = (nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
+    let seconds = nanos.div_euclid(1_000_000_000);
+    let nanos = nanos.rem_euclid(1_000_000_000);
     Ok(DateTime::from_timestamp(seconds as i64, nanos as u32).ok_or(Misfit::Range)?.naive_utc())
 }

@@ -95,7 +95,8 @@ async fn remembered_and_declared_columns_exist_in_every_window() {
     let query = "SELECT sum(amount) AS a, max(code) AS c, count(_data) AS d FROM records -- sums";
     let mut first = spool(query, &[], &[r#"{"amount":1,"unused":1}"#]);
     let error = duckdb.rows(&mut first, query, true).await.err().unwrap().to_string();
-    assert!(error.contains("\"code\"") && error.contains("--column"), "{error}");
+    assert!(error.contains("\"code\""), "{error}");
+    assert!(error.contains("--column"), "{error}");
     let mut known = first.columns.mentioned();
     assert_eq!(known.len(), 1);
     known.push(Column::declared("code DECIMAL(4, 1)").unwrap());

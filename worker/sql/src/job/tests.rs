@@ -1,4 +1,5 @@
-//! Runs the job on a simulated stream with reshards, late records, lagging nodes and crashes at any step.
+//! Runs the job on a simulated stream with reshards, late records, lagging nodes and crashes at any
+//! step.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -59,7 +60,8 @@ impl World {
         let mut all: Vec<Shard> = ranges.map(|(id, range)| shard(id, range, vec![])).collect();
         let mut world = World { now: BEGIN, dice, ..World::default() };
         world.maps.push((0, ShardMap::new(MapVersion(1), all.clone()).unwrap()));
-        let (mut time, mut visible) = (BEGIN, BTreeMap::new());
+        let mut time = BEGIN;
+        let mut visible = BTreeMap::new();
         for (counter, &(pause, change)) in (1..).zip(changes) {
             time += pause;
             let mut open: Vec<Shard> = all.iter().filter(|it| it.is_open()).cloned().collect();
@@ -130,7 +132,8 @@ impl World {
             let note = Note::parse(&world.borrow().note, 0).unwrap();
             let stored = (note, world.borrow().positions.clone());
             world.borrow_mut().taken.clear();
-            let (mut source, mut effects) = (Process(&world), Process(&world));
+            let mut source = Process(&world);
+            let mut effects = Process(&world);
             let job = run(&mut source, &mut effects, stored, Duration::from_secs(*length));
             match futures::executor::block_on(job).unwrap_err().to_string().as_str() {
                 "crash" => {}
@@ -146,7 +149,8 @@ impl World {
         assert_eq!(seen, Vec::from_iter(all));
         let mut end = 0;
         for (window, records) in &world.published {
-            assert!(window.start >= end && !records.is_empty(), "{window:?}");
+            assert!(window.start >= end, "{window:?}");
+            assert!(!records.is_empty(), "{window:?}");
             assert!(records.iter().all(|record| record.arrival.0 < window.end));
             end = window.end;
         }
@@ -208,7 +212,8 @@ impl Effects for Process<'_> {
     async fn wait(&mut self, until: Timestamp) -> Timestamp {
         let world = &mut *self.0.borrow_mut();
         if until.0 > world.now {
-            // The job has caught up. Some waits after the last change and fault, it has nothing left to do.
+            // The job has caught up. Some waits after the last change and fault, it has nothing
+            // left to do.
             world.idle_waits += usize::from(world.now > world.last && world.dice.is_empty());
             world.now = until.0;
         }
@@ -220,7 +225,8 @@ impl Effects for Process<'_> {
         for position in moves {
             world.may_crash()?;
             if let Some(old) = world.positions.insert(position.after.shard, *position) {
-                assert!(old.after <= position.after && old.is_ended <= position.is_ended);
+                assert!(old.after <= position.after);
+                assert!(old.is_ended <= position.is_ended);
             }
         }
         world.may_crash()?;

@@ -1,4 +1,5 @@
-//! Reads Glue's column types, and gives their Parquet schema. Every value may be null, except the key of a map.
+//! Reads Glue's column types, and gives their Parquet schema. Every value may be null, except the
+//! key of a map.
 
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ impl Column {
         for text in texts.iter().map(|text| text.trim()) {
             // Both the name and the type may have spaces.
             let column = text.match_indices(' ').find_map(|(at, _)| {
-                let (name, kind) = (text[..at].to_owned(), text[at..].trim().to_owned());
+                let name = text[..at].to_owned();
+                let kind = text[at..].trim().to_owned();
                 // This is the end of an unclosed struct or map.
                 let is_cut = name.contains('<') && name.ends_with([':', ',']);
                 Some(Column { rule: parse(&kind, 0).filter(|_| !is_cut)?, name, kind, reading })
@@ -64,7 +66,8 @@ fn parse(text: &str, depth: usize) -> Option<Rule> {
     };
     let inner = |text: &str| parse(text, depth + 1);
     let decimal = |precision: &str, scale: &str| {
-        let (precision, scale) = (precision.parse::<u8>().ok()?, scale.parse::<u8>().ok()?);
+        let precision = precision.parse::<u8>().ok()?;
+        let scale = scale.parse::<u8>().ok()?;
         ((1..=38).contains(&precision) && scale <= precision)
             .then_some(Rule::Decimal(precision.into(), scale.into()))
     };

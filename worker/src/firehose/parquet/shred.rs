@@ -1,4 +1,5 @@
-//! Spreads nested JSON over the leaf columns of a Parquet schema, with definition and repetition levels. Pure.
+//! Spreads nested JSON over the leaf columns of a Parquet schema, with definition and repetition
+//! levels. Pure.
 //!
 //! Invariant: a rejected record leaves nothing behind.
 
@@ -83,7 +84,8 @@ impl<'a> Node<'a> {
         if cells.len() > RECORD_CELLS_MAX {
             return Err(format!("the record has more than {RECORD_CELLS_MAX} values"));
         }
-        let (before, present) = (cells.len(), Levels { definition: at.definition + 1, ..at });
+        let before = cells.len();
+        let present = Levels { definition: at.definition + 1, ..at };
         let item = |index| Levels {
             definition: at.definition + 2,
             repetition: if index == 0 { at.repetition } else { at.depth + 1 },
@@ -117,8 +119,8 @@ impl<'a> Node<'a> {
         Ok(())
     }
 
-    /// The entries of a map. Readers refuse a repeated key, so its last value counts, as in JSON. Different
-    /// names that become one key, such as `1` and `01`, are refused.
+    /// The entries of a map. Readers refuse a repeated key, so its last value counts, as in JSON.
+    /// Different names that become one key, such as `1` and `01`, are refused.
     fn entries<'j>(&self, map: Json<'j>) -> Result<Vec<(Cell, Json<'j>)>, String> {
         Rule::Json.for_database(map).map_err(|misfit| self.refusal(map, misfit))?;
         let mut entries = BTreeMap::new();

@@ -1,7 +1,8 @@
-//! Finds out what became of the rows that an INSERT did not count, from the statistics of the transaction.
+//! Finds out what became of the rows that an INSERT did not count, from the statistics of the
+//! transaction.
 //!
-//! A trigger returns NULL both to drop a row and after it has stored the row elsewhere. Invariant: rows count as dropped
-//! only if the statistics would show any other write, and show none.
+//! A trigger returns NULL both to drop a row and after it has stored the row elsewhere. Invariant:
+//! rows count as dropped only if the statistics would show any other write, and show none.
 
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
@@ -10,7 +11,8 @@ use tokio_postgres::{Client, Error};
 const FAMILY: &str = "
     WITH RECURSIVE family (id) AS (
         SELECT $1::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id)";
-/// The bits of `tgtype` are ROW (1), BEFORE (2), INSERT (4) and INSTEAD (64). Remote writes have no statistics.
+/// The bits of `tgtype` are ROW (1), BEFORE (2), INSERT (4) and INSTEAD (64). Remote writes have no
+/// statistics.
 const IS_COUNTABLE: &str = "
     SELECT (EXISTS (SELECT FROM pg_trigger JOIN family ON tgrelid = id WHERE tgtype & 5 = 5 AND tgtype & 66 > 0)
             OR EXISTS (SELECT FROM pg_rewrite JOIN family ON ev_class = id WHERE ev_type = '3'))
@@ -27,7 +29,8 @@ pub(super) enum Skipped {
     Unexplained(u64),
 }
 
-/// The rows that the session has inserted into the table, and those that it has changed anywhere. Undone ones count too.
+/// The rows that the session has inserted into the table, and those that it has changed anywhere.
+/// Undone ones count too.
 #[derive(Clone, Copy)]
 pub(super) struct Writes {
     inserted: i64,
@@ -45,7 +48,8 @@ pub(super) async fn writes(client: &Client, table: &str) -> Result<Writes, Error
     Ok(Writes { inserted: row.try_get(0)?, all: row.try_get(1)? })
 }
 
-/// Judges an INSERT that has counted only some of the rows that were sent, given the writes before it.
+/// Judges an INSERT that has counted only some of the rows that were sent, given the writes before
+/// it.
 pub(super) async fn judge(
     client: &Client,
     table: &str,
@@ -57,8 +61,8 @@ pub(super) async fn judge(
     }
     let Some(before) = before else { return Ok(Some(Skipped::Unexplained(sent - counted))) };
     let after = writes(client, table).await?;
-    let (inserted, all) =
-        (after.inserted.abs_diff(before.inserted), after.all.abs_diff(before.all));
+    let inserted = after.inserted.abs_diff(before.inserted);
+    let all = after.all.abs_diff(before.all);
     Ok(match sent.saturating_sub(inserted.max(counted)) {
         0 => None,
         missing if all == inserted => Some(Skipped::Dropped(missing)),

@@ -1,7 +1,7 @@
 //! Decides whether a record or the database is the cause of a timeout.
 //!
-//! Invariant: a record is blamed only if another record of its batch loads before and after each of its timeouts. An
-//! insert without rows would prove nothing, because it runs no row trigger.
+//! Invariant: a record is blamed only if another record of its batch loads before and after each of
+//! its timeouts. An insert without rows would prove nothing, because it runs no row trigger.
 
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Error};
@@ -14,7 +14,8 @@ use crate::doubt::STRIKES;
 
 const LIMIT_LOCK_WAITS: &str = "SELECT set_config('lock_timeout', $1, true)";
 
-/// Whether `suspect` alone keeps timing out, without waiting for a lock. The table must have no row of the batch.
+/// Whether `suspect` alone keeps timing out, without waiting for a lock. The table must have no row
+/// of the batch.
 pub(super) async fn blame<'a>(
     witnesses: &mut Vec<&'a UserRecord>,
     client: &Client,
@@ -30,7 +31,8 @@ pub(super) async fn blame<'a>(
     repeat.extend(inserts(suspect));
     witnesses.retain(|it| !std::ptr::eq(*it, suspect));
     let is_timeout = |error: DbError| *error.code() == SqlState::QUERY_CANCELED;
-    let (mut strikes, mut slow_witnesses) = (0, 0);
+    let mut strikes = 0;
+    let mut slow_witnesses = 0;
     while slow_witnesses < STRIKES
         && let Some(&witness) = witnesses.last()
     {

@@ -1,6 +1,7 @@
 //! Reads a table's columns from PostgreSQL's catalog, and turns records into its rows.
 //!
-//! Invariant: a column that a record lacks gets its default, and no value reaches a type that would round or cut it.
+//! Invariant: a column that a record lacks gets its default, and no value reaches a type that would
+//! round or cut it.
 
 use std::collections::BTreeMap;
 
@@ -91,8 +92,9 @@ impl<'a> Table<'a> {
         Ok(Table { command, name, columns, keys, reading, omits_counters: false })
     }
 
-    /// Decides whether the lines of a delivery leave out the counters, unless it lists its columns. A single line cannot
-    /// tell, so the ledger notes how the first rows were read. A batch that contradicts this waits for the user's list.
+    /// Decides whether the lines of a delivery leave out the counters, unless it lists its columns.
+    /// A single line cannot tell, so the ledger notes how the first rows were read. A batch that
+    /// contradicts this waits for the user's list.
     pub(super) async fn choose_layout(
         &mut self,
         client: &Client,
@@ -160,9 +162,11 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// The statement that inserts them. Like `COPY`, it stores a given value even in an identity column.
+    /// The statement that inserts them. Like `COPY`, it stores a given value even in an identity
+    /// column.
     pub(super) fn insert(&self, omitted: &[usize]) -> String {
-        let (table, select) = (&self.name, self.select(omitted));
+        let table = &self.name;
+        let select = self.select(omitted);
         match self.list(omitted, |_, column| identifier(&column.name)).as_str() {
             "" => format!("INSERT INTO {table} {select}"),
             names => format!("INSERT INTO {table} ({names}) OVERRIDING SYSTEM VALUE {select}"),
@@ -195,7 +199,8 @@ impl<'a> Table<'a> {
             .iter()
             .enumerate()
             .filter(|(_, it)| !(self.omits_counters && it.is_counter));
-        let (count, all) = (line.len(), given.clone().count());
+        let count = line.len();
+        let all = given.clone().count();
         if count != all {
             return Err(format!(
                 "the row has {count} fields for {all} columns: if the rows have other columns, \
@@ -219,7 +224,8 @@ impl<'a> Table<'a> {
     }
 
     fn row(&self, values: Vec<Option<Json<'_>>>) -> Result<Row, String> {
-        let (mut members, mut omitted) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut omitted = Vec::new();
         for (at, (column, value)) in self.columns.iter().zip(values).enumerate() {
             match value.filter(|it| !column.is_counter || it.kind() != Kind::Null) {
                 Some(value) => {
@@ -275,7 +281,8 @@ fn rule(client: &Client, oid: Oid, modifier: i32) -> BoxFuture<'_, Result<Rule, 
             return Ok(built_in(&kind, modifier));
         }
         let row = client.query_typed_one(TYPE, &[(&oid, Type::OID)]).await?;
-        let (category, base): (&str, Oid) = (row.try_get(0)?, row.try_get(1)?);
+        let category: &str = row.try_get(0)?;
+        let base: Oid = row.try_get(1)?;
         let item: Oid = row.try_get(3)?;
         Ok(match category {
             _ if base != 0 => rule(client, base, row.try_get(2)?).await?,
@@ -295,7 +302,8 @@ fn built_in(kind: &Type, modifier: i32) -> Rule {
     if let Shape::Array(item) | Shape::Range(item) | Shape::Multirange(item) = kind.kind() {
         return list(built_in(item, modifier));
     }
-    let (digits, size) = ((modifier & 0xffff).min(6) as u8, modifier - 4);
+    let digits = (modifier & 0xffff).min(6) as u8;
+    let size = modifier - 4;
     match kind.name() {
         "varchar" | "bpchar" if size >= 0 => Rule::Chars(size as usize),
         "text" | "varchar" | "bpchar" => Rule::Text,
@@ -317,7 +325,8 @@ fn built_in(kind: &Type, modifier: i32) -> Rule {
         "time" => Rule::Time(digits),
         "timetz" => Rule::Fraction(digits),
         "interval" => match modifier >> 16 {
-            // The bits are MONTH (2), YEAR (4), DAY (8), HOUR (0x400), MINUTE (0x800) and SECOND (0x1000).
+            // The bits are MONTH (2), YEAR (4), DAY (8), HOUR (0x400), MINUTE (0x800) and SECOND
+            // (0x1000).
             2 | 6 => Rule::RestrictedInterval("month", digits),
             4 => Rule::RestrictedInterval("year", digits),
             8 => Rule::RestrictedInterval("day", digits),

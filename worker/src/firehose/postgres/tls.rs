@@ -1,6 +1,7 @@
 //! The TLS options of a PostgreSQL connection string, and which certificates they trust.
 //!
-//! Invariant: with TLS, the server's certificate is always verified, so TLS is never merely preferred.
+//! Invariant: with TLS, the server's certificate is always verified, so TLS is never merely
+//! preferred.
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ pub(super) struct Tls {
 
 /// Reads a URL or `KEY=VALUE` pairs. No error quotes a value, because it may be a password.
 pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
-    // The library lacks these two options, so it reads them under the names of others that take any text.
+    // The library lacks these two options, so it reads them under the names of others that take any
+    // text.
     let read = |aliases: &[(&str, &str)]| {
         let mut text = format!(" {connection}");
         let unused = ["sslmode", "sslrootcert"].map(|key| (key, "application_name"));
@@ -64,7 +66,8 @@ pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
     Ok((config, is_on.then_some(Tls { mode, roots })))
 }
 
-/// Names the option that the library has refused, unless it may be a part of a password that lacks quoting.
+/// Names the option that the library has refused, unless it may be a part of a password that lacks
+/// quoting.
 fn refusal(connection: &str, error: &tokio_postgres::Error) -> anyhow::Error {
     let cause = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
     let key = cause.split_once("option `").and_then(|it| it.1.strip_suffix('`'));
@@ -75,9 +78,10 @@ fn refusal(connection: &str, error: &tokio_postgres::Error) -> anyhow::Error {
         let previous = before.rsplit(['?', '&', ' ']).find(|it| !it.is_empty());
         after.contains('@') || previous.is_some_and(|it| it.starts_with("password="))
     });
-    match is_secret && cause.starts_with("unknown") && !key.starts_with("ssl") {
-        true => anyhow!("connection has an unknown option after the password, or in it: escape it"),
-        false => anyhow!("connection has an {cause}"),
+    if is_secret && cause.starts_with("unknown") && !key.starts_with("ssl") {
+        anyhow!("connection has an unknown option after the password, or in it: escape it")
+    } else {
+        anyhow!("connection has an {cause}")
     }
 }
 
@@ -89,7 +93,8 @@ impl Tls {
             None => [own.as_deref(), system_bundle()],
             path => [path, None],
         };
-        let (mut trusted, mut roots) = (Vec::new(), RootCertStore::empty());
+        let mut trusted = Vec::new();
+        let mut roots = RootCertStore::empty();
         for path in paths.into_iter().flatten() {
             trusted.extend(authorities(path)?);
         }
@@ -109,8 +114,8 @@ impl Tls {
     }
 }
 
-/// Verifies as rustls does, but also accepts a trusted certificate as the server's own. The recipe in PostgreSQL's
-/// manual makes one that is marked as an authority and has only a common name.
+/// Verifies as rustls does, but also accepts a trusted certificate as the server's own. The recipe
+/// in PostgreSQL's manual makes one that is marked as an authority and has only a common name.
 #[derive(Debug)]
 struct Verifier {
     chains: Arc<WebPkiServerVerifier>,
@@ -147,7 +152,8 @@ impl ServerCertVerifier for Verifier {
                 "verify-full" => {
                     is_trusted && presented.is_empty() && has_common_name(own, &name.to_str())
                 }
-                // Anyone can get a certificate from the system's authorities, so the name matters with them.
+                // Anyone can get a certificate from the system's authorities, so the name matters
+                // with them.
                 _ => is_trusted || self.tls.roots.is_some(),
             };
             if is_accepted {
@@ -180,7 +186,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// The recipes with an authority in PostgreSQL's manual give the server no alternative name, and often X.509 version 1.
+/// The recipes with an authority in PostgreSQL's manual give the server no alternative name, and
+/// often X.509 version 1.
 fn advise(error: Error, name: &ServerName<'_>) -> Error {
     let text = error.to_string();
     if !text.contains("UnsupportedCertVersion") && !text.contains("not valid for any names") {
@@ -200,7 +207,8 @@ pub(super) fn is_unknown_issuer(error: &anyhow::Error) -> bool {
     wrapped.any(|it| it.downcast_ref() == Some(&Error::from(CertificateError::UnknownIssuer)))
 }
 
-/// Searches for the attribute 2.5.4.3, which is enough in a certificate that the operator has supplied.
+/// Searches for the attribute 2.5.4.3, which is enough in a certificate that the operator has
+/// supplied.
 fn has_common_name(certificate: &[u8], host: &str) -> bool {
     certificate.windows(7 + host.len()).any(|part| {
         matches!(part, [6, 3, 0x55, 4, 3, _, length, name @ ..]

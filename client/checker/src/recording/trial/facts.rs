@@ -1,4 +1,5 @@
-//! Collects what an application sent, what the stream holds, and what each consumer did. Must not judge.
+//! Collects what an application sent, what the stream holds, and what each consumer did. Must not
+//! judge.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
@@ -52,7 +53,8 @@ pub(super) struct Facts<'a> {
     recording: &'a Recording,
     lineage: Lineage<'a>,
     pub(super) records: Vec<Record<'a>>,
-    /// The record at each position, according to a reader or else to an acknowledgment that no reader contradicts.
+    /// The record at each position, according to a reader or else to an acknowledgment that no
+    /// reader contradicts.
     pub(super) stored: BTreeMap<Position, usize>,
     pub(super) read_back: BTreeSet<Position>,
     /// For each shard that was read to its end, the line at which its last such reader began.
@@ -107,7 +109,8 @@ impl<'a> Facts<'a> {
     }
 
     fn add_reads(&mut self, assembly: &Assembly) {
-        let (mut begun, mut counts) = (HashMap::new(), HashMap::new());
+        let mut begun = HashMap::new();
+        let mut counts = HashMap::new();
         for (line, place) in self.recording.lines.iter().enumerate() {
             let by = place.line.by.as_str();
             match (&place.act, &place.line.event) {
@@ -159,7 +162,8 @@ impl<'a> Facts<'a> {
         one < other && (is_unlisted || self.lineage.descends(&other.shard, &one.shard))
     }
 
-    /// Whether a later reader must have found this position. One before the shard's oldest record may have expired.
+    /// Whether a later reader must have found this position. One before the shard's oldest record
+    /// may have expired.
     pub(super) fn should_be_read_back(&self, Step { line, at, .. }: &Step<'_>) -> bool {
         if self.lineage.get(&at.shard).is_none() {
             return self.whole.values().any(|begun| begun > line);

@@ -1,4 +1,5 @@
-//! Selects the records of one key and producer that a picture shows as intended, as stored and as processed.
+//! Selects the records of one key and producer that a picture shows as intended, as stored and as
+//! processed.
 
 use std::collections::HashSet;
 
@@ -33,7 +34,8 @@ impl Rows {
         about: [usize; 2],
         consumer: usize,
     ) -> Rows {
-        let (records, subject) = (&facts.records, &facts.records[about[0]]);
+        let records = &facts.records;
+        let subject = &facts.records[about[0]];
         let is_alike =
             |id: &usize| records[*id].key == subject.key && records[*id].by == subject.by;
         let mut intended = Vec::from_iter((0..records.len()).filter(is_alike));

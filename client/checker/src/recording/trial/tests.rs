@@ -32,8 +32,9 @@ struct Run {
 
 impl Run {
     fn log(&mut self, by: &str, event: &str, mut line: Value) {
-        (line["at_ms"], line["by"], line["event"]) =
-            (json!(self.lines.len()), json!(by), json!(event));
+        line["at_ms"] = json!(self.lines.len());
+        line["by"] = json!(by);
+        line["event"] = json!(event);
         self.lines.push(line);
     }
 
@@ -241,7 +242,9 @@ fn the_rows_mark_the_flaw_and_show_keys_as_text() {
         for path in ["a.svg", "a.html"].map(|name| dir.path().join(name)) {
             prove(text(&generated(flaw, 1))).unwrap().write(&path).unwrap();
             let page = std::fs::read_to_string(path).unwrap();
-            assert!(page.contains(mark) && page.contains("&lt;b&gt;é") && !page.contains(KEY));
+            assert!(page.contains(mark));
+            assert!(page.contains("&lt;b&gt;é"));
+            assert!(!page.contains(KEY));
             assert_eq!(page.contains(">×"), flaw == "loses");
         }
     }
@@ -269,14 +272,16 @@ fn a_bad_field_is_named_with_its_line_even_in_the_last_one() {
     let lines = generated("checkpoint_before_work", 1);
     for (at, line) in lines.iter().enumerate().filter(|(_, line)| line["by"] != "t") {
         for name in line.as_object().unwrap().keys() {
-            let (mut wrong, mut missing) = (line.clone(), line.clone());
+            let mut wrong = line.clone();
+            let mut missing = line.clone();
             wrong[name] = json!(1.5);
             missing.as_object_mut().unwrap().remove(name);
             let is_required = !["key", "group"].contains(&name.as_str());
             for bad in [wrong].into_iter().chain(is_required.then_some(missing)) {
                 let error = format!("{:#}", prove(text(&lines[..at]) + &text(&[bad])).unwrap_err());
                 let has_line = error.contains(&format!(":{}: ", at + 1));
-                assert!(has_line && error.contains(&format!("`{name}`")), "{name}: {error}");
+                assert!(has_line, "{name}: {error}");
+                assert!(error.contains(&format!("`{name}`")), "{name}: {error}");
             }
         }
     }

@@ -18,7 +18,8 @@ impl Picture<'_> {
     pub(super) fn logs(&mut self, logs: &Logs) {
         let Logs { shard, record, index, discarded, before, after, entries } = logs;
         let Sample { leader, term, last, committed, .. } = before;
-        let (fork, end) = (*discarded.start(), *discarded.end());
+        let fork = *discarded.start();
+        let end = *discarded.end();
         self.paragraph("title", &format!("Why record {record} was lost: the logs of {shard}"));
         let mut words = format!(
             "{leader} acked it in entry {index}, and last reported entries up to {committed} as committed. \
@@ -45,7 +46,8 @@ impl Picture<'_> {
         }
         self.y += 20.0;
         self.replicas(logs, before, 0, end);
-        let (left, right) = (x(logs, fork), x(logs, end.saturating_add(1)));
+        let left = x(logs, fork);
+        let right = x(logs, end.saturating_add(1));
         self.rect("bad", left + 2.0, -17.0, right - left - 4.0, 2.0);
         self.text("bad", left + 4.0, -3.0, "discarded");
         self.y += 6.0;
@@ -55,10 +57,12 @@ impl Picture<'_> {
         self.y += 10.0;
     }
 
-    /// A row for each replica, and the commit point. `side` is 0 before and 1 after, and `end` the leader's last entry.
+    /// A row for each replica, and the commit point. `side` is 0 before and 1 after, and `end` the
+    /// leader's last entry.
     fn replicas(&mut self, logs: &Logs, sample: &Sample, side: usize, end: u64) {
         let Sample { at, leader, term, committed, matched, .. } = sample;
-        let (when, seconds) = (["Before", "After"][side], *at as f64 / 1000.0);
+        let when = ["Before", "After"][side];
+        let seconds = *at as f64 / 1000.0;
         self.text("title", 14.0, 13.0, &format!("{when}: term {term}, seen at {seconds:.1} s"));
         if side == 0 && x(logs, *logs.discarded.start()) < LEFT + 2.0 * CELL {
             // The counts would cover the title.
@@ -73,7 +77,8 @@ impl Picture<'_> {
             let (role, end) = if node == leader { (", leader", end) } else { ("", *on_disk) };
             self.text("", 14.0, 14.0, &format!("{}{role}", cut(node, 8)));
             for entry in logs.entries.iter().filter(|entry| entry.index <= end) {
-                let (left, term) = (x(logs, entry.index), entry.terms[side].as_ref());
+                let left = x(logs, entry.index);
+                let term = entry.terms[side].as_ref();
                 let nodes = &self.proof.nodes;
                 let maker =
                     term.and_then(|(_, maker)| nodes.zones.iter().position(|it| it == maker));
@@ -94,7 +99,8 @@ impl Picture<'_> {
             }
             self.y += ROW;
         }
-        let (point, height) = (x(logs, committed.saturating_add(1)), matched.len() as f64 * ROW);
+        let point = x(logs, committed.saturating_add(1));
+        let height = matched.len() as f64 * ROW;
         if logs.entries.iter().any(|entry| entry.index == *committed) {
             self.rect("ink", point - 1.0, -height - 2.0, 2.0, height + 19.0);
         }

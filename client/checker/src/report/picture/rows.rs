@@ -16,7 +16,8 @@ impl Picture<'_> {
         self.y += 42.0;
         let longest = rows.iter().flatten().map(Vec::len).fold(CELLS_MAX / 2, usize::max);
         let step = (RIGHT - LEFT) / longest as f64;
-        let (left, width) = (|place: usize| LEFT + place as f64 * step, step - 6.0);
+        let left = |place: usize| LEFT + place as f64 * step;
+        let width = step - 6.0;
         let find =
             |row: usize, number| rows[row].iter().flatten().position(|it| it.number == number);
         for (row, cells) in rows.iter().enumerate() {
@@ -24,14 +25,17 @@ impl Picture<'_> {
             if cells.is_none() {
                 self.text("soft", LEFT, 15.0, "not recorded");
             }
-            let (cells, mut furthest) = (cells.as_deref().unwrap_or_default(), None);
+            let cells = cells.as_deref().unwrap_or_default();
+            let mut furthest = None;
             for (place, cell) in cells.iter().enumerate() {
-                let (x, y) = (left(place) + width / 2.0, self.y);
+                let x = left(place) + width / 2.0;
+                let y = self.y;
                 let source = row.checked_sub(1).and_then(|above| find(above, cell.number));
                 let is_late = source.is_some() && source <= furthest;
                 furthest = furthest.max(source);
                 if let Some(source) = source {
-                    let (from, top) = (left(source) + width / 2.0, y - PITCH + HEIGHT);
+                    let from = left(source) + width / 2.0;
+                    let top = y - PITCH + HEIGHT;
                     let class = if is_late { "link late" } else { "link" };
                     let path = format!("M{from:.1} {top}L{x:.1} {y}");
                     self.marks.push(format!(r#"<path class="{class}" d="{path}"/>"#));
@@ -48,7 +52,8 @@ impl Picture<'_> {
             }
             let mut place = 0;
             for alike in cells.chunk_by(|one, other| one.owner == other.owner) {
-                let (owner, room) = (&alike[0].owner, alike.len() as f64 * step - 6.0);
+                let owner = &alike[0].owner;
+                let room = alike.len() as f64 * step - 6.0;
                 let name = if row == 1 { shard(owner) } else { owner.clone() };
                 self.rect("soft", left(place), 0.0, room, 1.0);
                 self.text("soft halo", left(place), -4.0, &cut(&name, (room / LETTER) as usize));

@@ -9,11 +9,13 @@ use tristream_proto::wire::backup_server::{self, BackupServer};
 use super::*;
 use crate::backup::{Backup, Part};
 
-/// Shard 1 has 10 entries. When entry 4 is read, it is purged up to entry 6 and has grown. Shard 2 is deleted.
+/// Shard 1 has 10 entries. When entry 4 is read, it is purged up to entry 6 and has grown. Shard 2
+/// is deleted.
 #[derive(Default)]
 struct Overtaking {
     is_purged: AtomicBool,
-    /// Whether the metadata was read since the tables were. Their checkpoints must not be newer than it.
+    /// Whether the metadata was read since the tables were. Their checkpoints must not be newer
+    /// than it.
     has_begun_anew: AtomicBool,
     has_sent_tables: AtomicBool,
     /// Whether shard 2 is lost in a recovery instead.
@@ -37,7 +39,8 @@ impl backup_server::Backup for Overtaking {
         let metadata = json!({
             "next_group": 3, "next_incarnation": 2, "map_version": 1, "streams": [], "successors": heir.as_slice(),
         });
-        let (metadata, has_tables) = (metadata.to_string().into(), true);
+        let metadata = metadata.to_string().into();
+        let has_tables = true;
         let begun =
             wire::BackupBeginResponse { shards, metadata, has_tables, ..Default::default() };
         Ok(Response::new(begun))
@@ -120,5 +123,6 @@ async fn a_purge_or_a_deletion_that_overtakes_the_copy_does_not_fail_the_backup(
     };
     let parts: Vec<_> = backup.parts(GroupId(1)).map(ids).collect();
     assert_eq!(parts, [vec![id(6)], vec![id(7), id(8), id(9)]]);
-    assert!(backup.is_gone(GroupId(2)) && !backup.is_gone(GroupId(1)));
+    assert!(backup.is_gone(GroupId(2)));
+    assert!(!backup.is_gone(GroupId(1)));
 }

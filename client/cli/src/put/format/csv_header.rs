@@ -1,8 +1,8 @@
 //! Finds the separator and the header in the first lines of a CSV input.
 //!
-//! The header is the first row that has the key column, has several columns of which most have a name, and is followed
-//! by a row of the same width. The rows above it are titles. Invariant: if two separators fit equally well, the user
-//! must choose. Must not know what happens to the rows.
+//! The header is the first row that has the key column, has several columns of which most have a
+//! name, and is followed by a row of the same width. The rows above it are titles. Invariant: if
+//! two separators fit equally well, the user must choose. Must not know what happens to the rows.
 
 use std::cmp::Reverse;
 
@@ -36,7 +36,8 @@ enum Fit {
 }
 
 impl Wanted {
-    /// Returns `None` if more lines are needed or, when `is_last` says that none will come, if all lines are blank.
+    /// Returns `None` if more lines are needed or, when `is_last` says that none will come, if all
+    /// lines are blank.
     pub(super) fn find(
         &self,
         lines: &[(u64, Line)],
@@ -84,7 +85,8 @@ impl Wanted {
     /// `None` if the row cannot be the header.
     fn fit(&self, rows: &[Row], at: usize) -> Option<Fit> {
         let row = &rows[at];
-        let (width, named) = (row.width(), row.values().filter(|it| !it.is_empty()).count());
+        let width = row.width();
+        let named = row.values().filter(|it| !it.is_empty()).count();
         let is_wide =
             row.flaw.is_none() && named > 1 && (2 * named > row.fields.len() || !self.has_header);
         let is_confirmed = rows.get(at + 1).is_some_and(|next| {
@@ -114,7 +116,8 @@ impl Wanted {
 /// The indexes of the columns with this name. Case matters only if that makes a difference.
 pub(super) fn positions(header: &Row, name: &str) -> Vec<usize> {
     let by = |normal: fn(&str) -> String| -> Vec<usize> {
-        let (name, columns) = (normal(name.trim()), header.values().map(String::from_utf8_lossy));
+        let name = normal(name.trim());
+        let columns = header.values().map(String::from_utf8_lossy);
         columns.enumerate().filter(|(_, column)| normal(column) == name).map(|it| it.0).collect()
     };
     Some(by(str::to_owned))

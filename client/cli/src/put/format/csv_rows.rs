@@ -1,8 +1,8 @@
 //! Joins lines into CSV rows and splits those into fields, for one separator.
 //!
-//! The `csv` crate splits the fields. It accepts any input, so this file follows the quotes as well, to find the end
-//! of a row and to notice a stray quote that would merge rows. Invariant: at most one record's worth of bytes is kept.
-//! Must not know headers or keys.
+//! The `csv` crate splits the fields. It accepts any input, so this file follows the quotes as
+//! well, to find the end of a row and to notice a stray quote that would merge rows. Invariant: at
+//! most one record's worth of bytes is kept. Must not know headers or keys.
 
 use std::io::{Cursor, SeekFrom};
 
@@ -25,7 +25,8 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// The fields without the white space around them. Many people write a space between separator and quote.
+    /// The fields without the white space around them. Many people write a space between separator
+    /// and quote.
     pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
         self.fields.iter().map(|field| match field.trim_ascii() {
             [b'"', inner @ .., b'"'] if field.starts_with(b" ") => inner.trim_ascii(),

@@ -1,7 +1,7 @@
 //! `--format csv`: every row below the header is a record, and is stored as it is in the input.
 //!
-//! Holds back the first lines until the separator and the header are known. Invariant: a row whose key might come from
-//! the wrong column is refused.
+//! Holds back the first lines until the separator and the header are known. Invariant: a row whose
+//! key might come from the wrong column is refused.
 
 use super::csv_header::{self, Found, SEPARATORS, Wanted};
 use super::csv_rows::{Row, Splitter};
@@ -107,7 +107,8 @@ impl Table {
             }
             return Ok(());
         };
-        let (mut splitter, from) = (Splitter::new(separator), first.line);
+        let mut splitter = Splitter::new(separator);
+        let from = first.line;
         let head = std::mem::take(&mut self.head);
         let mut lines = head.iter().skip_while(|(number, _)| *number < from);
         let header = self.wanted.has_header.then_some(first);
@@ -179,7 +180,8 @@ impl Body {
             return;
         }
         if let Some(header) = self.header.as_ref().filter(|_| row.flaw.is_none()) {
-            let (columns, width) = (header.fields.len(), row.width());
+            let columns = header.fields.len();
+            let width = row.width();
             // In a table of one column, a value may well equal the name of the column.
             if columns > 1 && row.values().eq(header.values()) {
                 return output.warn(row.line, REPEATED_HEADER);

@@ -1,6 +1,7 @@
 //! `--format jsonl`: every line that is not blank is a JSON object, and is stored as it is.
 //!
-//! Invariant: a number becomes a key only if it is an exact integer, so that rounding never merges two keys.
+//! Invariant: a number becomes a key only if it is an exact integer, so that rounding never merges
+//! two keys.
 
 use serde_json::{Map, Value};
 

@@ -53,7 +53,8 @@ fn parse(mut parser: Parser, input: impl AsRef<[u8]>) -> Parsed {
 #[track_caller]
 fn assert_has(texts: &[String], parts: &[&str]) {
     let has_all = texts.iter().zip(parts).all(|(text, part)| text.contains(part));
-    assert!(has_all && texts.len() == parts.len(), "{texts:?} instead of {parts:?}");
+    assert!(has_all, "{texts:?} instead of {parts:?}");
+    assert_eq!(texts.len(), parts.len(), "{texts:?} instead of {parts:?}");
 }
 
 #[test]
@@ -94,7 +95,8 @@ fn rows_are_stored_as_they_are_and_what_is_skipped_is_named() {
     assert_eq!(parse(csv("1"), "k,v,w\na,x\nb,x,y\nc,x,y\n").keys, ["a", "b", "c"]);
     for empty in ["", "\n,,\n", "k,v\n"] {
         let parsed = parse(csv("k"), empty);
-        assert!(parsed.data.is_empty() && parsed.error.is_none(), "{parsed:?}");
+        assert!(parsed.data.is_empty(), "{parsed:?}");
+        assert!(parsed.error.is_none(), "{parsed:?}");
     }
 }
 
@@ -142,10 +144,8 @@ fn a_key_column_that_is_missing_or_ambiguous_stores_nothing() {
         ("1", "\"k,v\na,1\n", "never closed"),
     ] {
         let parsed = parse(csv(key), input);
-        assert!(
-            parsed.data.is_empty() && parsed.error.as_ref().unwrap().contains(error),
-            "{parsed:?}"
-        );
+        assert!(parsed.data.is_empty(), "{parsed:?}");
+        assert!(parsed.error.as_ref().unwrap().contains(error), "{parsed:?}");
     }
 }
 
@@ -171,7 +171,8 @@ fn json_lines_get_their_key_from_a_member() {
     assert_eq!(parse(jsonl("a.b"), "{\"a\":{\"b\":1}}\n{\"a.b\":2}").keys, ["1", "2"]);
     assert_eq!(parse(jsonl("k"), "{\"k\":NaN}\n{\"k\":1}").keys, ["1"]);
     let array = parse(jsonl("k"), "[\n{\"k\":1},\n{\"k\":2}\n]\n");
-    assert!(array.data.is_empty() && array.error.unwrap().contains("jq -c"));
+    assert!(array.data.is_empty());
+    assert!(array.error.unwrap().contains("jq -c"));
 }
 
 #[test]
@@ -235,7 +236,8 @@ fn what_a_csv_writer_writes_is_read_back() {
                 .trim_end_matches('\n')
                 .to_owned()
         };
-        let (mut keys, mut rows) = (vec![], vec![]);
+        let mut keys = vec![];
+        let mut rows = vec![];
         for _ in 0..random.random_range(1..6) {
             let parts = ["a", "é", " ", ",", ";", "\t", "|", "\"", "\n", "\r\n"];
             let [before, key, after] = [0; 3].map(|_| random_text(&mut random, &parts, 5));

@@ -1,11 +1,12 @@
 //! Decides which waiting log lines are dropped, and which are written next.
 //!
-//! Invariant: only the oldest lines are dropped, so a notice with their number stands exactly where they are missing.
-//! Does no I/O.
+//! Invariant: only the oldest lines are dropped, so a notice with their number stands exactly where
+//! they are missing. Does no I/O.
 
 use std::collections::VecDeque;
 
-/// What an entry costs besides its text, so that a limit in bytes also bounds the number of entries.
+/// What an entry costs besides its text, so that a limit in bytes also bounds the number of
+/// entries.
 const ENTRY_BYTES: usize = 64;
 /// A pipe does not mix a write of at most this size with the writes of other processes.
 const BATCH_BYTES_MAX: usize = 4_096;

@@ -6,14 +6,16 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Checks that `text` has the lines numbered from 0 in order, with a correct notice for each gap. Returns the number of
-/// the next line, and the sum of the notices.
+/// Checks that `text` has the lines numbered from 0 in order, with a correct notice for each gap.
+/// Returns the number of the next line, and the sum of the notices.
 fn check(text: &[u8]) -> (u64, u64) {
-    let (mut next, mut reported) = (0, 0);
+    let mut next = 0;
+    let mut reported = 0;
     for line in std::str::from_utf8(text).unwrap().lines() {
         if let Some(notice) = line.strip_prefix("tristream: dropped ") {
             let count: u64 = notice.split(' ').next().unwrap().parse().unwrap();
-            (next, reported) = (next + count, reported + count);
+            next = next + count;
+            reported = reported + count;
         } else {
             assert_eq!(line.trim_end(), next.to_string());
             next += 1;
@@ -34,7 +36,9 @@ proptest! {
         steps in prop::collection::vec((0..8, 0..3_000_usize), 0..200),
         bytes_max in 0..20_000_usize,
     ) {
-        let (mut backlog, mut written, mut pushed) = (Backlog::new(), Vec::new(), 0);
+        let mut backlog = Backlog::new();
+        let mut written = Vec::new();
+        let mut pushed = 0;
         for (step, padding) in steps {
             match step {
                 0 => written.extend(backlog.take().into_iter().flat_map(|batch| batch.text)),
@@ -79,7 +83,8 @@ fn panic_alone() {
         start();
         (0..10_000).for_each(|number| Stream::Error.write_all(&line(number, 1_000)).unwrap());
         thread::spawn(|| panic!("the last words")).join().unwrap_err();
-        // On a busy machine, the writer may need longer than the hook waits. It cannot finish unless the hook made room.
+        // On a busy machine, the writer may need longer than the hook waits. It cannot finish
+        // unless the hook made room.
         ERROR.wait(Duration::from_secs(30));
         std::process::exit(3);
     }
@@ -99,7 +104,9 @@ fn a_panic_reaches_a_pipe_that_is_read_only_afterwards() {
     let mut text = String::new();
     reader.read_to_string(&mut text).unwrap();
     let (lines, panic) = text.split_once("thread '").expect("a panic");
-    assert!(panic.contains("panicked at") && panic.contains("the last words"), "{panic}");
+    assert!(panic.contains("panicked at"), "{panic}");
+    assert!(panic.contains("the last words"), "{panic}");
     let (next, reported) = check(lines.as_bytes());
-    assert!(next == 10_000 && reported > 0, "{next} lines, of which {reported} were dropped");
+    assert_eq!(next, 10_000, "{next} lines, of which {reported} were dropped");
+    assert!(reported > 0, "{next} lines, of which {reported} were dropped");
 }

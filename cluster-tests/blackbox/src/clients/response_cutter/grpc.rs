@@ -1,6 +1,7 @@
-//! Cuts answers on the native client's connections. An answer begins with an HTTP/2 HEADERS frame. No other call is
-//! under way when the test arms the cutter and puts, so the first such frame from a node is the answer to this put.
-//! The exception is stream 1 of each connection, on which the client asks the node to identify itself.
+//! Cuts answers on the native client's connections. An answer begins with an HTTP/2 HEADERS frame.
+//! No other call is under way when the test arms the cutter and puts, so the first such frame from
+//! a node is the answer to this put. The exception is stream 1 of each connection, on which the
+//! client asks the node to identify itself.
 
 use std::io;
 use std::pin::Pin;

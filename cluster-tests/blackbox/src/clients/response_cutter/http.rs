@@ -1,7 +1,7 @@
 //! A proxy before the HTTP ports of some nodes.
 //!
-//! It forwards whole requests, one after the other, to the first node that accepts a connection. Must not become a
-//! general proxy: no TLS, no HTTP/2, bodies of known length only.
+//! It forwards whole requests, one after the other, to the first node that accepts a connection.
+//! Must not become a general proxy: no TLS, no HTTP/2, bodies of known length only.
 
 use std::sync::Arc;
 
@@ -31,11 +31,15 @@ impl Proxy {
         let address = listener.local_addr()?.to_string();
         let cut: Arc<Mutex<Vec<Value>>> = Arc::default();
         let mut acceptor = JoinSet::new();
-        let (nodes, cutter, answers) = (nodes.to_vec(), cutter.clone(), cut.clone());
+        let nodes = nodes.to_vec();
+        let cutter = cutter.clone();
+        let answers = cut.clone();
         acceptor.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                let (nodes, cutter, answers) = (nodes.clone(), cutter.clone(), answers.clone());
+                let nodes = nodes.clone();
+                let cutter = cutter.clone();
+                let answers = answers.clone();
                 // An error ends the connection, as the test intends.
                 connections.spawn(async move { serve(client, &nodes, &cutter, &answers).await });
             }

@@ -1,6 +1,7 @@
 //! HTTP/2 over TLS for the AWS SDK for Rust, which this workspace builds without a TLS provider.
 //!
-//! Invariant: only the given certificate authority is trusted. Each request has a connection of its own.
+//! Invariant: only the given certificate authority is trusted. Each request has a connection of its
+//! own.
 
 use std::path::Path;
 use std::sync::Arc;

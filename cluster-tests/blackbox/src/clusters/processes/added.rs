@@ -28,8 +28,8 @@ pub struct Added {
 }
 
 impl Cluster {
-    /// Adds a node to each zone, and waits until all three hold shards and no move remains. `flags` are further
-    /// arguments of `tristream node`.
+    /// Adds a node to each zone, and waits until all three hold shards and no move remains. `flags`
+    /// are further arguments of `tristream node`.
     pub async fn grow(&self, flags: &[&str]) -> anyhow::Result<Vec<Added>> {
         let added = ZONES.into_iter().map(|zone| self.add(zone, flags));
         let added = added.collect::<anyhow::Result<Vec<_>>>()?;
@@ -63,8 +63,10 @@ impl Cluster {
         let entry =
             |zone| anyhow::Ok(format!("{zone}={}/{}", self.peer(zone)?, self.kinesis(zone)?));
         let nodes = ZONES.into_iter().map(entry).collect::<anyhow::Result<Vec<_>>>()?.join(",");
-        let (name, port) = (format!("more-{zone}"), ports::free(2, None)?);
-        let (peer, kinesis) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1));
+        let name = format!("more-{zone}");
+        let port = ports::free(2, None)?;
+        let peer = format!("127.0.0.1:{port}");
+        let kinesis = format!("127.0.0.1:{}", port + 1);
         let dir = self.folder.path().join(&name);
         let log = dir.with_extension("log");
         let mut node = self.tristream(&format!(

@@ -1,6 +1,7 @@
 //! The environment that `docker-compose.yml` gives a node, for a process on the loopback.
 //!
-//! Invariant: only addresses and paths differ from the file, so a variable that is added there applies here too.
+//! Invariant: only addresses and paths differ from the file, so a variable that is added there
+//! applies here too.
 
 use anyhow::Context;
 

@@ -1,7 +1,8 @@
-//! How long shards lack a leader once a fault is over: a fixed list of faults on real processes, under load.
+//! How long shards lack a leader once a fault is over: a fixed list of faults on real processes,
+//! under load.
 //!
-//! Invariant: a shard counts as led only while all three nodes name the same leader. `scenario.rs` judges the records.
-//! Must not know how a leader is elected.
+//! Invariant: a shard counts as led only while all three nodes name the same leader. `scenario.rs`
+//! judges the records. Must not know how a leader is elected.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ const WATCH_MIN: Duration = Duration::from_secs(3);
 const WATCH_MAX: Duration = Duration::from_secs(30);
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
 const BRIDGE_MS: u64 = 4_000;
-/// A flapping link is cut for each of these times, and then whole for half as long. They lie around the timeouts.
+/// A flapping link is cut for each of these times, and then whole for half as long. They lie around
+/// the timeouts.
 const FLAPS_MS: [u64; 7] = [200, 500, 700, 1_100, 300, 1_500, 650];
 const STALLS_MS: [u64; 5] = [1_000, 2_000, 5_000, 10_000, 20_000];
 const BETWEEN_STARTS: Duration = Duration::from_millis(1_500);
@@ -76,7 +78,8 @@ fn trials() -> Vec<(String, Trial)> {
         (format!("{} is {words}", zone(at)), json!({"fault": fault, "node": zone(at)}))
     };
     let timed = |mut event: Value, calm_ms: u64, ms: u64| {
-        (event["at"], event["lasts"]) = (calm_ms.into(), ms.into());
+        event["at"] = calm_ms.into();
+        event["lasts"] = ms.into();
         event
     };
     let bridges = (0..3).map(|at| (bridge(at), BRIDGE_MS));
@@ -95,7 +98,8 @@ fn trials() -> Vec<(String, Trial)> {
     single.chain(flapping).chain(starts).collect()
 }
 
-/// Runs it all with a stream of so many shards. An error means that it could not be tried, or a node did not come back.
+/// Runs it all with a stream of so many shards. An error means that it could not be tried, or a
+/// node did not come back.
 pub async fn run(shards: usize, progress: &dyn Fn(&str)) -> anyhow::Result<Report> {
     let up_arguments = ["--enable-faults", "--quotas", "off"].map(str::to_owned).into();
     let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
@@ -149,7 +153,8 @@ async fn carry_out(run: &mut Run, trial: Trial) -> anyhow::Result<()> {
 /// The longest time, from now on, between two looks that found a shard led.
 async fn longest_unled(run: &Run, shards: usize) -> Duration {
     let begun = Instant::now();
-    let (mut led, mut longest) = (vec![begun; shards], Duration::ZERO);
+    let mut led = vec![begun; shards];
+    let mut longest = Duration::ZERO;
     loop {
         let views = join_all(run.addresses.iter().map(|address| admin::view(address))).await;
         let leaders = views.into_iter().map(|view| Some(view.ok()?.leaders(run.stream)));

@@ -1,12 +1,13 @@
 //! The clients: what each needs, how it is installed and how its walk is started.
 //!
-//! Must not know about clusters. Commands run in the client's folder below `target/clients`; the walk gets the stream's
-//! name as its last argument, unless it is a KCL worker.
+//! Must not know about clusters. Commands run in the client's folder below `target/clients`; the
+//! walk gets the stream's name as its last argument, unless it is a KCL worker.
 
 use super::kcl::Scenario;
 use super::rights::{self, Actions, Rights};
 
-/// What several clients of one language share: a folder of `cluster-tests/clients`, copied to `target/clients`.
+/// What several clients of one language share: a folder of `cluster-tests/clients`, copied to
+/// `target/clients`.
 #[derive(Debug)]
 pub struct Kit {
     /// Name of the folder.
@@ -88,7 +89,8 @@ const KCL_2: Kit = Kit { folder: "kcl-2", ..JAVA };
 /// Its folder is a link to `docs/examples/kcl`.
 const KCL_EXAMPLE: Kit = Kit { folder: "kcl-example", ..JAVA };
 
-/// Installing `amazon_kclpy` would download its jars without regard to Maven's settings, so it is only unpacked.
+/// Installing `amazon_kclpy` would download its jars without regard to Maven's settings, so it is
+/// only unpacked.
 const KCL_PYTHON: Kit = Kit {
     folder: "kcl-python",
     needs: &["java", "mvn", "python3", "tar"],

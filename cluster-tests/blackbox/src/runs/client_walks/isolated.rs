@@ -1,7 +1,8 @@
-//! Runs a client that might call AWS, together with its cluster, in a network namespace that has only loopback.
+//! Runs a client that might call AWS, together with its cluster, in a network namespace that has
+//! only loopback.
 //!
-//! The lab starts itself there for that one client, which is already installed. Invariant: without such a namespace, the
-//! client is skipped.
+//! The lab starts itself there for that one client, which is already installed. Invariant: without
+//! such a namespace, the client is skipped.
 
 use std::time::Duration;
 
@@ -51,7 +52,8 @@ pub(super) async fn run(client: &Client, settings: &Settings) -> anyhow::Result<
     rows.iter().map(read).collect()
 }
 
-/// The user namespace makes privileges unnecessary. The PID namespace ends every server that the client has started.
+/// The user namespace makes privileges unnecessary. The PID namespace ends every server that the
+/// client has started.
 fn unshare() -> Command {
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]);

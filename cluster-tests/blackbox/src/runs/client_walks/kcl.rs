@@ -1,7 +1,8 @@
-//! Runs a worker of the Kinesis Client Library (KCL) on a cluster of its own, through a failover, a restore or growth.
+//! Runs a worker of the Kinesis Client Library (KCL) on a cluster of its own, through a failover, a
+//! restore or growth.
 //!
-//! The lab puts the records and the worker only reads. Invariant: a run passes only if every record was delivered once,
-//! each key in order, and checkpointed, and no running worker lost a lease.
+//! The lab puts the records and the worker only reads. Invariant: a run passes only if every record
+//! was delivered once, each key in order, and checkpointed, and no running worker lost a lease.
 
 mod delivery;
 pub mod one_endpoint;
@@ -28,9 +29,11 @@ use worker::Worker;
 const STREAM: &str = "orders";
 /// The application of every worker, which also names its lease table.
 pub(super) const APPLICATION: &str = "billing";
-/// The node that the workers and the puts use. The first leader of the tables is usually in the first zone.
+/// The node that the workers and the puts use. The first leader of the tables is usually in the
+/// first zone.
 const WORKER_ZONE: &str = ZONES[1];
-/// The KCL's default lease duration, which all workers keep, plus the time that they need to notice an expired lease.
+/// The KCL's default lease duration, which all workers keep, plus the time that they need to notice
+/// an expired lease.
 const LEASE_EXPIRY: Duration = Duration::from_secs(12);
 /// Between two rounds of puts. Each round causes a checkpoint on every shard.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
@@ -42,9 +45,11 @@ const ROUNDS_BEFORE_KILL: usize = 4;
 pub enum Scenario {
     /// The tables' leader is killed, and a shard is split.
     Failover,
-    /// The worker and the cluster are lost, and a new worker continues on a cluster that is restored from a backup.
+    /// The worker and the cluster are lost, and a new worker continues on a cluster that is
+    /// restored from a backup.
     Restore,
-    /// The cluster grows to six nodes and shrinks to three, while a delivery reads too and a shard is split.
+    /// The cluster grows to six nodes and shrinks to three, while a delivery reads too and a shard
+    /// is split.
     Growth,
 }
 
@@ -87,7 +92,8 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn start_worker(&self, role: &str) -> anyhow::Result<Worker> {
-        let (node, tls) = (self.cluster.kinesis(WORKER_ZONE)?, self.cluster.tls(WORKER_ZONE)?);
+        let node = self.cluster.kinesis(WORKER_ZONE)?;
+        let tls = self.cluster.tls(WORKER_ZONE)?;
         let servers = Servers { node: &node, tls: tls.as_deref(), login: self.login.as_ref() };
         Worker::start(self.client, &servers, role)
     }
@@ -137,7 +143,8 @@ impl Run<'_> {
         stream.put("second").await?;
         let mut worker = self.start_worker("worker")?;
         worker.wait_checkpointed(&stream.sent).await?;
-        // As in a backup of a running application, the leases and the leader's lock still have an owner.
+        // As in a backup of a running application, the leases and the leader's lock still have an
+        // owner.
         worker.kill().await?;
         stream.sent.clear();
         self.check_audit().await?;
@@ -206,8 +213,8 @@ impl Run<'_> {
         worker.stop(&stream.sent).await
     }
 
-    /// The zone that leads the tables. If that is the worker's node, it is paused until another has taken over, because
-    /// a worker cannot survive the loss of its only endpoint.
+    /// The zone that leads the tables. If that is the worker's node, it is paused until another has
+    /// taken over, because a worker cannot survive the loss of its only endpoint.
     async fn leader_elsewhere(&self) -> anyhow::Result<&'static str> {
         let leader = tables_leader(&self.cluster, None).await?;
         if leader != WORKER_ZONE {

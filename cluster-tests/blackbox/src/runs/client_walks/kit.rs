@@ -1,7 +1,7 @@
 //! Installs what a client needs into `target/clients`, at the versions that the checkout locks.
 //!
-//! Invariant: nothing is written into the sources, and what is installed is not installed again before its folder of
-//! `cluster-tests/clients` changes.
+//! Invariant: nothing is written into the sources, and what is installed is not installed again
+//! before its folder of `cluster-tests/clients` changes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn only_changes_are_copied() {
-        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let from = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         fs::create_dir(from.path().join("inner")).unwrap();
         fs::write(from.path().join("inner/lock"), "1").unwrap();
         assert!(copy(from.path(), to.path()).unwrap());

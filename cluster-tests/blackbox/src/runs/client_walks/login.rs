@@ -1,6 +1,8 @@
-//! A client's own user on a secured cluster: its key, the certificate that it trusts, and its trace in the audit logs.
+//! A client's own user on a secured cluster: its key, the certificate that it trusts, and its trace
+//! in the audit logs.
 //!
-//! Invariant: a client passes only if the audit logs show calls of its key, none of them refused and all over TLS.
+//! Invariant: a client passes only if the audit logs show calls of its key, none of them refused
+//! and all over TLS.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -52,7 +54,8 @@ impl Login {
         let key = secured::create_user(cluster, stream, &policy).await?;
         let mut producer_key = None;
         if let Rights::Producer(_) = client.rights {
-            let (name, policy) = (format!("{stream}-producer"), Policy::Producer(stream));
+            let name = format!("{stream}-producer");
+            let policy = Policy::Producer(stream);
             producer_key = Some(secured::create_user(cluster, &name, &policy).await?);
         }
         let is_java = client.kit.is_some_and(|kit| kit.needs.contains(&"java"));
@@ -77,7 +80,8 @@ impl Login {
         self.store.as_ref().map(|dir| dir.path().join("trust.p12"))
     }
 
-    /// The variables that give a client its key and the certificate, as docs/guides/clients.md describes them.
+    /// The variables that give a client its key and the certificate, as docs/guides/clients.md
+    /// describes them.
     pub(super) fn environment(&self, java_options: &str) -> Vec<(&'static str, String)> {
         let trust = ["AWS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "SSL_CERT_FILE"];
         let mut variables = trust.map(|name| (name, self.authority.display().to_string())).to_vec();
@@ -88,14 +92,16 @@ impl Login {
             variables.push(("WALK_PRODUCER_SECRET", key.secret_access_key.clone()));
         }
         if let Some(store) = self.store_file() {
-            let (store, property) = (store.display(), "-Djavax.net.ssl.trustStore");
+            let store = store.display();
+            let property = "-Djavax.net.ssl.trustStore";
             let trust = format!("{property}={store} {property}Password={STORE_PASSWORD}");
             variables.push(("JAVA_TOOL_OPTIONS", format!("{java_options} {trust}")));
         }
         variables
     }
 
-    /// Checks the audit logs. This finds refusals that a client only logs, such as those of its metrics.
+    /// Checks the audit logs. This finds refusals that a client only logs, such as those of its
+    /// metrics.
     pub(super) async fn check_audit(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let events = secured::audit_events(cluster).await?;
         let mut keys = [&self.key].into_iter().chain(&self.producer_key);

@@ -1,7 +1,8 @@
 //! One walk as a process: its environment, what it says, and its end.
 //!
-//! Invariant: a client reaches nothing but its [`Servers`], whatever it is set to on this machine. Its environment is built
-//! from nothing, names the node as the endpoint of every service, and leads to no file of settings.
+//! Invariant: a client reaches nothing but its [`Servers`], whatever it is set to on this machine.
+//! Its environment is built from nothing, names the node as the endpoint of every service, and
+//! leads to no file of settings.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -23,8 +24,9 @@ const WALK_LIMIT: Duration = Duration::from_secs(300);
 const ERRORS_MAX: u64 = 1 << 20;
 /// Lines of them that the report shows.
 pub(super) const ERROR_LINES: usize = 12;
-/// These programs are too short to profit from the optimizing compiler or a parallel garbage collector. The empty hosts
-/// file keeps a client that ignores its endpoint from resolving the name of an AWS service.
+/// These programs are too short to profit from the optimizing compiler or a parallel garbage
+/// collector. The empty hosts file keeps a client that ignores its endpoint from resolving the name
+/// of an AWS service.
 const JAVA_OPTIONS: &str =
     "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djdk.net.hosts.file=/dev/null";
 
@@ -215,7 +217,8 @@ mod tests {
     async fn a_failure_names_the_step_and_the_reason() {
         let walked = walked("echo step one; echo step two; echo the reason >&2; exit 1").await;
         let failure = walked.failure.unwrap();
-        assert!(failure.starts_with("two: ") && failure.contains("the reason"), "{failure}");
+        assert!(failure.starts_with("two: "), "{failure}");
+        assert!(failure.contains("the reason"), "{failure}");
     }
 
     #[tokio::test]

@@ -1,6 +1,8 @@
-//! What each client may do on a secured cluster: the actions that its smoke test uses, and nothing else.
+//! What each client may do on a secured cluster: the actions that its smoke test uses, and nothing
+//! else.
 //!
-//! Must not know about clusters. Invariant: every policy that is written here denies calls without TLS.
+//! Must not know about clusters. Invariant: every policy that is written here denies calls without
+//! TLS.
 
 use serde_json::{Value, json};
 
@@ -26,7 +28,8 @@ pub struct Actions {
 pub enum Rights {
     /// Only these actions.
     Listed(Actions),
-    /// The KPL has the ready-made producer policy. A second user prepares and reads the stream with these actions.
+    /// The KPL has the ready-made producer policy. A second user prepares and reads the stream with
+    /// these actions.
     Producer(Actions),
     /// The ready-made consumer policy.
     Consumer,

@@ -1,4 +1,5 @@
-//! Walks the AWS SDK for Rust through the life of a stream, as the programs in `cluster-tests/clients` do for others.
+//! Walks the AWS SDK for Rust through the life of a stream, as the programs in
+//! `cluster-tests/clients` do for others.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -107,7 +108,8 @@ impl<'a> Walk<'a> {
 
     /// Puts one record of each key with a call of its own, then one more of each in a batch.
     pub(super) async fn put(&mut self, data: &str) -> anyhow::Result<()> {
-        let (single, batched) = (format!("{data}, single"), format!("{data}, batched"));
+        let single = format!("{data}, single");
+        let batched = format!("{data}, batched");
         let mut records = Vec::new();
         for key in KEYS {
             let put = self.kinesis.put_record().stream_name(self.stream).partition_key(key);

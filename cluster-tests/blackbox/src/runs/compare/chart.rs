@@ -1,4 +1,5 @@
-//! Draws latency against throughput as an SVG, in colors that are legible on light and dark pages. Pure.
+//! Draws latency against throughput as an SVG, in colors that are legible on light and dark pages.
+//! Pure.
 
 use super::Row;
 
@@ -16,7 +17,8 @@ font-family="sans-serif" font-size="13" text-anchor="middle" fill="#767d86">
 pub fn chart(rows: &[Row]) -> String {
     let x = Axis::around(rows.iter().map(|row| row.median.records_per_second), LEFT, RIGHT);
     let y = Axis::around(rows.iter().map(|row| row.median.p50_ms), BOTTOM, TOP);
-    let (mut svg, mut grid) = (vec![HEAD.to_owned()], String::new());
+    let mut svg = vec![HEAD.to_owned()];
+    let mut grid = String::new();
     for &tick in &x.ticks {
         let at = x.place(tick);
         grid += &format!("M{at} {TOP}V{BOTTOM}");
@@ -39,7 +41,8 @@ pub fn chart(rows: &[Row]) -> String {
         svg.push(format!(r#"<g fill="{color}"><text x="{legend}" dx="40" y="22" text-anchor="start">{name}</text>"#));
         let mut points = String::new();
         for row in rows.iter().filter(|row| (row.binary, row.load.http) == source) {
-            let (x, y) = (x.place(row.median.records_per_second), y.place(row.median.p50_ms));
+            let x = x.place(row.median.records_per_second);
+            let y = y.place(row.median.p50_ms);
             points += &format!(" {x},{y}");
             svg.push(format!(
                 r#"<circle cx="{x}" cy="{y}" r="3.5"/><text x="{x}" y="{y}" dx="-4" dy="-6" text-anchor="end" font-size="11">{}</text>"#,
@@ -71,7 +74,8 @@ impl Axis {
     }
 
     fn place(&self, value: f64) -> f64 {
-        let (low, high) = (self.ticks[0], self.ticks[self.ticks.len() - 1]);
+        let low = self.ticks[0];
+        let high = self.ticks[self.ticks.len() - 1];
         (self.from + (self.to - self.from) * (value / low).log(high / low)).round()
     }
 }

@@ -1,6 +1,7 @@
 //! Builds NATS and its load generator from the Go module in `nats/`, and runs them on the loopback.
 //!
-//! Invariant: as in Tristream, a record is acknowledged once two of three servers have synced it to disk.
+//! Invariant: as in Tristream, a record is acknowledged once two of three servers have synced it to
+//! disk.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -37,11 +38,13 @@ impl Nats {
 
     /// Measures a load on three new servers.
     pub(super) async fn measure(&self, load: &Load, seconds: u32) -> anyhow::Result<Figures> {
-        let (dir, first) = (tempfile::tempdir()?, ports::free(6, None)?);
+        let dir = tempfile::tempdir()?;
+        let first = ports::free(6, None)?;
         let address = |number: u16| format!("127.0.0.1:{}", first + number);
         let routes = [3, 4, 5].map(|number| format!("nats://{}", address(number)));
         let log_path = dir.path().join("log");
-        let (log, mut servers) = (File::create(&log_path)?, Vec::new());
+        let log = File::create(&log_path)?;
+        let mut servers = Vec::new();
         for number in 0..3 {
             let config = serde_json::json!({
                 "server_name": format!("server-{number}"),

@@ -1,7 +1,7 @@
 //! Runs a program under callgrind, and reads its profiles.
 //!
-//! The format is described in the chapter "Callgrind Format Specification" of valgrind's manual. Must not know what the
-//! program does, except for the names of its allocator and its gRPC encoder.
+//! The format is described in the chapter "Callgrind Format Specification" of valgrind's manual.
+//! Must not know what the program does, except for the names of its allocator and its gRPC encoder.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -53,10 +53,12 @@ impl Callgrind {
         self.tell(pids, &["instrumentation", "on"]).await
     }
 
-    /// The sum of what the processes have done since the last call. With a `name`, their files are kept on request.
+    /// The sum of what the processes have done since the last call. With a `name`, their files are
+    /// kept on request.
     pub(super) async fn take(&self, pids: &[Pid], name: Option<&str>) -> anyhow::Result<Profile> {
         self.tell(pids, &["dump"]).await?;
-        let (mut sum, mut files) = (Profile::default(), 0);
+        let mut sum = Profile::default();
+        let mut files = 0;
         for entry in std::fs::read_dir(self.dir.path())? {
             let path = entry?.path();
             let file = path.file_name().unwrap_or_default().to_string_lossy();
@@ -99,7 +101,9 @@ pub(super) struct Profile {
 impl Profile {
     /// Reads a profile whose events begin with `Ir sysCount`, and whose names are not compressed.
     fn parse(text: &str) -> anyhow::Result<Profile> {
-        let (mut profile, mut function, mut callee) = (Profile::default(), "", "");
+        let mut profile = Profile::default();
+        let mut function = "";
+        let mut callee = "";
         let number = |word: Option<&str>| word.map_or(Ok(0), str::parse::<u64>).map(|n| n as f64);
         let mut lines = text.lines();
         while let Some(line) = lines.next() {

@@ -11,7 +11,8 @@ pub const RISE_PERCENT_MAX: f64 = 10.0;
 pub struct Counts {
     /// Instructions in user space.
     pub instructions: f64,
-    /// System calls. Threads sleep more or less often on a busy machine, so this count is not compared.
+    /// System calls. Threads sleep more or less often on a busy machine, so this count is not
+    /// compared.
     pub system_calls: f64,
     /// Calls of the allocator, without those that free memory.
     pub allocations: f64,
@@ -36,10 +37,11 @@ impl Counts {
         ];
         let judge = |(name, now, before): (&str, f64, f64)| {
             let rise = (now / before - 1.0) * 100.0;
-            match now > 0.0 {
-                true => (rise > RISE_PERCENT_MAX)
-                    .then(|| format!("{name} rose by {rise:.0} %, from {before:.1} to {now:.1}")),
-                false => Some(format!("no {name} were counted: the program may lack its symbols")),
+            if now > 0.0 {
+                (rise > RISE_PERCENT_MAX)
+                    .then(|| format!("{name} rose by {rise:.0} %, from {before:.1} to {now:.1}"))
+            } else {
+                Some(format!("no {name} were counted: the program may lack its symbols"))
             }
         };
         pairs.into_iter().filter(|(_, _, before)| *before > 0.0).filter_map(judge).collect()

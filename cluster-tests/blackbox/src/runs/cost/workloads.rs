@@ -1,8 +1,9 @@
 //! The fixed workloads whose cost is counted, and their producer.
 //!
-//! Invariant: every run sends the same records to the same nodes, with the headers of an SDK. The invocation id is left
-//! out: it makes the node hash the body, and valgrind lacks the processor's SHA-256 instructions, so that would swamp the
-//! count. A secured node hashes the body anyway. Must not know what is counted.
+//! Invariant: every run sends the same records to the same nodes, with the headers of an SDK. The
+//! invocation id is left out: it makes the node hash the body, and valgrind lacks the processor's
+//! SHA-256 instructions, so that would swamp the count. A secured node hashes the body anyway. Must
+//! not know what is counted.
 
 use std::time::{Duration, SystemTime};
 
@@ -38,7 +39,8 @@ pub(super) struct Workload {
     bytes: usize,
     /// The records take turns among this many partition keys.
     keys: usize,
-    /// Whether every node has recently served a reader of every shard. The readers' own work is not counted.
+    /// Whether every node has recently served a reader of every shard. The readers' own work is not
+    /// counted.
     has_readers: bool,
 }
 
@@ -62,8 +64,9 @@ const CONCURRENT: Workload = Workload {
     ..SEQUENTIAL
 };
 
-/// Neighbors with the same shards and security share a cluster. There, each writes to all shards that the one before it
-/// wrote to, which replaces its last commit notices. A node remembers its readers, so the workloads with readers come last.
+/// Neighbors with the same shards and security share a cluster. There, each writes to all shards
+/// that the one before it wrote to, which replaces its last commit notices. A node remembers its
+/// readers, so the workloads with readers come last.
 pub(super) const WORKLOADS: [Workload; 10] = [
     Workload { name: "put-records-one-key", waves: 16, records: 500, keys: 1, ..SEQUENTIAL },
     SEQUENTIAL,
@@ -97,7 +100,8 @@ impl Workload {
         .await
     }
 
-    /// Sends a third as many waves, so that streams between nodes are open and buffers have their sizes.
+    /// Sends a third as many waves, so that streams between nodes are open and buffers have their
+    /// sizes.
     pub(super) async fn warm_up(self, cluster: &Cluster) -> anyhow::Result<Producer<'_>> {
         let mut iterators = Vec::new();
         for zone in ZONES.iter().filter(|_| self.has_readers) {
@@ -106,7 +110,8 @@ impl Workload {
                 let shard = format!("shardId-{shard:012}");
                 let ask =
                     json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "LATEST"});
-                // The deadlines of a read are not slowed, so it can time out under callgrind. It is not counted.
+                // The deadlines of a read are not slowed, so it can time out under callgrind. It is
+                // not counted.
                 let page = admin::wait("a read of the shard", CALL_LIMIT, async || {
                     let iterator = node.call("GetShardIterator", ask.clone()).await?;
                     node.call("GetRecords", iterator).await.map(Some)
@@ -118,7 +123,8 @@ impl Workload {
         let mut producer =
             Producer { workload: self, cluster, connections: Vec::new(), iterators, sent: 0 };
         for zone in ZONES.iter().cycle().take(self.connections) {
-            // valgrind translates code on its first use. Within a full wave, that could outlast the nodes' keep-alive.
+            // valgrind translates code on its first use. Within a full wave, that could outlast the
+            // nodes' keep-alive.
             if [3, 32].contains(&producer.connections.len()) {
                 producer.wave().await?;
             }
@@ -206,8 +212,8 @@ impl Connection {
         let request = hyper::Request::post(format!("http://{}/", self.host))
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("Kinesis_20131202.{operation}"));
-        let (mut head, hash) =
-            (request.body(())?.into_parts().0, sigv4::payload_hash(body.as_bytes()));
+        let mut head = request.body(())?.into_parts().0;
+        let hash = sigv4::payload_hash(body.as_bytes());
         let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
         sigv4::sign(&mut head, &hash, &self.key, ("us-east-1", "kinesis"), now)?;
         let header = |name: &'static str| head.headers[name].to_str().map(|value| (name, value));
@@ -227,7 +233,8 @@ impl Connection {
     async fn read(&mut self) -> anyhow::Result<String> {
         let mut status = String::new();
         self.stream.read_line(&mut status).await?;
-        let (mut line, mut length) = (String::new(), 0);
+        let mut line = String::new();
+        let mut length = 0;
         while line != "\r\n" {
             line.clear();
             ensure!(self.stream.read_line(&mut line).await? > 0, "the node closed the connection");

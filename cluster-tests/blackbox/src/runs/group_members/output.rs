@@ -1,8 +1,8 @@
 //! Reads the lines that the members of a group have appended to one file, and judges them.
 //!
-//! Promises: every acknowledged record is printed. The first printings of a key's records are in order. A record belongs
-//! to one batch, and each printing of a batch is whole, except that a killed member may leave a prefix. Must not know
-//! which member printed a line.
+//! Promises: every acknowledged record is printed. The first printings of a key's records are in
+//! order. A record belongs to one batch, and each printing of a batch is whole, except that a
+//! killed member may leave a prefix. Must not know which member printed a line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

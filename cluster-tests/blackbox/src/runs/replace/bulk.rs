@@ -1,7 +1,8 @@
-//! Stores gigabytes in a stream of their own, and measures the replacement of a node that holds them.
+//! Stores gigabytes in a stream of their own, and measures the replacement of a node that holds
+//! them.
 //!
-//! Invariant: the records are too many for a history, so a checksum over their sequence numbers and data stands for them;
-//! the new node must return the same. Must not judge the figures.
+//! Invariant: the records are too many for a history, so a checksum over their sequence numbers and
+//! data stands for them; the new node must return the same. Must not judge the figures.
 
 use std::num::Wrapping;
 use std::time::Duration;
@@ -108,7 +109,8 @@ impl Bulk {
         let (during, move_ms) = self.observe(cluster, wait_moved(cluster, zone)).await?;
         progress(&format!("{zone} is whole after {move_ms} ms; reading its {STREAM} records"));
         self.compare(&cluster.kinesis(zone)?).await?;
-        let (bytes, megabytes_per_second) = (self.bytes, self.bytes as f64 / 1e3 / move_ms as f64);
+        let bytes = self.bytes;
+        let megabytes_per_second = self.bytes as f64 / 1e3 / move_ms as f64;
         let figures = Figures { bytes, megabytes_per_second, before, during };
         Ok((Replaced { zone, node, join_ms, move_ms }, figures))
     }
@@ -122,7 +124,8 @@ impl Bulk {
         let is_done = watch::Sender::new(false);
         let work = async { work.await.inspect(|_| _ = is_done.send_replace(true)) };
         let probe = async {
-            let (mut times, mut memory_mib) = (Vec::new(), [0; 3]);
+            let mut times = Vec::new();
+            let mut memory_mib = [0; 3];
             // A put is never abandoned, because it might be stored without being counted.
             while times.is_empty() || !*is_done.borrow() {
                 let began = Instant::now();
@@ -141,7 +144,8 @@ impl Bulk {
     }
 
     async fn compare(&self, address: &str) -> anyhow::Result<()> {
-        let (client, read) = (sdk::client(address, 3), Mutex::new(Digest::default()));
+        let client = sdk::client(address, 3);
+        let read = Mutex::new(Digest::default());
         let read_shard = async |shard: String| {
             let mut iterator = sdk::oldest(&client, STREAM, &shard).await?;
             loop {
@@ -157,7 +161,8 @@ impl Bulk {
         };
         let shards = sdk::shards(&client, STREAM).await?;
         try_join_all(shards.into_iter().map(&read_shard)).await?;
-        let (read, stored) = (*read.lock(), *self.stored.lock());
+        let read = *read.lock();
+        let stored = *self.stored.lock();
         ensure!(read == stored, "the new node returns {read:?} of {STREAM}, not {stored:?}");
         Ok(())
     }

@@ -59,7 +59,8 @@ impl Subscribers {
     /// Subscribes each of `consumers` to each of the run's first shards, through the nodes in turn.
     pub fn start(run: &Run, consumers: &[String], shards: usize) -> Subscribers {
         let (ends, watched) = watch::channel(None);
-        let (counts, mut readers) = (Arc::<Counts>::default(), JoinSet::new());
+        let counts = Arc::<Counts>::default();
+        let mut readers = JoinSet::new();
         for (place, consumer) in consumers.iter().enumerate() {
             // The names in a history live as long as the program.
             let name: &'static str = format!("consumer-{place}").leak();
@@ -88,8 +89,8 @@ impl Subscribers {
         self.counts.pushed.load(Ordering::Relaxed)
     }
 
-    /// Waits until each subscription has the last record that `history` has of its shard. Gives how many records were pushed,
-    /// and how often a subscription was begun again.
+    /// Waits until each subscription has the last record that `history` has of its shard. Gives how
+    /// many records were pushed, and how often a subscription was begun again.
     pub async fn finish(mut self, history: &Shared) -> anyhow::Result<(usize, usize)> {
         let mut ends = Ends::new();
         with(history, |history| {
@@ -117,10 +118,13 @@ impl Reader {
         for attempt in 0.. {
             let address = self.addresses[attempt % self.addresses.len()].clone();
             let followed = self.follow(&address).await;
-            let followed = followed.or_else(|error| match error.root_cause().is::<io::Error>() {
-                // The node was killed, or is away.
-                true => Ok(false),
-                false => Err(error),
+            let followed = followed.or_else(|error| {
+                if error.root_cause().is::<io::Error>() {
+                    // The node was killed, or is away.
+                    Ok(false)
+                } else {
+                    Err(error)
+                }
             });
             if followed.with_context(|| format!("{} at {}", self.name, self.shard))? {
                 break;

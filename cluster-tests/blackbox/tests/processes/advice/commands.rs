@@ -80,7 +80,8 @@ async fn refused_security_commands_succeed_after_their_advice() -> anyhow::Resul
     let token =
         command::stdout(&mut cluster.tristream(&advised(&unsigned, "key token")?), LIMIT).await?;
     let head = format!("Host: {address}\r\nAuthorization: Bearer {}", token.trim());
-    let (mut connection, mut status) = (TcpStream::connect(&address).await?, [0; 12]);
+    let mut connection = TcpStream::connect(&address).await?;
+    let mut status = [0; 12];
     connection.write_all(format!("GET /metrics HTTP/1.1\r\n{head}\r\n\r\n").as_bytes()).await?;
     tokio::time::timeout(LIMIT, connection.read_exact(&mut status)).await??;
     ensure!(status == *b"HTTP/1.1 200", "{}", status.escape_ascii());
@@ -95,10 +96,8 @@ async fn refused_security_commands_succeed_after_their_advice() -> anyhow::Resul
 async fn a_delivery_runs_once_its_role_and_a_worker_exist() -> anyhow::Result<()> {
     let cluster = start("--secure").await?;
     run(&cluster, "stream create orders --shards 1 --wait").await?;
-    let (role, stream) = (
-        "arn:aws:iam::000000000000:role/job",
-        "arn:aws:kinesis:us-east-1:000000000000:stream/orders",
-    );
+    let role = "arn:aws:iam::000000000000:role/job";
+    let stream = "arn:aws:kinesis:us-east-1:000000000000:stream/orders";
     let delivery = json!({
         "DeliveryStreamName": "logs",
         "DeliveryStreamType": "KinesisStreamAsSource",
@@ -134,7 +133,8 @@ async fn a_delivery_runs_once_its_role_and_a_worker_exist() -> anyhow::Result<()
 
 /// The response to AssumeRole with the root key.
 async fn assume(cluster: &Cluster, role: &str) -> anyhow::Result<String> {
-    let (address, key) = (cluster.kinesis("az-a")?, secured::root_key(cluster)?.context("no key")?);
+    let address = cluster.kinesis("az-a")?;
+    let key = secured::root_key(cluster)?.context("no key")?;
     let form = format!(
         "Action=AssumeRole&RoleSessionName=test&RoleArn=arn:aws:iam::000000000000:role/{role}"
     );

@@ -44,7 +44,8 @@ async fn failed_up(cluster: &mut Cluster) -> anyhow::Result<String> {
 /// Runs a restore, and then the cluster that it has written, on the ports of the old one.
 async fn restores(cluster: &mut Cluster, restore: &str) -> anyhow::Result<()> {
     let up = advised(&run(cluster, restore).await?, "up --data-dir")?;
-    let (data, new) = (cluster.data_dir(), up.rsplit(' ').next().unwrap_or_default());
+    let data = cluster.data_dir();
+    let new = up.rsplit(' ').next().unwrap_or_default();
     fs::rename(&data, data.with_file_name("old"))?;
     fs::rename(new, &data)?;
     cluster.use_up_arguments(&["--no-worker"]);
@@ -85,7 +86,8 @@ async fn with_three_shortened_logs_a_node_advises_a_restore() -> anyhow::Result<
 #[ignore = "slow: .ci/run processes"]
 async fn with_two_shortened_logs_up_advises_a_recovery() -> anyhow::Result<()> {
     let mut cluster = with_shortened_logs("", &["az-a", "az-b"]).await?;
-    let (message, data) = (failed_up(&mut cluster).await?, cluster.data_dir());
+    let message = failed_up(&mut cluster).await?;
+    let data = cluster.data_dir();
     ensure!(
         message.contains(&format!("Move {0}/az-a and {0}/az-b elsewhere", data.display())),
         "{message}"
@@ -138,8 +140,8 @@ async fn a_running_node_is_backed_up_instead_of_restored() -> anyhow::Result<()>
     let restore = |from: &Path| {
         format!("restore {} --data-dir {}", from.display(), data.with_file_name("new").display())
     };
-    let (message, backup) =
-        (refusal(&cluster, &restore(&data.join("az-a"))).await?, data.with_file_name("backup"));
+    let message = refusal(&cluster, &restore(&data.join("az-a"))).await?;
+    let backup = data.with_file_name("backup");
     run(&cluster, &format!("{} {}", advised(&message, "backup")?, backup.display())).await?;
 
     // An interrupted backup has no manifest, and an interrupted restore no log.
@@ -191,9 +193,10 @@ async fn a_node_with_a_missing_or_damaged_segment_is_replaced() -> anyhow::Resul
         );
         segments.sort();
         let second = segments.get(1).context("only one segment")?;
-        match is_missing {
-            true => fs::remove_file(second)?,
-            false => fs::write(second, vec![7; 1 << 20])?,
+        if is_missing {
+            fs::remove_file(second)?
+        } else {
+            fs::write(second, vec![7; 1 << 20])?
         }
         let message = refusal(&cluster, &node(&cluster, zone)).await?;
         ensure!(message.contains("opening the log"), "{message}");
@@ -238,7 +241,9 @@ async fn without_the_first_three_nodes_the_others_are_started_and_recovered() ->
     let mut cluster = start("--nodes 6").await?;
     keep_a_record(&cluster).await?;
     cluster.stop().await?;
-    let (data, mut survivors, mut peers) = (cluster.data_dir(), Vec::new(), Vec::new());
+    let data = cluster.data_dir();
+    let mut survivors = Vec::new();
+    let mut peers = Vec::new();
     ZONES.iter().try_for_each(|zone| fs::remove_dir_all(data.join(zone)))?;
     let message = failed_up(&mut cluster).await?;
     for name in ZONES.map(|zone| format!("{zone}-2")) {

@@ -1,5 +1,5 @@
-//! Reads the sources and the troubleshooting page, and fails if they have advice for which `tested.txt` names no test, or
-//! if code decides by the text of an error.
+//! Reads the sources and the troubleshooting page, and fails if they have advice for which
+//! `tested.txt` names no test, or if code decides by the text of an error.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -35,7 +35,8 @@ pub(super) fn root() -> PathBuf {
 
 /// The path and text of each Rust file below these directories.
 fn sources(dirs: &[&str]) -> anyhow::Result<Vec<(String, String)>> {
-    let (mut paths, mut found) = (Vec::from_iter(dirs.iter().map(PathBuf::from)), Vec::new());
+    let mut paths = Vec::from_iter(dirs.iter().map(PathBuf::from));
+    let mut found = Vec::new();
     while let Some(path) = paths.pop() {
         let whole = root().join(&path);
         if whole.is_dir() {
@@ -47,12 +48,14 @@ fn sources(dirs: &[&str]) -> anyhow::Result<Vec<(String, String)>> {
     Ok(found)
 }
 
-/// The product's code without tests, comments and help texts. Strings that continue on another line are joined.
+/// The product's code without tests, comments and help texts. Strings that continue on another line
+/// are joined.
 fn product() -> anyhow::Result<Vec<(String, String)>> {
     let mut files = sources(&["client", "node", "proto", "worker"])?;
     files.retain(|(path, _)| path.contains("/src/") && !path.contains("test"));
     for (_, text) in &mut files {
-        let (mut code, mut is_help) = (String::new(), false);
+        let mut code = String::new();
+        let mut is_help = false;
         for line in text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines() {
             is_help |= line.contains("HELP: &str");
             match line.trim_start() {
@@ -114,8 +117,8 @@ fn every_message_that_advises_a_command_is_listed() -> anyhow::Result<()> {
         found.extend(names.chain(flags.map(str::to_owned)).map(|name| format!("{path} | {name}")));
     }
     let listed = tested().filter(|row| row[0] != PAGE).map(|row| row[..2].join(" | ")).collect();
-    let (new, gone) =
-        (Vec::from_iter(found.difference(&listed)), Vec::from_iter(listed.difference(&found)));
+    let new = Vec::from_iter(found.difference(&listed));
+    let gone = Vec::from_iter(listed.difference(&found));
     ensure!(new.is_empty() && gone.is_empty(), "add to tested.txt: {new:#?}; remove: {gone:#?}");
     Ok(())
 }
@@ -132,7 +135,8 @@ fn the_listed_tests_exist() -> anyhow::Result<()> {
 
 #[test]
 fn every_advised_command_exists_with_its_flags() -> anyhow::Result<()> {
-    let (mut texts, binary) = (product()?, binary::tristream()?);
+    let mut texts = product()?;
+    let binary = binary::tristream()?;
     texts.push((PAGE.to_owned(), fs::read_to_string(root().join(PAGE))?));
     for (name, flags) in BTreeSet::from_iter(texts.iter().flat_map(|(_, text)| commands(text))) {
         let help =

@@ -1,4 +1,5 @@
-//! `tristream chaos`, `verify` and `report` as users run them, against a cluster that has a stream of theirs.
+//! `tristream chaos`, `verify` and `report` as users run them, against a cluster that has a stream
+//! of theirs.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -18,7 +18,8 @@ use tristream_blackbox::clusters::ports;
 use super::command::{Running, run, tristream};
 use super::verdicts::{has_all, mild, start_with_endpoint};
 
-/// The beginning of the names of the operations that fail, and what they get before their connection is closed.
+/// The beginning of the names of the operations that fail, and what they get before their
+/// connection is closed.
 type Outage = Arc<Mutex<Option<(&'static str, &'static str)>>>;
 
 /// An endpoint in front of one node.
@@ -31,8 +32,10 @@ struct Endpoint {
 impl Endpoint {
     async fn start(node: String) -> anyhow::Result<Endpoint> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (address, outage) = (listener.local_addr()?.to_string(), Outage::default());
-        let (mut task, shared) = (JoinSet::new(), outage.clone());
+        let address = listener.local_addr()?.to_string();
+        let outage = Outage::default();
+        let mut task = JoinSet::new();
+        let shared = outage.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {

@@ -1,4 +1,5 @@
-//! `verify`, `report` and `chaos` say only what is true: of which stream, how many faults and records, and whose result.
+//! `verify`, `report` and `chaos` say only what is true: of which stream, how many faults and
+//! records, and whose result.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -32,8 +33,9 @@ impl Lines {
         if !["begin", "start"].contains(&event) && self.0.iter().all(|it| it["by"] != by) {
             self.add(by, "begin", json!({"format": 1, "stream": "s"}));
         }
-        (line["at_ms"], line["by"], line["event"]) =
-            (json!(10 * self.0.len()), json!(by), json!(event));
+        line["at_ms"] = json!(10 * self.0.len());
+        line["by"] = json!(by);
+        line["event"] = json!(event);
         self.0.push(line);
         self
     }
@@ -93,7 +95,9 @@ async fn streams_that_only_share_a_name_are_refused() -> anyhow::Result<()> {
         )?;
     }
     for case in 0..12 {
-        let (shard, second, is_listed) = (case % 3, 100 + u64::from(case % 2), case < 6);
+        let shard = case % 3;
+        let second = 100 + u64::from(case % 2);
+        let is_listed = case < 6;
         let mut lines = Lines::default();
         if is_listed {
             lines.shards();
@@ -125,8 +129,9 @@ async fn each_fault_that_could_affect_the_records_counts_once() -> anyhow::Resul
         has_all(&run(&cluster, "report h.jsonl", 0).await?[0], &[says])?;
     }
     for case in 0..18 {
-        let (nodes, recorders, is_injected) =
-            (&["a", "b", "c"][case % 3..], case / 6, case % 2 == 0);
+        let nodes = &["a", "b", "c"][case % 3..];
+        let recorders = case / 6;
+        let is_injected = case % 2 == 0;
         let mut lines = Lines::default();
         lines.fault("early", "9", nodes, "before the first put").put(&record(0, 0, 1));
         for fault in ["1", "2"] {
@@ -175,7 +180,8 @@ async fn lost_records_are_counted_first_and_shown_once() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_promise_of_order_is_told_from_the_result_of_concurrent_puts() -> anyhow::Result<()> {
-    let (cluster, mut lines) = (start("--no-worker").await?, Lines::default());
+    let cluster = start("--no-worker").await?;
+    let mut lines = Lines::default();
     let [mut fast, mut slow] = [1, 2].map(|number| record(number, 0, 1));
     slow["record"] = fast["record"].take();
     fast["record"] = json!(2);
@@ -188,7 +194,8 @@ async fn the_promise_of_order_is_told_from_the_result_of_concurrent_puts() -> an
     has_all(&page, &["The cluster stores a put after the acked puts of its key"])
 }
 
-/// Each of three attempts meets a closed port, a node that refuses the call, or one whose response is lost.
+/// Each of three attempts meets a closed port, a node that refuses the call, or one whose response
+/// is lost.
 #[tokio::test]
 async fn a_call_is_unknown_only_if_its_last_sent_attempt_is() -> anyhow::Result<()> {
     let closed = TcpSocket::new_v4()?;

@@ -1,4 +1,5 @@
-//! What `tristream chaos` says about the clients of an application, the expectations of a scenario and a watched stream.
+//! What `tristream chaos` says about the clients of an application, the expectations of a scenario
+//! and a watched stream.
 
 use std::time::Duration;
 

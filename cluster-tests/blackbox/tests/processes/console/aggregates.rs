@@ -1,4 +1,5 @@
-//! The console's record view in a browser, with an aggregated record of the Kinesis Producer Library.
+//! The console's record view in a browser, with an aggregated record of the Kinesis Producer
+//! Library.
 
 use anyhow::{Context, ensure};
 use serde_json::json;
@@ -7,8 +8,8 @@ use tristream_blackbox::clients::raw_http;
 use super::browser::Browser;
 use super::{LIMIT, start};
 
-/// Written by the Python package aws-kinesis-agg 1.2.3: tea for alice, coffee for bob, cake for alice, and
-/// `<img src=x>` for the key `<b>`.
+/// Written by the Python package aws-kinesis-agg 1.2.3: tea for alice, coffee for bob, cake for
+/// alice, and `<img src=x>` for the key `<b>`.
 const AGGREGATE: &str = "84mawgoFYWxpY2UKA2JvYgoDPGI+GgcIABoDdGVhGgoIARoGY29mZmVlGggIABoEY2FrZRoPCAIaCzxpbWcgc3JjPXg+/lSAELLGW0wih1HXofnPzw==";
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,5 @@
-//! The console's API without a browser: who may change something, the search for a key, and faults of processes.
+//! The console's API without a browser: who may change something, the search for a key, and faults
+//! of processes.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -40,7 +41,8 @@ impl Page {
         headers: &[(&str, &str)],
         body: &Value,
     ) -> anyhow::Result<u16> {
-        let (path, body) = (format!("/console/api/{path}"), body.to_string());
+        let path = format!("/console/api/{path}");
+        let body = body.to_string();
         Ok(raw_http::send(&self.address, "POST", &path, headers, body.as_bytes(), LIMIT)
             .await?
             .status)
@@ -66,10 +68,12 @@ impl Page {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
     let cluster = start(&["--enable-faults"]).await?;
-    let (page, other) = (Page::of(&cluster, "az-a").await?, Page::of(&cluster, "az-b").await?);
-    let (origin, token) = (("origin", page.origin.as_str()), (TOKEN, page.token.as_str()));
-    let (heal, create) =
-        (json!({"do": "heal"}), json!({"do": "create", "stream": "s", "shards": 1}));
+    let page = Page::of(&cluster, "az-a").await?;
+    let other = Page::of(&cluster, "az-b").await?;
+    let origin = ("origin", page.origin.as_str());
+    let token = (TOKEN, page.token.as_str());
+    let heal = json!({"do": "heal"});
+    let create = json!({"do": "create", "stream": "s", "shards": 1});
     let probe =
         json!({"stream": "s", "shard": 0, "node": "az-b", "id": 1, "number": 1, "cut_off_ms": 1});
     let mut taken = vec![];
@@ -92,8 +96,8 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
         ("OPTIONS", "/"),
     ] {
         // As from a site whose name was made to lead to this node.
-        let (to, headers) =
-            (TcpStream::connect(&page.address).await?, [("origin", "http://other.example"), token]);
+        let to = TcpStream::connect(&page.address).await?;
+        let headers = [("origin", "http://other.example"), token];
         let answer = raw_http::exchange(to, "other.example", method, path, &headers, b"").await?;
         taken.extend((!answer.starts_with(b"HTTP/1.1 403")).then_some(path));
     }
@@ -170,7 +174,8 @@ async fn a_key_is_found_page_by_page_through_splits_and_merges() -> anyhow::Resu
         Ok((page.ask("keys?stream=s&shard=3").await?["counted"] == 40).then_some(()))
     })
     .await?;
-    let (mut found, mut next) = (vec![], Some(String::new()));
+    let mut found = vec![];
+    let mut next = Some(String::new());
     while let Some(from) = next {
         let answer = page.ask(&format!("records?stream=s&key=k0{from}")).await?;
         let records = answer["records"].as_array().with_context(|| answer.to_string())?;

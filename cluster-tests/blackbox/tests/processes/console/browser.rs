@@ -1,6 +1,7 @@
 //! One tab of a headless Chromium, driven by the DevTools protocol over two pipes.
 //!
-//! Invariants: it reaches no host but this machine; dropping it ends its processes. Must not know the console.
+//! Invariants: it reaches no host but this machine; dropping it ends its processes. Must not know
+//! the console.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -115,7 +116,8 @@ impl Browser {
         self.wait(selector, &format!("it.textContent.includes({})", json!(text))).await
     }
 
-    /// Clicks once the element takes clicks, and nothing covers it. In one step, because the page moves.
+    /// Clicks once the element takes clicks, and nothing covers it. In one step, because the page
+    /// moves.
     pub(super) async fn click(&mut self, selector: &str) -> anyhow::Result<()> {
         let click = "it.scrollIntoView({ block: 'center' }), (({ x, y, width, height }) =>
             it.contains(document.elementFromPoint(x + width / 2, y + height / 2)))(it.getBoundingClientRect())

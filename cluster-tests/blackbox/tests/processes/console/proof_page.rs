@@ -1,4 +1,5 @@
-//! The page of a run in the console's browser: a recording in which every text is hostile, and a record is lost.
+//! The page of a run in the console's browser: a recording in which every text is hostile, and a
+//! record is lost.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -43,9 +44,11 @@ fn lines() -> Vec<Value> {
 #[ignore = "needs Chromium: .ci/run console"]
 async fn the_page_of_a_run_tells_a_breach_and_keeps_text_as_text() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let (history, file) = (folder.path().join("run.jsonl"), folder.path().join("run.html"));
+    let history = folder.path().join("run.jsonl");
+    let file = folder.path().join("run.html");
     let whole = |(mut line, number): (Value, u64)| {
-        (line["at_ms"], line["by"]) = (json!(number * 300), json!(TEXT));
+        line["at_ms"] = json!(number * 300);
+        line["by"] = json!(TEXT);
         line["event"] = line.get("event").cloned().unwrap_or(json!("note"));
         line.to_string()
     };

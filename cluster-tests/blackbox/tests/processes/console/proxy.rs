@@ -44,8 +44,10 @@ fn nginx(dir: &Path, address: &str, cluster: &Cluster) -> anyhow::Result<Child> 
 async fn the_documented_nginx_passes_buttons_large_puts_and_subscriptions() -> anyhow::Result<()> {
     ensure!(command::is_installed("nginx"), "there is no nginx on PATH");
     let cluster = start(&["--enable-faults", "--allow-origin", "streams.example"]).await?;
-    let (dir, port) = (tempfile::tempdir()?, ports::free(1, None)?);
-    let (address, host) = (format!("127.0.0.1:{port}"), format!("streams.example:{port}"));
+    let dir = tempfile::tempdir()?;
+    let port = ports::free(1, None)?;
+    let address = format!("127.0.0.1:{port}");
+    let host = format!("streams.example:{port}");
     let _nginx = nginx(dir.path(), &address, &cluster)?;
     admin::wait("nginx", LIMIT, async || Ok(admin::is_ready(&address).await.then_some(()))).await?;
     buttons(&address, &host).await?;
@@ -55,7 +57,8 @@ async fn the_documented_nginx_passes_buttons_large_puts_and_subscriptions() -> a
 /// Creates the stream `s` as the console's page does.
 async fn buttons(address: &str, host: &str) -> anyhow::Result<()> {
     let send = async |method: &str, path: &str, headers: &[(&str, &str)], body: Value| {
-        let (to, path) = (TcpStream::connect(address).await?, format!("/console/api/{path}"));
+        let to = TcpStream::connect(address).await?;
+        let path = format!("/console/api/{path}");
         let body = body.to_string();
         let raw = raw_http::exchange(to, host, method, &path, headers, body.as_bytes()).await?;
         anyhow::Ok(String::from_utf8(raw)?)

@@ -38,7 +38,8 @@ impl Session {
     }
 
     async fn send(&self, method: &str, path: &str, body: &str) -> anyhow::Result<raw_http::Answer> {
-        let (path, bearer) = (format!("/console/api/{path}"), format!("Bearer {}", self.token));
+        let path = format!("/console/api/{path}");
+        let bearer = format!("Bearer {}", self.token);
         raw_http::send(
             &self.address,
             method,

@@ -21,7 +21,8 @@ const ENABLED: u8 = 0;
 const DISABLED: u8 = 1;
 const BROKEN: u8 = 2;
 
-/// Serves one call. It knows the key `good`, and its ciphertext is the data key with each bit flipped.
+/// Serves one call. It knows the key `good`, and its ciphertext is the data key with each bit
+/// flipped.
 async fn serve(mut stream: TcpStream, state: u8) -> anyhow::Result<()> {
     let mut request = Vec::new();
     let input: Value = loop {
@@ -56,7 +57,8 @@ async fn serve(mut stream: TcpStream, state: u8) -> anyhow::Result<()> {
 async fn a_key_that_kms_withholds_stops_puts_and_reads_and_loses_nothing() -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
-    let (state, mut server) = (Arc::new(AtomicU8::new(ENABLED)), tokio::task::JoinSet::new());
+    let state = Arc::new(AtomicU8::new(ENABLED));
+    let mut server = tokio::task::JoinSet::new();
     let seen = state.clone();
     server.spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {

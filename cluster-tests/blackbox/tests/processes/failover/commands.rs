@@ -1,4 +1,5 @@
-//! `tristream put`, `tail` and `status` during a failover. What they print as JSON goes into the history.
+//! `tristream put`, `tail` and `status` during a failover. What they print as JSON goes into the
+//! history.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -63,7 +64,8 @@ impl Put {
         let mut child =
             put.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let output = BufReader::new(child.stdout.take().context("no stdout")?).lines();
-        let (history, failed) = (history.clone(), Vec::new());
+        let history = history.clone();
+        let failed = Vec::new();
         Ok(Put { child, output, has_keys, history, lines: 0, failed, has_failed: false })
     }
 
@@ -82,7 +84,8 @@ impl Put {
 
     /// Sends the lines that have failed and `count` new ones, and expects one outcome for each.
     async fn batch(&mut self, count: usize) -> anyhow::Result<()> {
-        let (mut open, mut input) = (BTreeMap::new(), Vec::new());
+        let mut open = BTreeMap::new();
+        let mut input = Vec::new();
         let mut records = std::mem::take(&mut self.failed);
         with(&self.history, |history| {
             for _ in 0..count {

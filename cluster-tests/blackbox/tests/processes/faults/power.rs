@@ -21,7 +21,8 @@ async fn a_power_loss_takes_no_acknowledged_record() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A round loses nothing if one disk stops so much later than the others that it still gets the last records.
+/// A round loses nothing if one disk stops so much later than the others that it still gets the
+/// last records.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: .ci/run processes"]
 async fn a_power_loss_takes_records_that_were_acknowledged_from_memory() -> anyhow::Result<()> {
@@ -42,7 +43,8 @@ async fn losses(durability: &str) -> anyhow::Result<[usize; 3]> {
 }
 
 async fn lose_power(cluster: &Cluster, round: usize) -> anyhow::Result<usize> {
-    let (addresses, acked) = (cluster.addresses(), RefCell::new(Vec::new()));
+    let addresses = cluster.addresses();
+    let acked = RefCell::new(Vec::new());
     let produce = async |producer: usize| {
         for number in 0_u64.. {
             let key = format!("key-{round}-{producer}-{number}.");

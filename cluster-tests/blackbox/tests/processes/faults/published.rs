@@ -1,4 +1,5 @@
-//! A client that cannot reach the advertised addresses, as on the host of a compose cluster, survives a failover.
+//! A client that cannot reach the advertised addresses, as on the host of a compose cluster,
+//! survives a failover.
 
 use std::io;
 
@@ -22,7 +23,8 @@ async fn a_producer_and_a_group_follow_the_leader_over_published_ports() -> anyh
         ..Default::default()
     };
     let published = cluster.peers().into_iter().rev().map(|peer| format!("published.{peer}"));
-    let (client, stream) = (Client::connect(published, options)?, STREAM.parse()?);
+    let client = Client::connect(published, options)?;
+    let stream = STREAM.parse()?;
     let mut batches = client.group(&stream, "g").await?.into_stream();
     let producer = client.producer(&stream).await?;
     for data in ["before", "after"] {

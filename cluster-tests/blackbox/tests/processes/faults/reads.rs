@@ -1,4 +1,5 @@
-//! A single GetRecords returns every record that was acknowledged before it, also at a replica that lags.
+//! A single GetRecords returns every record that was acknowledged before it, also at a replica that
+//! lags.
 
 use tristream_blackbox::clients::sdk;
 
@@ -12,8 +13,8 @@ async fn one_read_returns_all_records_that_were_just_put() -> anyhow::Result<()>
     })
     .await?;
     let follower = if leader == "az-c" { "az-b" } else { "az-c" };
-    let (writer, reader) =
-        (sdk::client(&cluster.kinesis(&leader)?, 5), sdk::client(&cluster.kinesis(follower)?, 5));
+    let writer = sdk::client(&cluster.kinesis(&leader)?, 5);
+    let reader = sdk::client(&cluster.kinesis(follower)?, 5);
     let oldest = sdk::oldest(&reader, "s", "shardId-000000000000").await?;
     // Replication pauses after 16 requests that the follower has not synced.
     run(&cluster, &format!("fault slow-disk --az {follower} --by 1s --for 5m")).await?;

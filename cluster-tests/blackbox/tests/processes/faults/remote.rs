@@ -80,7 +80,8 @@ async fn halts(remote: &Remote) -> anyhow::Result<()> {
 }
 
 async fn inject(cluster: &Cluster, zone: &str, order: &Value) -> anyhow::Result<Answer> {
-    let (address, body) = (cluster.kinesis(zone)?, order.to_string());
+    let address = cluster.kinesis(zone)?;
+    let body = order.to_string();
     raw_http::send(&address, "POST", "/admin/v1/faults", &[], body.as_bytes(), LIMIT).await
 }
 

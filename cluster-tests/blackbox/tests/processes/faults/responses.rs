@@ -41,7 +41,8 @@ async fn oldest(address: &str) -> anyhow::Result<Value> {
 
 /// How many records a job reads that stops at a lag of 0.
 async fn count(address: &str) -> anyhow::Result<usize> {
-    let (mut read, mut count) = (oldest(address).await?, 0);
+    let mut read = oldest(address).await?;
+    let mut count = 0;
     admin::wait("a lag of 0", LIMIT, async || {
         let page = call(address, "GetRecords", &read).await?;
         count += page["Records"].as_array().map_or(0, Vec::len);
@@ -61,7 +62,8 @@ async fn wait_unhealthy(address: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lag_of_zero_means_that_every_acknowledged_record_was_read() -> anyhow::Result<()> {
     let cluster = start(&FLAGS).await?;
-    let (healthy, behind) = (cluster.kinesis("az-a")?, cluster.kinesis("az-c")?);
+    let healthy = cluster.kinesis("az-a")?;
+    let behind = cluster.kinesis("az-c")?;
     run(&cluster, "fault stalled-disk --az az-c --for 5m").await?;
     for id in 0..50 {
         admin::wait("a put", LIMIT, async || {

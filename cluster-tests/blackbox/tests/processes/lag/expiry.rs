@@ -11,8 +11,8 @@ impl Operator {
         let mut child =
             command.stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
         let mut lines = BufReader::new(child.stderr.as_mut().context("no pipe")?).lines();
-        let (wanted, silent) =
-            (format!("expired unread, up to {last}"), || format!("`{line}` reports no gap"));
+        let wanted = format!("expired unread, up to {last}");
+        let silent = || format!("`{line}` reports no gap");
         while !timeout(LIMIT, lines.next_line())
             .await
             .with_context(silent)??

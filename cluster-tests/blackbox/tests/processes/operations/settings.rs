@@ -1,4 +1,5 @@
-//! The operations on settings, tags, consumers, policies and accounts, each at another node than the one before.
+//! The operations on settings, tags, consumers, policies and accounts, each at another node than
+//! the one before.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -68,9 +69,11 @@ async fn consumers(one: &Client, other: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A name that is registered again at once has another ARN, whether its consumer or its stream was removed.
+/// A name that is registered again at once has another ARN, whether its consumer or its stream was
+/// removed.
 async fn consumer_arns(one: &Client, other: &Client) -> anyhow::Result<()> {
-    let (name, stream) = (format!("{STREAM}-again"), format!("{ARN}-again"));
+    let name = format!("{STREAM}-again");
+    let stream = format!("{ARN}-again");
     let mut arns = BTreeSet::new();
     let mut register = async |client: &Client| {
         let made = client.register_stream_consumer().stream_arn(&stream).consumer_name("again");

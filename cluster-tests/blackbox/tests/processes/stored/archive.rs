@@ -1,7 +1,9 @@
-//! The clusters of releases since 0.8.0 with an archive, a queue and a channel open whole, and their archives restore.
+//! The clusters of releases since 0.8.0 with an archive, a queue and a channel open whole, and
+//! their archives restore.
 //!
-//! Each stored file holds `data`, `archive` and `expected.json`. The nodes keep archived records for only three seconds, so
-//! reads come from the archive. The queue `mail` and the channel read the stream `tasks`, whose records are numbers.
+//! Each stored file holds `data`, `archive` and `expected.json`. The nodes keep archived records
+//! for only three seconds, so reads come from the archive. The queue `mail` and the channel read
+//! the stream `tasks`, whose records are numbers.
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
@@ -15,7 +17,8 @@ use super::{call, digest, extract, move_in, objects, without_data};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Expected {
-    /// The number and the digest of the sorted lines that `tristream tail` prints for the stream `orders`.
+    /// The number and the digest of the sorted lines that `tristream tail` prints for the stream
+    /// `orders`.
     orders: (usize, String),
     /// The ARN of the queue.
     queue: String,

@@ -1,7 +1,8 @@
 //! The secured clusters of releases since 0.7.0 open whole, and their backups restore.
 //!
-//! Each archive holds `data` with four nodes, `backup`, the key of the user `shop`, and `expected.json`. Its secret and
-//! keys are public test values. Its jobs reach no network: the bucket is a directory, and the function runs `false`.
+//! Each archive holds `data` with four nodes, `backup`, the key of the user `shop`, and
+//! `expected.json`. Its secret and keys are public test values. Its jobs reach no network: the
+//! bucket is a directory, and the function runs `false`.
 
 use std::fs;
 use std::path::Path;
@@ -207,8 +208,8 @@ async fn compare_table(cluster: &Cluster, zone: &str, expected: &Expected) -> an
 }
 
 async fn compare_jobs(cluster: &Cluster, zone: &str, expected: &Expected) -> anyhow::Result<()> {
-    let (target, input) =
-        ("Firehose_20150804.DescribeDeliveryStream", json!({ "DeliveryStreamName": "archive" }));
+    let target = "Firehose_20150804.DescribeDeliveryStream";
+    let input = json!({ "DeliveryStreamName": "archive" });
     let delivery = secured::call(cluster, zone, "firehose", target, &input).await?;
     let destination = &delivery["DeliveryStreamDescription"]["Destinations"][0];
     let s3 = &destination["ExtendedS3DestinationDescription"];
@@ -223,7 +224,8 @@ async fn compare_jobs(cluster: &Cluster, zone: &str, expected: &Expected) -> any
 }
 
 async fn list_mappings(cluster: &Cluster, zone: &str) -> anyhow::Result<Value> {
-    let (address, path) = (cluster.kinesis(zone)?, "/2015-03-31/event-source-mappings");
+    let address = cluster.kinesis(zone)?;
+    let path = "/2015-03-31/event-source-mappings";
     let (mut head, ()) =
         hyper::Request::get(format!("http://{address}{path}")).body(())?.into_parts();
     let key = secured::root_key(cluster)?.context("the cluster is not secured")?;
@@ -234,11 +236,13 @@ async fn list_mappings(cluster: &Cluster, zone: &str) -> anyhow::Result<Value> {
     raw_http::send(&address, "GET", path, &headers, &[], LIMIT).await?.json()
 }
 
-/// The worker delivers a new record with the stored role, and the bucket then has the stored record once. Release 0.9.0
-/// was stopped before it had delivered that record, so the two may share an object.
+/// The worker delivers a new record with the stored role, and the bucket then has the stored record
+/// once. Release 0.9.0 was stopped before it had delivered that record, so the two may share an
+/// object.
 async fn delivery_continues(cluster: &Cluster, expected: &Expected) -> anyhow::Result<()> {
     let dir = cluster.data_dir().join("buckets/lake").join(&expected.prefix);
-    let (old, new) = (&b"not delivered yet\n"[..], &b"new"[..]);
+    let old = &b"not delivered yet\n"[..];
+    let new = &b"new"[..];
     let wanted = [[old, new].concat(), [new, old].concat()];
     let unbuffered = json!({
         "DeliveryStreamName": "archive",

@@ -1,7 +1,7 @@
 //! A fuzz target for the verifier (docs/internals/testing.md).
 //!
-//! Signed requests are damaged, the same way for the same seed. The verifier must not panic, and a request that it still
-//! accepts must mean the same as one that was signed.
+//! Signed requests are damaged, the same way for the same seed. The verifier must not panic, and a
+//! request that it still accepts must mean the same as one that was signed.
 
 use std::panic::catch_unwind;
 
@@ -31,8 +31,10 @@ fn a_damaged_request_is_refused_or_means_the_same() {
     let meanings = corpus.each_ref().map(|text| meaning(text.as_bytes()).unwrap());
 
     let setting = |name, default| std::env::var(name).map_or(default, |n| n.parse().expect(name));
-    let (seed, rounds) = (setting("TRISTREAM_SEED", 1_u64), setting("TRISTREAM_FUZZ_ROUNDS", 5000));
-    let (mut random, mut accepted) = (StdRng::seed_from_u64(seed), 0);
+    let seed = setting("TRISTREAM_SEED", 1_u64);
+    let rounds = setting("TRISTREAM_FUZZ_ROUNDS", 5000);
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut accepted = 0;
     for _ in 0..rounds {
         let mut input = corpus.choose(&mut random).unwrap().clone().into_bytes();
         for _ in 0..*[1, 1, 2, 4].choose(&mut random).unwrap() {
@@ -50,7 +52,8 @@ fn a_damaged_request_is_refused_or_means_the_same() {
     assert!(accepted >= rounds / 200);
 }
 
-/// What a server would do with a request, if it is accepted. This does not use the canonical request.
+/// What a server would do with a request, if it is accepted. This does not use the canonical
+/// request.
 fn meaning(input: &[u8]) -> Option<String> {
     let sent @ (parts, body) = &parse(input)?;
     assert_parsers_agree(parts);

@@ -34,7 +34,8 @@ proptest! {
         };
         let line = |method: &str, uri: String| {
             let mut parts = parts.clone();
-            (parts.method, parts.uri) = (method.parse().unwrap(), uri.parse().unwrap());
+            parts.method = method.parse().unwrap();
+            parts.uri = uri.parse().unwrap();
             parts
         };
         for changed in [

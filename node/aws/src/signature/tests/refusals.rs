@@ -120,8 +120,10 @@ fn a_presigned_query_expires_when_it_says() {
     for seconds in [1, 3600, EXPIRES_SECONDS_MAX] {
         let text = presigned(&format!("&X-Amz-Expires={seconds}"));
         let is_valid = |millis| outcome_at(&text, Timestamp(millis)).is_ok();
-        assert!(is_valid(NOW.0 - 300_000) && is_valid(NOW.0 + seconds * 1000));
-        assert!(!is_valid(NOW.0 - 301_000) && !is_valid(NOW.0 + seconds * 1000 + 1000));
+        assert!(is_valid(NOW.0 - 300_000));
+        assert!(is_valid(NOW.0 + seconds * 1000));
+        assert!(!is_valid(NOW.0 - 301_000));
+        assert!(!is_valid(NOW.0 + seconds * 1000 + 1000));
     }
     for bad in ["", "0", "-1", "%2B1", "604801", "99999999999999999999"] {
         let message = "X-Amz-Expires must be between 1 and 604800 seconds.";

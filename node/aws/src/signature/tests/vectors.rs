@@ -1,4 +1,5 @@
-//! AWS's signature test suite, read from Cargo's copy of the `aws-sigv4` crate, on which `cluster-tests` depends.
+//! AWS's signature test suite, read from Cargo's copy of the `aws-sigv4` crate, on which
+//! `cluster-tests` depends.
 
 use std::path::PathBuf;
 use std::{env, fs};
@@ -47,7 +48,9 @@ fn verifies(text: &[u8]) -> bool {
 
 #[test]
 fn awss_vectors_verify_in_headers_and_in_queries() {
-    let (mut verified, mut refused, mut unexpected) = (0, 0, Vec::new());
+    let mut verified = 0;
+    let mut refused = 0;
+    let mut unexpected = Vec::new();
     for vector in fs::read_dir(suite()).unwrap().map(Result::unwrap) {
         for form in ["header", "query"] {
             let path = vector.path().join(format!("{form}-signed-request.txt"));

@@ -130,7 +130,8 @@ fn keep_beginning(durable: &mut Pages, offset: usize, bytes: &Bytes, kept: usize
 
 /// Returns how many bytes it kept.
 fn keep_sectors(durable: &mut Pages, offset: usize, bytes: &Bytes, random: &mut SmallRng) -> usize {
-    let (mut at, mut kept) = (0, 0);
+    let mut at = 0;
+    let mut kept = 0;
     while at < bytes.len() {
         let sector_end = (offset + at + 1).next_multiple_of(SECTOR_BYTES) - offset;
         let end = sector_end.min(bytes.len());

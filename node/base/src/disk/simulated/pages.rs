@@ -19,7 +19,8 @@ pub(super) struct Pages {
 fn pieces(bytes: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
     let mut at = bytes.start;
     std::iter::from_fn(move || {
-        let (page, from) = (at / PAGE_BYTES, at % PAGE_BYTES);
+        let page = at / PAGE_BYTES;
+        let from = at % PAGE_BYTES;
         let count = (bytes.end.checked_sub(at)?).min(PAGE_BYTES - from);
         at += count;
         (count > 0).then_some((page, from..from + count))
@@ -134,8 +135,10 @@ mod tests {
         fn pages_are_a_vector_and_copies_stay_apart(
             steps in proptest::collection::vec(step(), 1..30), from in 0..9000usize, len in 0..9000usize,
         ) {
-            let (mut pages, mut vector) = (Pages::default(), Vec::new());
-            let (mut copy, mut copied) = (pages.clone(), vector.clone());
+            let mut pages = Pages::default();
+            let mut vector = Vec::new();
+            let mut copy = pages.clone();
+            let mut copied = vector.clone();
             for step in steps {
                 apply(&mut vector, &step);
                 match step {

@@ -74,8 +74,10 @@ impl State {
             ..Content::default()
         };
         self.files = other.files.iter().map(|(file, content)| (*file, synced(content))).collect();
-        (self.next_file, self.dirs) = (other.next_file, other.dirs.clone());
-        (self.names, self.durable_names) = (other.names.clone(), other.names.clone());
+        self.next_file = other.next_file;
+        self.dirs = other.dirs.clone();
+        self.names = other.names.clone();
+        self.durable_names = other.names.clone();
     }
 
     /// Ends the process, with its open files and locks.
@@ -97,7 +99,8 @@ impl State {
             change.apply(&mut self.durable_names);
         }
         self.names = self.durable_names.clone();
-        let (uncounted, mut ignored) = (self.uncounted_file(), Damage::default());
+        let uncounted = self.uncounted_file();
+        let mut ignored = Damage::default();
         for (file, content) in &mut self.files {
             let damage = if Some(*file) == uncounted { &mut ignored } else { &mut self.damage };
             content.lose_power(&mut random, damage);
@@ -196,9 +199,10 @@ impl State {
     }
 
     pub(super) fn free_bytes(&self) -> u64 {
-        match self.faults.is_filled() {
-            true => 0,
-            false => self.capacity_bytes.saturating_sub(self.used_bytes()),
+        if self.faults.is_filled() {
+            0
+        } else {
+            self.capacity_bytes.saturating_sub(self.used_bytes())
         }
     }
 

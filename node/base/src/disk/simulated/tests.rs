@@ -29,7 +29,9 @@ async fn content(disk: &SimulatedDisk) -> Vec<u8> {
 
 #[tokio::test]
 async fn power_loss_keeps_what_was_synced_and_sometimes_tears_the_rest() {
-    let (mut lost, mut kept, mut torn) = (0, 0, 0);
+    let mut lost = 0;
+    let mut kept = 0;
+    let mut torn = 0;
     for seed in 0..200 {
         let disk = SimulatedDisk::new();
         at_risk(&disk).await;
@@ -42,7 +44,9 @@ async fn power_loss_keeps_what_was_synced_and_sometimes_tears_the_rest() {
             _ => torn += 1,
         }
     }
-    assert!(lost > 10 && kept > 10 && torn > 10, "{lost} lost, {kept} kept, {torn} torn");
+    assert!(lost > 10, "{lost} lost, {kept} kept, {torn} torn");
+    assert!(kept > 10, "{lost} lost, {kept} kept, {torn} torn");
+    assert!(torn > 10, "{lost} lost, {kept} kept, {torn} torn");
 }
 
 #[tokio::test]
@@ -269,7 +273,8 @@ async fn a_read_fails_once_and_then_no_more() {
 
 #[tokio::test]
 async fn a_bad_range_fails_reads_that_touch_it_as_often_as_was_said() {
-    let (path, moved) = (Path::new("/d/f"), Path::new("/d/g"));
+    let path = Path::new("/d/f");
+    let moved = Path::new("/d/g");
     let disk = SimulatedDisk::new();
     let file = at_risk(&disk).await;
     disk.fail_reads_of(path, 100..200, Lasting::Times(2)).unwrap();
@@ -294,7 +299,8 @@ async fn a_bad_range_fails_reads_that_touch_it_as_often_as_was_said() {
 
 #[tokio::test]
 async fn rot_takes_synced_bits_by_seed_and_stays() {
-    let (path, mut seen) = (Path::new("/d/f"), std::collections::BTreeSet::new());
+    let path = Path::new("/d/f");
+    let mut seen = std::collections::BTreeSet::new();
     for seed in [1, 2, 1] {
         let disk = SimulatedDisk::new();
         at_risk(&disk).await;
@@ -332,16 +338,22 @@ async fn a_stalled_disk_answers_when_the_stall_is_over() {
     let dir = Path::new("/d");
     let begun = tokio::time::Instant::now();
     disk.stall(Duration::from_secs(5));
-    let (mut read, mut sync) = (file.read_at(0, 1), file.sync());
+    let mut read = file.read_at(0, 1);
+    let mut sync = file.sync();
     let mut write = file.write_at(0, vec![Bytes::from_static(b"w")]);
-    let (mut cut, mut names) = (file.set_len(3), disk.sync_dir(dir));
+    let mut cut = file.set_len(3);
+    let mut names = disk.sync_dir(dir);
     assert!(futures::poll!(&mut read).is_pending());
     assert!(futures::poll!(&mut sync).is_pending());
     assert!(futures::poll!(&mut write).is_pending());
     assert!(futures::poll!(&mut cut).is_pending());
     assert!(futures::poll!(&mut names).is_pending());
     let (read, sync, write, cut, names) = futures::join!(read, sync, write, cut, names);
-    assert!(read.is_ok() && sync.is_ok() && write.is_ok() && cut.is_ok() && names.is_ok());
+    assert!(read.is_ok());
+    assert!(sync.is_ok());
+    assert!(write.is_ok());
+    assert!(cut.is_ok());
+    assert!(names.is_ok());
     assert_eq!(begun.elapsed(), Duration::from_secs(5));
     file.read_at(0, 1).await.unwrap();
     assert_eq!(begun.elapsed(), Duration::from_secs(5));

@@ -10,13 +10,15 @@ fn variable(name: &str) -> Option<String> {
     names.contains(&name).then(|| "test".to_owned())
 }
 
-/// Decrypts at a server that sends this status and body, or nothing for status 0. Also returns the request.
+/// Decrypts at a server that sends this status and body, or nothing for status 0. Also returns the
+/// request.
 async fn decrypt(status: u16, body: &str) -> (Result<Vec<u8>, KeyError>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let client = Client::new(&url, "eu-west-1", World::real(), variable).expect("a client");
     let serve = async {
-        let (mut stream, mut request) = (listener.accept().await.expect("a call").0, vec![]);
+        let mut stream = listener.accept().await.expect("a call").0;
+        let mut request = vec![];
         while !request.ends_with(b"}}") {
             assert!(stream.read_buf(&mut request).await.expect("a request") > 0);
         }

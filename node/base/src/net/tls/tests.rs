@@ -1,4 +1,5 @@
-//! Which certificate the TLS port serves as its files and the time change, and what it says about bad files.
+//! Which certificate the TLS port serves as its files and the time change, and what it says about
+//! bad files.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,7 +23,8 @@ impl Made {
     pub(super) fn valid(not_before: u64, not_after: u64) -> Made {
         let time = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
         let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
-        (params.not_before, params.not_after) = (time(not_before), time(not_after));
+        params.not_before = time(not_before);
+        params.not_after = time(not_after);
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let made = params.self_signed(&key).unwrap();
         Made { der: made.der().to_vec(), pem: made.pem(), key: key.serialize_pem() }
@@ -51,8 +53,10 @@ struct Port {
 
 impl Port {
     async fn open(made: &Made) -> Port {
-        let (dir, day) = (tempfile::tempdir().unwrap(), Arc::new(Day(AtomicU64::new(0))));
-        let (certificate, key) = (dir.path().join("node.pem"), dir.path().join("node.key"));
+        let dir = tempfile::tempdir().unwrap();
+        let day = Arc::new(Day(AtomicU64::new(0)));
+        let certificate = dir.path().join("node.pem");
+        let key = dir.path().join("node.key");
         let missing = Tls::load(&certificate, &key, day.clone()).await.err().unwrap();
         assert!(missing.contains("node.pem"), "{missing}");
         std::fs::write(&certificate, &made.pem).unwrap();
@@ -97,7 +101,9 @@ async fn a_certificate_follows_its_files_but_never_to_a_bad_one() {
 
 #[tokio::test]
 async fn a_certificate_that_is_not_valid_now_never_replaces_a_valid_one() {
-    let (valid, expired, early) = (Made::days(0, 90), Made::days(0, 9), Made::days(20, 200));
+    let valid = Made::days(0, 90);
+    let expired = Made::days(0, 9);
+    let early = Made::days(20, 200);
     let port = Port::open(&valid).await;
     port.install(&expired.pem, &expired.key);
     port.check(10, &valid, Some("node.pem expired on 1970-01-10 00:00:00 UTC: renew it")).await;
@@ -111,7 +117,8 @@ async fn a_certificate_that_is_not_valid_now_never_replaces_a_valid_one() {
 
 #[tokio::test]
 async fn the_served_certificate_is_reported_before_and_after_it_expires() {
-    let (first, second) = (Made::days(0, 90), Made::days(90, 180));
+    let first = Made::days(0, 90);
+    let second = Made::days(90, 180);
     let port = Port::open(&first).await;
     port.check(80, &first, None).await;
     port.check(82, &first, Some("certificate expires on 1970-04-01")).await;
@@ -129,7 +136,8 @@ async fn the_expiry_of_the_served_chain_is_exported() {
     };
     futures::FutureExt::now_or_never(port.tls.clone().follow(port.metrics.clone()));
     assert!(exports(90), "{}", port.metrics.encode());
-    let (leaf, issuer) = (Made::days(0, 300), Made::days(0, 200));
+    let leaf = Made::days(0, 300);
+    let issuer = Made::days(0, 200);
     port.install(&format!("{}{}", leaf.pem, issuer.pem), &leaf.key);
     port.check(1, &leaf, None).await;
     assert!(exports(200));
@@ -137,8 +145,11 @@ async fn the_expiry_of_the_served_chain_is_exported() {
 
 #[test]
 fn ordinary_files_give_the_whole_chain() {
-    let (leaf, issuer) = (Made::days(0, 90), Made::days(0, 90));
-    let (pem, key, issuer_pem) = (&leaf.pem, &leaf.key, &issuer.pem);
+    let leaf = Made::days(0, 90);
+    let issuer = Made::days(0, 90);
+    let pem = &leaf.pem;
+    let key = &leaf.key;
+    let issuer_pem = &issuer.pem;
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
     let commented: String = pem.lines().map(|line| format!("# {line}\n")).collect();
     for (form, file) in [
@@ -157,7 +168,8 @@ fn ordinary_files_give_the_whole_chain() {
 
 #[test]
 fn unusable_files_are_explained() {
-    let (Made { der, pem, key }, issuer) = (Made::days(0, 90), Made::days(0, 90));
+    let Made { der, pem, key } = Made::days(0, 90);
+    let issuer = Made::days(0, 90);
     let section = |label: &str, der: &[u8]| {
         format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der))
     };

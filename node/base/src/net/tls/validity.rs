@@ -29,7 +29,8 @@ impl Validity {
             take(&mut fields, tag)?;
         }
         let mut times = take(&mut fields, SEQUENCE)?;
-        let (not_before, not_after) = (take_time(&mut times)?, take_time(&mut times)?);
+        let not_before = take_time(&mut times)?;
+        let not_after = take_time(&mut times)?;
         Some((Validity { not_before, not_after }, is_version_3))
     }
 
@@ -97,7 +98,8 @@ mod tests {
             byte: u8,
         ) {
             let mut der = Made::valid(not_before, not_after).der;
-            let (not_before, not_after) = (not_before.cast_signed(), not_after.cast_signed());
+            let not_before = not_before.cast_signed();
+            let not_after = not_after.cast_signed();
             prop_assert_eq!(Validity::of(&der), Some((Validity { not_before, not_after }, true)));
             prop_assert_eq!(Validity::of(&der[..at.index(der.len())]), None);
             *at.get_mut(&mut der) = byte;

@@ -1,4 +1,5 @@
-//! A group without timers: what it costs, and how it recovers from the faults that heartbeats would otherwise repair.
+//! A group without timers: what it costs, and how it recovers from the faults that heartbeats would
+//! otherwise repair.
 
 use super::trio::{Trio, Words, collect, in_time, pause};
 use super::*;
@@ -52,7 +53,8 @@ async fn a_leader_is_replaced_only_when_both_followers_have_lost_it() {
     .await;
 }
 
-/// A leader that cannot read its log repeats the transfer, and may be unable to send what its successor lacks.
+/// A leader that cannot read its log repeats the transfer, and may be unable to send what its
+/// successor lacks.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_repeats_a_failing_transfer_does_not_prevent_an_election() {
     in_time(async {
@@ -149,7 +151,8 @@ async fn a_replica_grants_a_pre_vote_to_one_candidate_at_a_time() {
         while !grants(3).await {
             pause().await;
         }
-        assert!(!grants(1).await && grants(3).await);
+        assert!(!grants(1).await);
+        assert!(grants(3).await);
         while !grants(1).await {
             pause().await;
         }

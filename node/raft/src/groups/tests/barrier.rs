@@ -3,8 +3,8 @@
 use super::trio::{Trio, collect, in_time, pause, tip};
 use super::*;
 
-/// While a new leader's first entry is not committed, the next leader's log may end before it. A reader that began
-/// after it would miss records.
+/// While a new leader's first entry is not committed, the next leader's log may end before it. A
+/// reader that began after it would miss records.
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_tells_of_no_tip_before_it_is_committed() {
     in_time(async {
@@ -30,8 +30,8 @@ async fn a_new_leader_tells_of_no_tip_before_it_is_committed() {
     .await;
 }
 
-/// The old leader is cut off with an entry on its way. Its read begins after the new leader has acknowledged another
-/// one, and then the responses to the old entry arrive, one after the other.
+/// The old leader is cut off with an entry on its way. Its read begins after the new leader has
+/// acknowledged another one, and then the responses to the old entry arrive, one after the other.
 #[tokio::test(start_paused = true)]
 async fn a_deposed_leader_confirms_no_read_by_late_responses() {
     in_time(async {
@@ -74,7 +74,8 @@ async fn a_deposed_leader_confirms_no_read_by_late_responses() {
 #[tokio::test(start_paused = true)]
 async fn two_replicas_confirm_a_read_only_after_the_leader_has_committed_an_entry_of_its_own() {
     in_time(async {
-        let (trio, all) = (Trio::open(GroupId(7)).await, [1, 2, 3].map(NodeId));
+        let trio = Trio::open(GroupId(7)).await;
+        let all = [1, 2, 3].map(NodeId);
         trio.led_by(NodeId(1)).await;
         trio.collect(0..2).await;
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -11,8 +11,8 @@ enum PurgedBy {
     All,
 }
 
-/// Damages the third node's disk while that node is down and the others continue. Then the node must open the group
-/// at the first or second attempt, and get all entries.
+/// Damages the third node's disk while that node is down and the others continue. Then the node
+/// must open the group at the first or second attempt, and get all entries.
 async fn comes_back(id: GroupId, purged: PurgedBy, corrupted: &str) {
     let mut trio = Trio::open(id).await;
     trio.collect(0..8).await;
@@ -67,11 +67,13 @@ async fn peers_that_are_not_purged_as_far_take_one_if_nothing_is_retained() {
     in_time(comes_back(GroupId(7), PurgedBy::Itself, "collected:")).await;
 }
 
-/// The replicas of a shard take their checkpoints at different entries, so no peer may have one between this replica's
-/// purge point and the trim point. One peer must be enough, because the other one may have lost its disk.
+/// The replicas of a shard take their checkpoints at different entries, so no peer may have one
+/// between this replica's purge point and the trim point. One peer must be enough, because the
+/// other one may have lost its disk.
 #[tokio::test(start_paused = true)]
 async fn a_lost_checkpoint_is_rebuilt_from_the_log_of_one_peer() {
-    // The peer's checkpoint, by the words that it covers, and whether the peer has purged its log up to there.
+    // The peer's checkpoint, by the words that it covers, and whether the peer has purged its log
+    // up to there.
     let peers = [(None, false), (Some(3), false), (Some(3), true), (Some(69), true)];
     for (checkpoint, is_purged) in peers {
         in_time(async {
@@ -103,7 +105,8 @@ async fn a_lost_checkpoint_is_rebuilt_from_the_log_of_one_peer() {
     }
 }
 
-/// A new leader finds the end of its followers' logs without sending them entries that they have purged.
+/// A new leader finds the end of its followers' logs without sending them entries that they have
+/// purged.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_cannot_read_what_its_followers_have_purged_still_commits() {
     in_time(async {

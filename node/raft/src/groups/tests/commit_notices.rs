@@ -1,4 +1,5 @@
-//! When a follower learns that an entry is committed. Time is simulated, so nothing takes any except timers.
+//! When a follower learns that an entry is committed. Time is simulated, so nothing takes any
+//! except timers.
 
 use super::trio::{Trio, Words, in_time};
 use super::*;

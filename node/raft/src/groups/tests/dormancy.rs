@@ -31,7 +31,8 @@ async fn consensus_ends_once_nobody_keeps_it_and_a_request_wakes_it() {
 
         drop(keeper);
         while !trio.groups.iter().all(has_ended) {
-            // After an election there is another entry to purge. Fails for a replica that becomes dormant just now.
+            // After an election there is another entry to purge. Fails for a replica that becomes
+            // dormant just now.
             let _ = futures::future::join_all(trio.groups.iter().map(|it| it.purge_trimmed(LONG)))
                 .await;
             pause().await;

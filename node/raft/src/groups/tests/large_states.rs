@@ -78,7 +78,8 @@ async fn a_replica_that_gets_only_heartbeats_knows_what_it_lacks() {
         trio.collect(0..2).await;
         trio.hold_entries(2, true);
         collect(&trio.groups[..2], 2..5).await;
-        let (committed, third) = (trio.groups[0].status().committed, &trio.groups[2]);
+        let committed = trio.groups[0].status().committed;
+        let third = &trio.groups[2];
         while Some(third.leader_committed()) != committed {
             pause().await;
         }

@@ -7,7 +7,8 @@ use super::*;
 
 /// What a power loss would leave of this disk, as a disk of its own.
 async fn copy_of(disk: &SimulatedDisk) -> SimulatedDisk {
-    let (copy, dir) = (SimulatedDisk::new(), Path::new("log"));
+    let copy = SimulatedDisk::new();
+    let dir = Path::new("log");
     copy.create_dir_all(dir).expect("a directory");
     for name in disk.list(dir).expect("a directory") {
         let path = dir.join(name);
@@ -39,7 +40,8 @@ async fn a_stale_disk_is_detected_by_the_same_leader_and_refilled_by_a_new_one()
             pause().await;
         }
         let warnings = trio.running[0].groups.warnings().texts();
-        assert!(warnings.len() == 1 && warnings[0].starts_with("az-3 is missing"), "{warnings:?}");
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].starts_with("az-3 is missing"), "{warnings:?}");
         trio.led_by(NodeId(2)).await;
         collect(&trio.groups, 8..10).await;
         while !trio.running[0].groups.warnings().texts().is_empty() {

@@ -23,7 +23,8 @@ pub(super) struct Line {
     pub(super) deaf_to: Vec<NodeId>,
     /// Responses to the entries of these nodes wait here.
     pub(super) mute_to: Vec<NodeId>,
-    /// AppendEntries requests without entries, which only carry the commit index, arrive unreadable.
+    /// AppendEntries requests without entries, which only carry the commit index, arrive
+    /// unreadable.
     pub(super) spoils_commits: bool,
     /// The port lacks the calls for checkpoints in pieces, as in release 0.4.0.
     pub(super) lacks_pieces: bool,
@@ -71,7 +72,8 @@ impl PeerPort {
             if let Ok(wire::ReplicateFrame { hello: Some(hello), .. }) = &frame {
                 from.store(hello.node, Ordering::Relaxed);
             }
-            let (mut line, from) = (line.clone(), NodeId(from.load(Ordering::Relaxed)));
+            let mut line = line.clone();
+            let from = NodeId(from.load(Ordering::Relaxed));
             async move {
                 let is_free = frame
                     .as_ref()
@@ -96,11 +98,13 @@ impl Raft for PeerPort {
         request: Request<Streaming<wire::ReplicateFrame>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
         self.takes_entries()?;
-        let (from, line) = (Arc::new(AtomicU64::new(0)), self.line.clone());
+        let from = Arc::new(AtomicU64::new(0));
+        let line = self.line.clone();
         let passes = |line: &Line, from| !line.holds_entries && !line.deaf_to.contains(&from);
         let frames = self.frames(request, from.clone(), passes);
         let responses = self.inbound()?.replicate(frames).await?.then(move |response| {
-            let (mut line, to) = (line.clone(), NodeId(from.load(Ordering::Relaxed)));
+            let mut line = line.clone();
+            let to = NodeId(from.load(Ordering::Relaxed));
             async move {
                 // Fails when the test is over.
                 let _ = line.wait_for(|line| !line.mute_to.contains(&to)).await;

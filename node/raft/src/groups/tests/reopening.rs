@@ -10,7 +10,9 @@ use super::*;
 /// Consensus takes all that it finds in the log as durable, and would tell the leader so.
 #[tokio::test(start_paused = true)]
 async fn a_group_opens_only_when_its_log_is_durable() {
-    let (disk, tasks, id) = (SimulatedDisk::new(), Tasks::new(), GroupId(7));
+    let disk = SimulatedDisk::new();
+    let tasks = Tasks::new();
+    let id = GroupId(7);
     let groups = groups_on(&disk, &tasks).await;
     let group = groups.open(id, Counter::default(), &[NodeId(1)]).await.expect("opens");
     group.watch_leader().wait_for(|now| now.ready_here).await.expect("leads");
@@ -19,7 +21,8 @@ async fn a_group_opens_only_when_its_log_is_durable() {
     disk.hold_syncs();
     let last = groups.log(id).state().last.expect("the leader's first entry");
     let next = EntryId { index: last.index + 1, ..last };
-    let (kind, payload) = (EntryKind::Command, Bytes::from_static(b"one"));
+    let kind = EntryKind::Command;
+    let payload = Bytes::from_static(b"one");
     let entry = Entry { id: next, kind, stamp_ms: 0, payload };
     groups.log(id).append(vec![entry], Box::new(|_| {})).await.expect("taken");
     let mut opens = pin!(groups.open(id, Counter::default(), &[]));

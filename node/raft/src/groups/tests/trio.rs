@@ -34,7 +34,8 @@ impl Machine for Words {
     }
 
     fn checkpoint(&self) -> Result<Bytes, MachineError> {
-        let (applied, padding) = (self.applied.unwrap_or(0), "\0".repeat(self.padding));
+        let applied = self.applied.unwrap_or(0);
+        let padding = "\0".repeat(self.padding);
         Ok(format!("{applied}|collected:{}|{padding}", self.words.join(",")).into())
     }
 
@@ -43,7 +44,8 @@ impl Machine for Words {
         let parts = text.split_once("|collected:");
         let (applied, words) = parts.ok_or_else(|| MachineError("no words".to_owned()))?;
         let (words, padding) = words.split_once('|').unwrap_or((words, ""));
-        (self.applied, self.padding) = (applied.parse().ok(), padding.len());
+        self.applied = applied.parse().ok();
+        self.padding = padding.len();
         self.words = words.split_terminator(',').map(str::to_owned).collect();
         Ok(())
     }
@@ -77,10 +79,12 @@ impl Running {
 }
 
 async fn seats() -> Vec<Seat> {
-    let (mut seats, mut members) = (Vec::new(), Vec::new());
+    let mut seats = Vec::new();
+    let mut members = Vec::new();
     let net = Arc::new(MemoryNet::default());
     for node in FOUNDERS {
-        let (az, peer) = (format!("az-{node}"), format!("az-{node}:1"));
+        let az = format!("az-{node}");
+        let peer = format!("az-{node}:1");
         let (inbound, now) = watch::channel(None);
         let (line, line_now) = watch::channel(Line::default());
         serve(&net, &peer, PeerPort { inbound: now, line: line_now }).await;
@@ -144,8 +148,8 @@ async fn put(groups: &[Group<Words>], word: &str) {
         let proposed = leader(groups).await.propose(word.to_owned().into(), None).await;
         match proposed.expect("taken").await {
             Ok(_) => return,
-            // It has just transferred its leadership, or has not heard from a quorum for a while. The proposal had no
-            // effect.
+            // It has just transferred its leadership, or has not heard from a quorum for a while.
+            // The proposal had no effect.
             Err(ProposeError::NotLeader { .. } | ProposeError::Unavailable(_)) => pause().await,
             Err(ProposeError::Unknown(_)) => {
                 let (leader, tip) = tip(groups).await;
@@ -194,7 +198,8 @@ pub(super) struct Trio {
 impl Trio {
     pub(super) async fn open(id: GroupId) -> Trio {
         let seats = seats().await;
-        let (running, groups) = (Vec::new(), Vec::new());
+        let running = Vec::new();
+        let groups = Vec::new();
         let mut trio = Trio { id, seats, running, groups };
         for node in 0..3 {
             trio.start(node).await.expect("opens");
@@ -239,7 +244,8 @@ impl Trio {
         self.seats[node].line.send_modify(change);
     }
 
-    /// Proposes words, and waits until each running node has all. No node may appear to have lost acknowledged entries.
+    /// Proposes words, and waits until each running node has all. No node may appear to have lost
+    /// acknowledged entries.
     pub(super) async fn collect(&self, words: std::ops::Range<u32>) {
         collect(&self.groups, words).await;
         for node in &self.running {

@@ -26,7 +26,8 @@ impl Machine {
                 )
             }
             State::Relayed(relay) => {
-                let (relay, (cause, _)) = (self.members.name_of(relay), self.flaw(peer, link));
+                let relay = self.members.name_of(relay);
+                let (cause, _) = self.flaw(peer, link);
                 format!("began using a relay to {name} ({relay}), because {cause}")
             }
             State::Direct if before == Some(State::Down) => {

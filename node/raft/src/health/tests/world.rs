@@ -1,4 +1,5 @@
-//! A model of three nodes and their links, in which node 1 runs the machine. Connections share a link equally.
+//! A model of three nodes and their links, in which node 1 runs the machine. Connections share a
+//! link equally.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +63,8 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(wire: Wire) -> World {
-        let (start, members) = (Instant::now(), Roster::of(3).now());
+        let start = Instant::now();
+        let members = Roster::of(3).now();
         let mut world = World {
             machine: Machine::new(Thresholds::usual(), members.clone(), start),
             wires: [wire; 3],
@@ -114,10 +116,9 @@ impl World {
                 let is_prompt = self.round_trip(&[BETWEEN]).is_some_and(|it| it <= 360);
                 let reaches = Vec::from_iter(is_prompt.then_some(5 - peer.0));
                 let delivered = (!self.are_peers_older).then_some(self.bytes[index][1]);
-                let (is_waiting, is_starved) = (
-                    self.connections(index, 0) > 0 && self.wires[index].kbits[0] < 1_000_000,
-                    self.are_peers_starved,
-                );
+                let is_waiting =
+                    self.connections(index, 0) > 0 && self.wires[index].kbits[0] < 1_000_000;
+                let is_starved = self.are_peers_starved;
                 signs.extend([
                     Sign::Called,
                     Sign::Pulse { delivered, is_waiting, is_starved },
@@ -155,8 +156,8 @@ impl World {
 
     fn round_trip(&self, wires: &[usize]) -> Option<u64> {
         let one = |&index: &usize| {
-            let (wire, is_loaded) =
-                (self.wires[index], (0..2).any(|way| self.connections(index, way) > 0));
+            let wire = self.wires[index];
+            let is_loaded = (0..2).any(|way| self.connections(index, way) > 0);
             (!wire.is_cut).then_some(wire.round_trip_ms + u64::from(is_loaded) * wire.queue_ms)
         };
         wires.iter().map(one).sum()
@@ -170,7 +171,8 @@ impl World {
         };
         self.measurements += usize::from(path.is_none());
         let handshake = self.round_trip(&wires).map_or(500, |it| 2 * it);
-        let (from, left) = (self.ms + handshake.next_multiple_of(STEP_MS), Thresholds::PROBE_BYTES);
+        let from = self.ms + handshake.next_multiple_of(STEP_MS);
+        let left = Thresholds::PROBE_BYTES;
         let flow =
             |way| Flow { peer, path, wires: wires.clone(), way, from, left, is_warm: false, time };
         self.flows.extend([0, 1].map(flow));
@@ -193,7 +195,8 @@ impl World {
                 self.wires[wire].kbits[way] * STEP_MS / 8 / (load + probes.count() as u64).max(1);
             self.bytes[wire][way] += load * shares[wire][way];
         }
-        let (mut flows, mut findings) = (std::mem::take(&mut self.flows), Vec::new());
+        let mut flows = std::mem::take(&mut self.flows);
+        let mut findings = Vec::new();
         let now = self.ms;
         for it in flows.iter_mut().filter(|it| it.from <= now) {
             let is_open = self.round_trip(&it.wires).is_some();
@@ -203,8 +206,8 @@ impl World {
                 it.wires.iter().for_each(|wire| self.bytes[*wire][it.way] += sent);
                 it.left -= sent;
             }
-            let (time, mut found) =
-                (ms(self.ms - it.from), |finding| findings.push((it.peer, finding)));
+            let time = ms(self.ms - it.from);
+            let mut found = |finding| findings.push((it.peer, finding));
             match it.path {
                 None if time.is_zero() => {
                     found(Finding::Connected(is_open.then_some(()).ok_or("timed out".into())))
@@ -215,7 +218,9 @@ impl World {
                 None if it.left == 0 => {
                     found(Finding::Carried { is_upload: it.way == 1, time });
                     if time > it.time {
-                        (it.from, it.left, it.is_warm) = (self.ms, Thresholds::PROBE_BYTES, true);
+                        it.from = self.ms;
+                        it.left = Thresholds::PROBE_BYTES;
+                        it.is_warm = true;
                     }
                 }
                 Some(path) if it.left == 0 || time > it.time || !is_open => {

@@ -1,4 +1,5 @@
-//! A fuzz target for policies (docs/internals/testing.md). Valid policies are damaged, the same way for the same seed.
+//! A fuzz target for policies (docs/internals/testing.md). Valid policies are damaged, the same way
+//! for the same seed.
 
 use std::panic::catch_unwind;
 
@@ -29,7 +30,8 @@ const WORDS: [&str; 16] = [
 #[test]
 fn policies_are_evaluated_or_refused() {
     let setting = |name, default| std::env::var(name).map_or(default, |n| n.parse().expect(name));
-    let (seed, rounds) = (setting("TRISTREAM_SEED", 1_u64), setting("TRISTREAM_FUZZ_ROUNDS", 500));
+    let seed = setting("TRISTREAM_SEED", 1_u64);
+    let rounds = setting("TRISTREAM_FUZZ_ROUNDS", 500);
     let mut random = TestRng::from_seed(RngAlgorithm::ChaCha, &seed.to_le_bytes().repeat(4));
     let mut below = |end: usize| random.next_u32() as usize % end;
     let corpus = corpus();

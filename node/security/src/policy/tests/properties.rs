@@ -89,7 +89,8 @@ proptest! {
     #[test]
     fn explanations_agree_with_decisions((who, identity, resource) in cases()) {
         let decision = decision(&request(who), &identity, &resource);
-        let (identity, resource) = (policy(Identity, &identity), policy(Resource, &resource));
+        let identity = policy(Identity, &identity);
+        let resource = policy(Resource, &resource);
         let text = explain(&request(who), &[("p", &identity)], Some(&resource)).join(" ");
         prop_assert_eq!(text.starts_with("The request is allowed."), decision == Allow);
         prop_assert_eq!(text.contains("denies the request"), matches!(decision, ExplicitDeny(_)));

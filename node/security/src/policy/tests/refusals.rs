@@ -44,10 +44,8 @@ fn malformed_documents_are_refused() {
 fn check(kind: Kind, changes: &str, cause: &str) {
     let changes = serde_json::from_str(&format!(r#"{{"Sid": "S", {changes}}}"#)).unwrap();
     let error = refusal(&document(&[changes]), kind);
-    assert!(
-        error.starts_with("statement 1 (\"S\"): ") && error.contains(cause),
-        "{cause}: {error}"
-    );
+    assert!(error.starts_with("statement 1 (\"S\"): "), "{cause}: {error}");
+    assert!(error.contains(cause), "{cause}: {error}");
 }
 
 #[test]

@@ -53,7 +53,8 @@ fn a_node_keeps_its_files_beside_its_settings() {
     let dir = tempfile::tempdir().expect("a folder");
     let layout = prepare(dir.path(), None, None).expect("prepared");
     let config = node::load(&layout.places[2].config).expect("a node reads it");
-    let (found, expected) = (config.data_dir.canonicalize(), layout.places[2].dir.canonicalize());
+    let found = config.data_dir.canonicalize();
+    let expected = layout.places[2].dir.canonicalize();
     assert_eq!(found.expect("there"), expected.expect("there"));
     assert_eq!(kinesis(&layout), ["127.0.0.1:4567", "127.0.0.1:4568", "127.0.0.1:4569"]);
     let peers: Vec<&str> = layout.places.iter().map(|place| place.peer.as_str()).collect();
@@ -197,7 +198,8 @@ fn tuning_is_written_once_and_stands() {
     let refused = prepare_with(dir.path(), None, None, &other).expect_err("contradicts");
     let text = format!("{refused:#}");
     assert!(text.contains("retention_override_seconds = 90"), "{text}");
-    assert!(text.contains("--retention-override") && text.contains("deleted"), "{text}");
+    assert!(text.contains("--retention-override"), "{text}");
+    assert!(text.contains("deleted"), "{text}");
 }
 
 #[test]
@@ -267,11 +269,13 @@ fn a_taken_port_and_a_taken_folder_are_said_in_words() {
     layout.check_free().expect("nothing is taken");
     layout.places[1].kinesis = address.clone();
     let text = layout.check_free().expect_err("taken").to_string();
-    assert!(text.contains(&address) && text.contains("--port"), "{text}");
+    assert!(text.contains(&address), "{text}");
+    assert!(text.contains("--port"), "{text}");
 
     let _lock = RealDisk.lock(&layout.places[2].dir).expect("free");
     let text = layout.check_free().expect_err("taken").to_string();
-    assert!(text.contains("az-c") && text.contains("not known"), "{text}");
+    assert!(text.contains("az-c"), "{text}");
+    assert!(text.contains("not known"), "{text}");
 }
 
 #[test]

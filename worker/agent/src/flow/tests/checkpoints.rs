@@ -3,7 +3,8 @@
 use super::*;
 use crate::tail::Identity;
 
-/// Commit 84a29e9 wrote the fixture. It had sent the first 300 lines, and the next three were not acknowledged.
+/// Commit 84a29e9 wrote the fixture. It had sent the first 300 lines, and the next three were not
+/// acknowledged.
 #[test]
 fn a_checkpoint_of_release_0_7_0_is_continued() {
     for change in ["none", "rename", "copy", "link"] {
@@ -28,10 +29,12 @@ fn a_checkpoint_of_release_0_7_0_is_continued() {
     }
 }
 
-/// Commit 502ab28 wrote the fixture, a snapshot of ten files and three updates. It was killed while it sent `pending`.
+/// Commit 502ab28 wrote the fixture, a snapshot of ten files and three updates. It was killed while
+/// it sent `pending`.
 #[test]
 fn a_checkpoint_of_release_0_8_0_is_continued() {
-    let (mut world, mut old) = (World::new("log*"), include_str!("0.8.0.checkpoint").to_owned());
+    let mut world = World::new("log*");
+    let mut old = include_str!("0.8.0.checkpoint").to_owned();
     let snapshot: Value = serde_json::from_str(old.lines().next().unwrap()).unwrap();
     for (number, cursor) in snapshot["cursors"].as_array().unwrap().iter().enumerate() {
         let name = format!("log{number}");
@@ -57,14 +60,16 @@ fn only_the_last_update_may_be_torn_and_updates_do_not_pile_up() {
     (0..10).for_each(|it| world.append(&format!("log{it}"), format!("{it}\n")));
     let mut flow = world.start();
     world.drain(&mut flow, 0);
-    let (path, synced) = (flow.checkpoint.clone(), fs::read(&flow.checkpoint).unwrap().len());
+    let path = flow.checkpoint.clone();
+    let synced = fs::read(&flow.checkpoint).unwrap().len();
     world.append("log0", "a\n");
     world.step(&mut flow, 2);
     let whole = fs::read(&path).unwrap();
     assert_eq!(whole[synced], b'\n');
     for at in (synced + 1..whole.len()).step_by(23) {
         // The file is short, or a block of it was not written.
-        let (mut early, mut late) = (whole.clone(), whole.clone());
+        let mut early = whole.clone();
+        let mut late = whole.clone();
         early[synced..=at].fill(0);
         late[at..].fill(0);
         for torn in [&whole[..at], &early, &late] {

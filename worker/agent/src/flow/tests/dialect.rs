@@ -1,4 +1,5 @@
-//! A `multiLineStartPattern` means what it means in Java, where it is matched against a line with its ending.
+//! A `multiLineStartPattern` means what it means in Java, where it is matched against a line with
+//! its ending.
 
 use std::process::Command;
 
@@ -101,7 +102,9 @@ fn generated_patterns_agree_with_java() {
     let output = Command::new("java").args(files.map(|it| it.0)).current_dir(&root).output();
     let rows = String::from_utf8(output.unwrap().stdout).unwrap();
     assert_eq!(rows.lines().count(), patterns.len());
-    let (mut valid, mut compared, mut wrong) = (0, 0, vec![]);
+    let mut valid = 0;
+    let mut compared = 0;
+    let mut wrong = vec![];
     for (pattern, row) in patterns.iter().zip(rows.lines()).filter(|it| !it.1.is_empty()) {
         valid += 1;
         let Some(splitter) = splitter(pattern) else { continue };
@@ -111,5 +114,6 @@ fn generated_patterns_agree_with_java() {
         wrong.extend(found.map(|it| format!("{pattern}   {it:?}")));
     }
     println!("{valid} valid in Java, {compared} compared, {} differ", wrong.len());
-    assert!(wrong.is_empty() && compared * 10 > valid * 8, "{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(compared * 10 > valid * 8, "{}", wrong.join("\n"));
 }

@@ -63,7 +63,8 @@ fn a_file_outside_the_pattern_is_followed_while_it_has_a_writer() {
 
 #[test]
 fn a_file_with_the_same_header_is_not_a_copy() {
-    let (mut world, header) = (World::new("*.csv"), &"column,".repeat(50)[..]);
+    let mut world = World::new("*.csv");
+    let header = &"column,".repeat(50)[..];
     world.append("east.csv", format!("{header}\ne1\ne2\ne3\n"));
     let mut flow = world.start();
     world.drain(&mut flow, 0);
@@ -220,14 +221,16 @@ fn a_short_copy_that_was_never_compared_with_its_original_is_continued() {
     assert_eq!(world.drain(&mut flow, HOUR), ["c"]);
 }
 
-/// The bytes that this thread has written, the reads that it has made, and the files that the flow has checked.
+/// The bytes that this thread has written, the reads that it has made, and the files that the flow
+/// has checked.
 fn costs(flow: Option<&Flow>) -> [u64; 3] {
     let text = fs::read_to_string("/proc/thread-self/io").unwrap();
     let count = |name| text.lines().find_map(|it| it.strip_prefix(name)).unwrap().parse().unwrap();
     [count("wchar: "), count("syscr: "), flow.map_or(0, |it| it.metrics.file_checks.get())]
 }
 
-/// The costs of sending this many files with equal headers, and then those of 20 batches from another file.
+/// The costs of sending this many files with equal headers, and then those of 20 batches from
+/// another file.
 fn costs_with(files: usize) -> [[u64; 3]; 2] {
     let mut world = World::with("*.log", json!({"maxBufferSizeRecords": 20, "skipHeaderLines": 1}));
     world.now += HOUR;
@@ -237,7 +240,8 @@ fn costs_with(files: usize) -> [[u64; 3]; 2] {
     world.now += HOUR;
     world.append("app.log", "header\n");
     world.backdate("");
-    let (before, mut flow) = (costs(None), world.start());
+    let before = costs(None);
+    let mut flow = world.start();
     assert_eq!(world.drain(&mut flow, 0).len(), files);
     let between = costs(Some(&flow));
     for _ in 0..20 {
@@ -253,7 +257,8 @@ fn costs_with(files: usize) -> [[u64; 3]; 2] {
 
 #[test]
 fn costs_are_linear_in_files_and_those_of_a_batch_do_not_depend_on_idle_files() {
-    let (few, many) = (costs_with(200), costs_with(2_000));
+    let few = costs_with(200);
+    let many = costs_with(2_000);
     println!("{few:?} with 200 files, {many:?} with 2,000");
     for kind in 0..3 {
         // The numbers in a checkpoint vary in length, which the 2% allow for.

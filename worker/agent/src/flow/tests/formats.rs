@@ -31,7 +31,8 @@ fn a_delimiter_with_a_backslash_or_bracket_is_a_regular_expression() {
 fn short_and_long_rows_are_fitted_and_counted_once() {
     // The fourth row is offered twice, because the batch is full.
     let (records, summary) = convert(&csv(","), "1\n1,2\n1,2,3\n1");
-    let (short, full) = (json!({"a": "1", "b": null}), json!({"a": "1", "b": "2"}));
+    let short = json!({"a": "1", "b": null});
+    let full = json!({"a": "1", "b": "2"});
     assert_eq!(records, json!([short, full, full, short]));
     assert_eq!(summary, "records sent: 0, rows padded: 2, rows cut: 1");
 }
@@ -66,7 +67,8 @@ fn metadata_is_added() {
     let (records, _) = convert(&option(json!("false")), "a \"b\"");
     assert_eq!(records, json!([{"metadata": metadata, "data": "a \"b\""}]));
     for timestamp in [json!("true"), json!(true)] {
-        let (before, (records, _)) = (when::now(), convert(&option(timestamp), "a"));
+        let before = when::now();
+        let (records, _) = convert(&option(timestamp), "a");
         assert!(when::parse(records[0]["ts"].as_str().unwrap(), before).unwrap().0 >= before.0);
     }
 }
@@ -97,7 +99,8 @@ fn comments_and_unknown_keys_are_accepted() {
 
 #[test]
 fn text_outside_the_log_format_is_counted() {
-    let (pattern, names) = (r"(\w+) (\d+)", ["a", "b"]);
+    let pattern = r"(\w+) (\d+)";
+    let names = ["a", "b"];
     let option =
         json!({"optionName": "LOGTOJSON", "matchPattern": pattern, "customFieldNames": names});
     let (_, summary) = convert(&option, "price 19.99\nprice 19\nthe price 19");

@@ -1,8 +1,9 @@
 //! Writes, rotates, copies and destroys logs at random while the agent runs, crashes and restarts.
 //!
-//! The model knows only which lines were written and which were destroyed. Every line must arrive once, whole and in
-//! order. A destroyed line may be missing, but if the agent had the chance to see it, its bytes must be reported as lost.
-//! With some seeds, the pattern does not match the rotated files, or it also matches odd files.
+//! The model knows only which lines were written and which were destroyed. Every line must arrive
+//! once, whole and in order. A destroyed line may be missing, but if the agent had the chance to
+//! see it, its bytes must be reported as lost. With some seeds, the pattern does not match the
+//! rotated files, or it also matches odd files.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -48,7 +49,8 @@ struct Model {
     /// The open file of each log, and what its writer has not flushed yet.
     writers: [(Option<File>, String); 3],
     lines: Vec<Line>,
-    /// A truncation leaves no trace if the file then begins with all that was seen of it, so its copy is read late.
+    /// A truncation leaves no trace if the file then begins with all that was seen of it, so its
+    /// copy is read late.
     may_be_unordered: [bool; 3],
     bytes_lost: u64,
     unended: u64,
@@ -66,7 +68,8 @@ impl Model {
             "{*.log*,odd/**/*log}",
             "*.log*",
         ][(seed % 5) as usize];
-        let (mut world, mut random) = (World::new(pattern), StdRng::seed_from_u64(seed));
+        let mut world = World::new(pattern);
+        let mut random = StdRng::seed_from_u64(seed);
         // The real clock never catches up, so it has no influence.
         world.now += 86_400_000;
         fs::create_dir(world.path("pods")).unwrap();
@@ -145,7 +148,8 @@ impl Model {
     }
 
     fn check(&self, mut stored: Vec<String>) {
-        let (history, mut bytes_missing) = (self.history.join(", "), 0);
+        let history = self.history.join(", ");
+        let mut bytes_missing = 0;
         let mut odd = Vec::from_iter(stored.extract_if(.., |it| it.starts_with("odd")));
         odd.sort_by_key(|text| self.odd_lines.iter().position(|it| it == text));
         assert_eq!((&odd, self.unreported), (&self.odd_lines, 0), "{history}");
@@ -236,7 +240,9 @@ impl Model {
             let padding = ".".repeat([0, 0, 7, 400][self.random.random_range(0..4_usize)]);
             let text = format!("line {}{padding} of {log}", self.lines.len());
             *buffer += &format!("{text}\n");
-            let (is_current, is_seen, is_destroyed) = (true, false, false);
+            let is_current = true;
+            let is_seen = false;
+            let is_destroyed = false;
             self.lines.push(Line { log, text, is_current, is_seen, is_destroyed });
         }
         let held = self.random.random_range(0..24_usize).saturating_sub(12);
@@ -349,7 +355,8 @@ impl Model {
 
     /// Gives a log a second name for a while.
     fn link(&mut self, log: usize) {
-        let (target, link) = (self.world.path(LOGS[log]), self.world.path("within.log"));
+        let target = self.world.path(LOGS[log]);
+        let link = self.world.path("within.log");
         let is_hard = self.random.random();
         if is_hard { fs::hard_link(target, &link) } else { symlink(target, &link) }.unwrap();
         self.note("link", log);

@@ -9,7 +9,8 @@ use super::*;
 pub(super) const KINDS: u8 = 9;
 const HOLE: u64 = 438_000_000_000;
 
-/// Makes something that `odd/**/*log` meets. Returns the lines to be sent, and whether a file is to be skipped.
+/// Makes something that `odd/**/*log` meets. Returns the lines to be sent, and whether a file is to
+/// be skipped.
 pub(super) fn make(world: &World, kind: u8, number: u32) -> (Vec<String>, bool) {
     let directory = world.path(&format!("odd/{number}"));
     fs::create_dir_all(&directory).unwrap();
@@ -18,8 +19,10 @@ pub(super) fn make(world: &World, kind: u8, number: u32) -> (Vec<String>, bool) 
     let link = |target: &str, name: &str| symlink(target, directory.join(name)).unwrap();
     let lines = ["a", "b"].map(|it| format!("odd {number}{it}"));
     let header = format!("header {number}\n").repeat(world.settings.splitter.header_lines);
-    let (first, second) = (format!("{header}{}\n", lines[0]), format!("{}\n", lines[1]));
-    let (mut start, mut gap) = (0, 0);
+    let first = format!("{header}{}\n", lines[0]);
+    let second = format!("{}\n", lines[1]);
+    let mut start = 0;
+    let mut gap = 0;
     match kind {
         1 => {
             let login = [&b"\x11\x22\x33\x66pts/0"[..], &[0; 27], b"192.0.2.1", &[0; 247]].concat();
@@ -61,7 +64,8 @@ fn check(kinds: &[u8]) {
             flow.metrics.summary().contains("NUL bytes skipped: 438000000000"),
             matches!(kind, 2 | 3)
         );
-        assert!(!flow.files.has_errors() && world.restart().is_empty());
+        assert!(!flow.files.has_errors());
+        assert!(world.restart().is_empty());
     }
 }
 

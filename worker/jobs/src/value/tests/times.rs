@@ -89,7 +89,8 @@ proptest! {
     fn a_time_arrives_and_each_of_its_digits_counts(seconds in -9_000_000_000..99_000_000_000_i64, zone in -48..56, form in 0..FORMS.len()) {
         let utc = chrono::DateTime::from_timestamp(seconds, 0).unwrap();
         let local = utc.with_timezone(&chrono::FixedOffset::east_opt(zone * 900).unwrap());
-        let (text, expected) = (local.format(FORMS[form]).to_string(), Ok(utc.naive_utc().to_string()));
+        let text = local.format(FORMS[form]).to_string();
+        let expected = Ok(utc.naive_utc().to_string());
         prop_assert_eq!(&read(&TIMESTAMP, &text), &expected, "{}", text);
         for (at, digit) in text.match_indices(char::is_numeric) {
             let other = format!("{}{}{}", &text[..at], if digit == "1" { 2 } else { 1 }, &text[at + 1..]);
@@ -112,7 +113,8 @@ proptest! {
 
     #[test]
     fn digits_are_cut_only_on_request(fraction in "[009]{9}", digits in 0..=9_u8) {
-        let (kind, text) = (Type::Timestamp(digits), format!("1969-12-31 23:59:59.{fraction}"));
+        let kind = Type::Timestamp(digits);
+        let text = format!("1969-12-31 23:59:59.{fraction}");
         let (kept, cut) = text.split_at(20 + usize::from(digits));
         let expected = read(&TIMESTAMP, &format!("{kept}0"));
         let reading = Reading { truncates_times: true, ..Reading::default() };

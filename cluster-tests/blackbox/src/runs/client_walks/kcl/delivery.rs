@@ -41,7 +41,8 @@ impl Delivery {
         Ok(Delivery { bucket: cluster.data_dir().join("buckets").join(BUCKET) })
     }
 
-    /// Waits until the objects hold exactly the records of `sent`. Objects have no keys and no order.
+    /// Waits until the objects hold exactly the records of `sent`. Objects have no keys and no
+    /// order.
     pub(super) async fn wait_delivered(&self, sent: &Records) -> anyhow::Result<()> {
         let mut expected: Vec<String> = sent.values().flatten().cloned().collect();
         expected.sort();

@@ -1,7 +1,9 @@
-//! boto3 writes and a KCL worker reads through the one endpoint, while each node in turn is killed and cut off.
+//! boto3 writes and a KCL worker reads through the one endpoint, while each node in turn is killed
+//! and cut off.
 //!
-//! Both keep their default retries. Invariant: a run passes only if the worker received every record once and each key in
-//! order, and lost no lease. Failed calls and pauses depend on the machine, so they are reported and not judged.
+//! Both keep their default retries. Invariant: a run passes only if the worker received every
+//! record once and each key in order, and lost no lease. Failed calls and pauses depend on the
+//! machine, so they are reported and not judged.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -62,7 +64,8 @@ pub async fn run(
             Ok(measured) => (Outcome::Passed, measured),
             Err(error) => (Outcome::Failed, format!("{error:#}")),
         };
-        let (version, node) = (worker::version(client).unwrap_or_default(), "endpoint".to_owned());
+        let version = worker::version(client).unwrap_or_default();
+        let node = "endpoint".to_owned();
         let seconds = begun.elapsed().as_secs();
         rows.push(Row { client: client.name, version, node, outcome, why, seconds });
     }

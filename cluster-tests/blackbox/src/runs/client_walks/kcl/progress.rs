@@ -1,6 +1,8 @@
-//! What a KCL worker has done so far, according to the lines that it prints, and whether that is correct.
+//! What a KCL worker has done so far, according to the lines that it prints, and whether that is
+//! correct.
 //!
-//! Must not know about processes or time. `cluster-tests/clients/README.md` lists the lines; all others are log output.
+//! Must not know about processes or time. `cluster-tests/clients/README.md` lists the lines; all
+//! others are log output.
 
 use std::collections::BTreeSet;
 
@@ -49,8 +51,8 @@ impl Progress {
         }
     }
 
-    /// What the worker has yet to do for the records in `sent`; none if it has read and checkpointed them all. An error
-    /// is final: waiting cannot correct it.
+    /// What the worker has yet to do for the records in `sent`; none if it has read and
+    /// checkpointed them all. An error is final: waiting cannot correct it.
     pub(super) fn remaining(&self, sent: &Records) -> anyhow::Result<Option<String>> {
         if let Some(fault) = &self.fault {
             bail!("{fault}");

@@ -1,6 +1,7 @@
 //! A KCL worker as a process: its start, its output, and its end.
 //!
-//! Invariants: dropping a `Worker` kills it, and all of its output is in a log file that every error names.
+//! Invariants: dropping a `Worker` kills it, and all of its output is in a log file that every
+//! error names.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -24,7 +25,8 @@ use crate::runs::client_walks::kit;
 use crate::runs::client_walks::process::{self, Servers};
 use crate::runs::client_walks::rust_sdk::Records;
 
-/// For each wait on a busy machine. The KCL itself sleeps for up to 30 s before it creates the first leases.
+/// For each wait on a busy machine. The KCL itself sleeps for up to 30 s before it creates the
+/// first leases.
 const WAIT_LIMIT: Duration = Duration::from_secs(240);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
