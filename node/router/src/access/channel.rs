@@ -13,8 +13,8 @@ use tristream_state::metadata::{Stream, View};
 
 use super::need::READ;
 use super::{Guard, Need, Part, Principal, Resource};
-use crate::consumer_groups::jobs;
 use crate::router::Error;
+use crate::router::tables::job_table;
 
 const MEMORY: Duration = Duration::from_secs(120);
 
@@ -48,7 +48,7 @@ impl Guard {
             let starting = || Error::Unavailable("the node is starting".to_owned());
             let (router, now) = (self.router.get().ok_or_else(starting)?, Instant::now());
             let Some(arn) = router.channel_of(stream).await? else { continue };
-            let Some(job) = jobs::get(router, &arn).await? else { continue };
+            let Some(job) = job_table::get(router, &arn).await? else { continue };
             let Ok(Plan::Delivery(delivery)) = job.plan() else { continue };
             let role =
                 self.principal_arn(job.account(), Some(&format!("{ROLE_PREFIX}{}", delivery.role)));

@@ -19,6 +19,7 @@ mod queue;
 mod role;
 mod session;
 mod source;
+mod stored_tags;
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
@@ -42,13 +43,13 @@ use crate::audit::Audit;
 use crate::router::Router;
 
 pub use crate::audit::Class;
-pub use crate::consumer_groups::jobs::tags::stored_tags;
 pub use authenticate::{Principal, Proof};
 pub use call::{Attempt, Call, Running};
 pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
 pub use queue::QueueArn;
 pub use session::assumed_role_arn;
 pub use source::{Remote, parse_networks};
+pub use stored_tags::stored_tags;
 
 /// The most entries in each cache. A full cache is emptied.
 const CACHED_MAX: usize = 1_024;

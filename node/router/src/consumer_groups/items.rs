@@ -21,9 +21,11 @@ use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_tables::Call;
 
 use crate::router::Error;
+use crate::router::tables::internal_calls::GROUPS_TABLE;
+pub(super) use crate::router::tables::internal_calls::call;
 
 /// The table, of which each account and region has its own.
-pub const TABLE: &str = "tristream.groups";
+pub const TABLE: &str = GROUPS_TABLE;
 /// The range key of the item that describes the group itself.
 pub(super) const HEAD: &str = "group";
 /// The range key of its cursor.
@@ -288,17 +290,6 @@ impl Group {
 /// The range key of a member's item.
 pub(super) fn member_item(member: &str) -> String {
     format!("{MEMBER_PREFIX}{member}")
-}
-
-/// An internal call.
-pub(super) fn call(account: &str, region: &str, operation: &str, body: &Value) -> Call {
-    Call {
-        account: account.to_owned(),
-        region: region.to_owned(),
-        operation: operation.to_owned(),
-        body: body.to_string().into(),
-        is_internal: true,
-    }
 }
 
 /// Adds the table to a request, and the placeholders of its expressions: `#name` stands for the attribute `name`, and

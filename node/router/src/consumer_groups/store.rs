@@ -9,6 +9,7 @@ use tristream_boxed::boxed;
 use tristream_tables::Call;
 
 use super::items::{self, Group, HEAD, Key, TABLE};
+pub(super) use crate::router::tables::internal_calls::{read, run};
 use crate::router::{Error, Router};
 
 /// The items of a group. It exists only if [`Group::is_ready`].
@@ -62,44 +63,4 @@ pub async fn write(router: &Router, calls: Vec<Call>) -> Result<bool, Error> {
         }
     }
     Ok(true)
-}
-
-/// Passes the items of all pages to `add`, which returns `None` for a malformed one.
-pub(super) async fn read(
-    router: &Router,
-    (account, region): (&str, &str),
-    operation: &str,
-    mut request: Value,
-    mut add: impl FnMut(&Value) -> Option<()>,
-) -> Result<(), Error> {
-    if router.view().tables.is_none() {
-        return Ok(());
-    }
-    while let Some(page) = run(router, items::call(account, region, operation, &request)).await? {
-        for item in page["Items"].as_array().into_iter().flatten() {
-            add(item).ok_or_else(|| Error::Damaged(format!("an item of {TABLE}: {item}")))?;
-        }
-        match page.get("LastEvaluatedKey") {
-            Some(last) => request["ExclusiveStartKey"] = last.clone(),
-            None => break,
-        }
-    }
-    Ok(())
-}
-
-/// The output of a call, or `None` if a condition does not hold, or the table is missing or exists already.
-pub(super) async fn run(router: &Router, call: Call) -> Result<Option<Value>, Error> {
-    let response = Box::pin(router.call_tables(call, None)).await?;
-    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    let message = body["message"].as_str().or(body["Message"].as_str()).unwrap_or_default();
-    match response.code() {
-        "ok" => Ok(Some(body)),
-        "ConditionalCheckFailedException"
-        | "TransactionCanceledException"
-        | "ResourceNotFoundException"
-        | "ResourceInUseException" => Ok(None),
-        code if response.status >= 500 => Err(Error::Unknown(format!("{code}: {message}"))),
-        "ValidationException" => Err(Error::Invalid(message.to_owned())),
-        code => Err(Error::StorageFull(format!("{code}: {message}"))),
-    }
 }

@@ -1,41 +1,30 @@
-//! Routing: finds the leader of a key's shard and calls it, on this node or one hop away.
+//! Executes requests: finds the leader of a group and calls it, on this node or one hop away.
 //!
-//! Owns forwarding (a forwarded request is never forwarded again) and retries within a deadline. Invariant: the
-//! router never repeats a request whose outcome is unknown, except a write that carries the id of its call,
-//! which the shard or the tables recognize. Must not know HTTP, JSON, or what a gRPC service does.
+//! Invariant: the router never repeats a request whose outcome is unknown, except a write that
+//! carries the ID of its call, which the shard or the tables recognize. Must not know HTTP, JSON,
+//! or what a gRPC service does.
+//!
+//! This file has [`Router`] and its [`Error`]. Each directory adds the methods of one job, and
+//! imports only from its own row and from earlier rows. Any of them may call a method of `Router`.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `routing` | the search for a leader, retries, forwarding, and the causes of outages |
+//! | `reads` | pages, seeks, read barriers and subscriptions |
+//! | `tables` | calls to the lease tables, and reads of the table of jobs |
+//! | `streams`, `puts` | creating, resharding and encrypting streams; storing records, and receipts |
+//! | `queues` | receives and acknowledgments, and the leader that serves them |
+//! | `monitoring` | the cluster's status, the load of shards, and metrics |
+//! | `administration` | joins, moves, backups, restore points and security |
 
-mod ages;
-mod archive;
-mod attempt;
-mod backup;
-mod barrier;
-mod causes;
-mod encryption;
-mod feed;
-mod forward;
-mod gather;
-mod join;
-mod keys;
-mod loads;
-mod moves;
-mod page_limit;
+mod administration;
+mod monitoring;
 mod puts;
 mod queues;
-mod quota;
-mod receipts;
-mod records;
-mod remote_reads;
-mod replicas;
-mod reshard;
-mod route;
-mod security;
-mod shard_metrics;
-mod status;
+mod reads;
+mod routing;
 mod streams;
-mod subscription_leases;
-mod tables;
-mod traffic;
-mod unreachable_peers;
+pub(crate) mod tables;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,27 +46,29 @@ use tristream_raft::Groups;
 use tristream_state::metadata::{self, Settings, StreamMode, View};
 use tristream_state::shard::{self, Shards};
 
-pub use ages::ClockSample;
-pub use feed::{Feed, Portion, Portions};
-pub use join::SILENT_LEASES;
-pub use keys::Keys;
-pub use loads::observed;
+pub use administration::join::SILENT_LEASES;
+pub use administration::moves::MoveMetrics;
+pub use monitoring::peer_clocks::ClockSample;
+pub use monitoring::shard_load::observed;
+pub use monitoring::shard_metrics::ShardMetrics;
+pub use monitoring::traffic::shard_level;
 pub use queues::{Receive, Received};
-pub use replicas::Replica;
+pub use reads::feed::{Feed, Portion, Portions};
+pub use reads::inspection::Replica;
+pub use reads::subscription_leases::{Held, Holds};
+pub use routing::subscription_claim::{Claim, Lost};
+pub use routing::unreachable_peers::Absent;
 pub use streams::Fresh;
+pub use streams::data_keys::Keys;
 #[doc(hidden)]
 pub use streams::judge;
-pub use subscription_leases::{Claim, Held, Holds, Lost};
-pub use traffic::shard_level;
 pub use tristream_queues::{Action, Counts};
-pub use unreachable_peers::Absent;
 
-use barrier::Barriers;
-use forward::Forward;
-use unreachable_peers::Outlook;
-
-pub use moves::MoveMetrics;
-pub use shard_metrics::ShardMetrics;
+use monitoring::traffic;
+use reads::barrier::Barriers;
+use reads::{feed, page_limit, records};
+use routing::forward::Forward;
+use routing::unreachable_peers::Outlook;
 
 /// Why a node that is new, or of a new cluster, refuses clients.
 pub const AWAITS_VERSION: &str = "this node waits for the cluster version, which a new cluster has once all three nodes have been up together";

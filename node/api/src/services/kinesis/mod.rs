@@ -19,7 +19,7 @@
 //!
 //! If it needs something from a stream that no operation has needed yet:
 //!
-//! 5. Add a method to `Streams` in `streams.rs`. `Router` implements it in `router/streams.rs` or `router/records.rs`,
+//! 5. Add a method to `Streams` in `streams.rs`. `Router` implements it in `router/streams/mod.rs` or `router/reads/records.rs`,
 //!    and the fake in `fake.rs`.
 //! 6. If it changes the metadata, add a variant to `metadata/command.rs`, its effect to `metadata/apply/`, and its state
 //!    to `metadata/view.rs`. Commands and views are stored, so fields are only added, with a default. An older binary

@@ -4,39 +4,11 @@
 //! the same name or stream.
 
 use serde_json::{Value, json};
-use tristream_boxed::boxed;
 use tristream_jobs::Job;
-use tristream_proto::domain::Incarnation;
-use tristream_state::metadata::{Stream, StreamMode, StreamStatus, View};
+use tristream_state::metadata::{StreamStatus, View};
 
-use super::{call, store, text};
-use crate::router::{Error, Router};
-
-impl Router {
-    /// The ARN of the channel of a stream, which the caller took from a confirmed view.
-    #[boxed]
-    pub async fn channel_of(&self, stream: &Stream) -> Result<Option<String>, Error> {
-        if stream.mode != StreamMode::OnDemand
-            || stream.is_of_delivery()
-            || self.view().tables.is_none()
-        {
-            return Ok(None);
-        }
-        let get = json!({"Key": {"arn": stream_claim(stream.incarnation)}, "ConsistentRead": true});
-        let found = store::run(self, call("GetItem", get)).await?.unwrap_or_default();
-        Ok(found["Item"]["channel"]["S"].as_str().map(str::to_owned))
-    }
-
-    /// Fails with `Invalid` if a channel keeps the stream from being deleted or provisioned.
-    #[boxed]
-    pub async fn check_no_channel(&self, stream: &Stream) -> Result<(), Error> {
-        let Some(arn) = self.channel_of(stream).await? else { return Ok(()) };
-        let name = stream.name.plain();
-        Err(Error::Invalid(format!(
-            "Stream {name} has the channel {arn}. Delete the channel first."
-        )))
-    }
-}
+use super::text;
+use crate::router::tables::job_table::stream_claim;
 
 /// The `ChannelStatus`. A channel fails if its stream was deleted during a creation that was not confirmed.
 pub fn channel_status(view: &View, job: &Job) -> &'static str {
@@ -80,8 +52,4 @@ fn with_claims(
     let Some(stream) = job.incarnation() else { return vec![(action, own)] };
     let name = text(format!("name/{}/{}/{}", job.account(), job.region(), job.name));
     [own, claim(name), claim(stream_claim(stream))].map(|body| (action, body)).into()
-}
-
-fn stream_claim(stream: Incarnation) -> Value {
-    text(format!("stream/{}", stream.0))
 }

@@ -7,7 +7,6 @@
 //! revision of the table, on the condition that no other job was stored since those rules were checked.
 
 mod channels;
-pub(crate) mod tags;
 mod workers;
 
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tristream_boxed::boxed;
 use tristream_jobs::catalog::{Catalog, Name};
 use tristream_jobs::{Invalid, Job, Plan};
-use tristream_proto::domain::{Incarnation, ReadFrom, StreamName, Timestamp};
+use tristream_proto::domain::{Incarnation, ReadFrom, Timestamp};
 use tristream_proto::wire::{JobError, JobReport, JobStatus};
 use tristream_state::metadata::{Stream, StreamStatus};
 use tristream_tables::Call;
@@ -28,11 +27,9 @@ pub use self::channels::channel_status;
 use self::workers::Workers;
 use super::items::{self, Key, number, text};
 use super::{ConsumerGroups, store};
+use crate::router::tables::job_table::{SCOPE, TABLE, call, get, list};
 use crate::router::{Error, Router};
 
-const TABLE: &str = "tristream.jobs";
-/// The placeholder for the table's account and region.
-const SCOPE: &str = "cluster";
 /// The key of the item that counts the writes of jobs.
 const REVISION: &str = "revision";
 /// How long a write is retried while it conflicts with others.
@@ -294,37 +291,6 @@ pub async fn count(router: &Router, prefix: &str) -> Result<usize, Error> {
     Ok(list(router).await?.iter().filter(|job| job.arn.starts_with(prefix)).count())
 }
 
-async fn list(router: &Router) -> Result<Vec<Job>, Error> {
-    let mut jobs = Vec::new();
-    let add = |item: &Value| {
-        jobs.extend(parsed(item));
-        Some(())
-    };
-    let scan = json!({"TableName": TABLE, "ConsistentRead": true});
-    store::read(router, (SCOPE, SCOPE), "Scan", scan, add).await?;
-    Ok(jobs)
-}
-
-pub(crate) async fn get(router: &Router, arn: &str) -> Result<Option<Job>, Error> {
-    if router.confirmed_view().await?.tables.is_none() {
-        return Ok(None);
-    }
-    let get = json!({"Key": {"arn": text(arn)}, "ConsistentRead": true});
-    let found = store::run(router, call("GetItem", get)).await?;
-    Ok(found.and_then(|found| parsed(&found["Item"])))
-}
-
-/// The names of the streams of all DirectPut deliveries.
-#[boxed]
-pub(crate) async fn direct_put_streams(router: &Router) -> Result<Vec<StreamName>, Error> {
-    Ok(list(router).await?.into_iter().filter(Job::is_direct_put).map(|job| job.stream).collect())
-}
-
-fn call(operation: &str, mut body: Value) -> Call {
-    body["TableName"] = TABLE.into();
-    items::call(SCOPE, SCOPE, operation, &body)
-}
-
 /// One transaction of actions such as `Put`.
 fn transaction(actions: Vec<(&str, Value)>) -> Call {
     let item = |(action, mut body): (&str, Value)| {
@@ -352,8 +318,4 @@ fn is_same_mapping(one: &Job, other: &Job) -> bool {
         return false;
     };
     (one.source, one.function) == (other.source, other.function)
-}
-
-fn parsed(item: &Value) -> Option<Job> {
-    serde_json::from_str(item["job"]["S"].as_str()?).ok()
 }

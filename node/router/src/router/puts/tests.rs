@@ -22,7 +22,7 @@ const SECOND: u64 = 1_790_000_000;
 type Shards<'a> = &'a [(u32, HashKeyRange, Option<u64>)];
 
 /// A stream of these shards; the group of shard n is 10 + n.
-pub(in crate::router) fn stream(version: u64, shards: Shards<'_>) -> Stream {
+pub(crate) fn stream(version: u64, shards: Shards<'_>) -> Stream {
     let shard = |&(id, range, closed_second): &(u32, HashKeyRange, Option<u64>)| Shard {
         id: ShardId::from(id),
         group: GroupId(u64::from(id) + 10),

@@ -15,7 +15,9 @@ use tokio::time::Instant;
 use tristream_boxed::boxed;
 use tristream_state::metadata::{Command, Outcome, Stream, cluster_version};
 
-use super::{Error, Router, jobs, judge};
+use super::judge;
+use crate::router::tables::job_table;
+use crate::router::{Error, Router};
 
 impl Router {
     /// Begins to delete a stream, which the caller took from a confirmed view, and waits until this node's view has
@@ -75,7 +77,7 @@ impl Router {
             let view = self.view();
             let current = view.streams.get(name).filter(|it| it.incarnation == stream.incarnation);
             self.check_no_channel(current.map_or(stream, |it| it)).await?;
-            if spares_delivery && jobs::direct_put_streams(self).await?.contains(name) {
+            if spares_delivery && job_table::direct_put_streams(self).await?.contains(name) {
                 return Ok(());
             }
             let command = command(view.applied).for_version(view.cluster_version);

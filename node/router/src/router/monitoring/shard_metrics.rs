@@ -1,0 +1,143 @@
+//! The metrics of single shards, for streams whose users switched them on (EnableEnhancedMonitoring).
+//!
+//! They are gathered at scrape time, so removed shards leave no labels behind, and the number of shards bounds the
+//! number of labels. Each node reports its own traffic, and a shard's total is the sum over the nodes. Must not know
+//! how the text is written.
+
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Unit;
+use tristream_base::opaque::Opaque;
+use tristream_state::metadata::{Settings, ShardMetric};
+use tristream_state::shard::Told;
+
+use crate::router::{Inner, Router};
+
+/// Reports the metrics of the shards that are open on a node.
+pub struct ShardMetrics {
+    /// A weak reference, because the router holds the metrics registry, which holds this collector.
+    router: Weak<Opaque<Inner>>,
+}
+
+impl ShardMetrics {
+    /// The metrics of this router's shards, as long as it lives.
+    pub fn of(router: &Router) -> ShardMetrics {
+        ShardMetrics { router: Arc::downgrade(&router.inner) }
+    }
+}
+
+impl fmt::Debug for ShardMetrics {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str("ShardMetrics")
+    }
+}
+
+/// A shard whose metrics are reported, with its labels.
+struct Shown {
+    labels: [(&'static str, String); 2],
+    settings: Settings,
+    told: Told,
+}
+
+impl Collector for ShardMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Some(inner) = self.router.upgrade() else { return Ok(()) };
+        let shown = shown(&Router { inner });
+        for metric in ShardMetric::ALL {
+            let shards = shown.iter().filter(|one| one.settings.shard_metrics.contains(&metric));
+            let shards: Vec<&Shown> = shards.collect();
+            if shards.is_empty() {
+                continue;
+            }
+            if metric == ShardMetric::IteratorAgeMilliseconds {
+                encode_age_seconds(&mut encoder, &shards)?;
+            }
+            let (name, help) = words(metric);
+            let kind = match metric {
+                ShardMetric::IteratorAgeMilliseconds => ConstGauge::new(0u64).metric_type(),
+                _ => ConstCounter::new(0u64).metric_type(),
+            };
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+            for shard in shards {
+                let one = family.encode_family(&shard.labels)?;
+                match (metric, value(metric, &shard.told)) {
+                    (ShardMetric::IteratorAgeMilliseconds, age) => ConstGauge::new(age).encode(one),
+                    (_, count) => ConstCounter::new(count).encode(one),
+                }?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn encode_age_seconds(encoder: &mut DescriptorEncoder<'_>, shards: &[&Shown]) -> fmt::Result {
+    let help = "Maximum age of the last record returned by a GetRecords call, within the last one to two \
+         minutes";
+    let (name, unit) = ("shard_iterator_age", Some(&Unit::Seconds));
+    let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?;
+    shards.iter().try_for_each(|shard| {
+        let seconds = shard.told.reader_age_ms as f64 / 1e3;
+        ConstGauge::new(seconds).encode(family.encode_family(&shard.labels)?)
+    })
+}
+
+fn shown(router: &Router) -> Vec<Shown> {
+    let view = router.view();
+    let streams = view.streams.values().filter(|it| !it.settings.shard_metrics.is_empty());
+    let shards = streams.flat_map(|stream| stream.map.shards().iter().map(move |it| (stream, it)));
+    shards
+        .filter_map(|(stream, shard)| {
+            Some(Shown {
+                labels: [("stream", stream.name.to_string()), ("shard", shard.id.to_string())],
+                settings: stream.settings.clone(),
+                told: router.local_shard(shard.group)?.told(),
+            })
+        })
+        .collect()
+}
+
+/// The metric's name and help text. The name is CloudWatch's, in Prometheus style.
+fn words(metric: ShardMetric) -> (&'static str, &'static str) {
+    match metric {
+        ShardMetric::IncomingBytes => {
+            ("shard_incoming_bytes", "Bytes (data and partition keys) written to the shard")
+        }
+        ShardMetric::IncomingRecords => ("shard_incoming_records", "Records written to the shard"),
+        ShardMetric::OutgoingBytes => {
+            ("shard_outgoing_bytes", "Bytes (data and partition keys) that GetRecords returned")
+        }
+        ShardMetric::OutgoingRecords => {
+            ("shard_outgoing_records", "Records that GetRecords returned")
+        }
+        ShardMetric::WriteProvisionedThroughputExceeded => (
+            "shard_write_provisioned_throughput_exceeded",
+            "Records throttled because the shard's write limit was exceeded",
+        ),
+        ShardMetric::ReadProvisionedThroughputExceeded => (
+            "shard_read_provisioned_throughput_exceeded",
+            "GetRecords calls throttled because the shard's read limit was exceeded",
+        ),
+        ShardMetric::IteratorAgeMilliseconds => (
+            "shard_iterator_age_milliseconds",
+            "Deprecated: use tristream_shard_iterator_age_seconds",
+        ),
+    }
+}
+
+fn value(metric: ShardMetric, told: &Told) -> u64 {
+    match metric {
+        ShardMetric::IncomingBytes => told.incoming_bytes,
+        ShardMetric::IncomingRecords => told.incoming_records,
+        ShardMetric::OutgoingBytes => told.outgoing_bytes,
+        ShardMetric::OutgoingRecords => told.outgoing_records,
+        ShardMetric::WriteProvisionedThroughputExceeded => told.refused_records,
+        ShardMetric::ReadProvisionedThroughputExceeded => told.refused_reads,
+        ShardMetric::IteratorAgeMilliseconds => told.reader_age_ms,
+    }
+}

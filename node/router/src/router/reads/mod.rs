@@ -1,0 +1,21 @@
+//! Reads records from this node's replica of a shard, or from another one.
+//!
+//! | file | job |
+//! |---|---|
+//! | `records.rs` | pages and seeks; a read begins here |
+//! | `barrier.rs` | the confirmation of the tip by a quorum |
+//! | `remote_reads.rs` | reads through another node |
+//! | `page_limit.rs` | the size of forwarded pages |
+//! | `quota.rs` | the read quota and the read metrics of a shard |
+//! | `feed.rs` | records that are pushed to subscribers |
+//! | `subscription_leases.rs` | one subscription per consumer and shard |
+//! | `inspection.rs` | summaries and samples, without a barrier |
+
+pub(super) mod barrier;
+pub(super) mod feed;
+pub(super) mod inspection;
+pub(super) mod page_limit;
+mod quota;
+pub(super) mod records;
+mod remote_reads;
+pub(super) mod subscription_leases;

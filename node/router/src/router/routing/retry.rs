@@ -1,0 +1,250 @@
+//! Retries: asks one node after the other until the leader answers, the deadline passes, or the outcome is unknown.
+//!
+//! Invariant: another attempt follows only an `AttemptError::Retry` or `RetryInDoubt`, which mean that retrying is
+//! safe. Must not know what is attempted.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+use tristream_base::entropy::Entropy;
+use tristream_proto::domain::NodeId;
+use tristream_raft::ProposeError;
+use tristream_state::shard::{AppendError, ReadError};
+
+use super::leader_search::{Route, Search};
+use crate::router::Error;
+
+/// The first pause after all replicas were asked without success. It doubles up to `PAUSE_MAX`, because an election
+/// takes a few hundred milliseconds.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(160);
+
+/// Why an attempt failed, and whether another one may follow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum AttemptError {
+    /// A retry may succeed and is safe, because the attempt had no effect or is idempotent.
+    Retry {
+        /// The leader, if the answer named one.
+        leader: Option<NodeId>,
+        /// What went wrong.
+        why: String,
+    },
+    /// The attempt may have taken effect, but the shard would deduplicate a retry. The caller remembers that the
+    /// outcome is in doubt.
+    RetryInDoubt(String),
+    /// No attempt may follow: the caller gets this error.
+    Final(Error),
+}
+
+impl AttemptError {
+    pub(crate) fn retry(why: impl Into<String>) -> AttemptError {
+        AttemptError::Retry { leader: None, why: why.into() }
+    }
+}
+
+/// Each node's last reason for failing, and whether it merely pointed to the leader. They are collected for the error
+/// message, because the node that was asked last rarely knows the cause.
+#[derive(Default)]
+struct Reasons(Vec<(Route, bool, String)>);
+
+impl Reasons {
+    fn note(&mut self, route: Route, is_referral: bool, why: String) {
+        self.0.retain(|(other, ..)| *other != route);
+        self.0.push((route, is_referral, why));
+    }
+
+    fn text(self) -> String {
+        let all_refer = self.0.iter().all(|(_, is_referral, _)| *is_referral);
+        let telling = self.0.into_iter().filter(|(_, is_referral, _)| all_refer || !is_referral);
+        let distinct = BTreeSet::from_iter(telling.map(|(.., why)| why));
+        let text = distinct.into_iter().reduce(|all, why| format!("{all}; {why}"));
+        text.unwrap_or_else(|| "no replica could be asked".to_owned())
+    }
+}
+
+/// Makes attempts at the nodes that `search` names, until the time `until`. `leader` gives the leader that this node
+/// knows of; each attempt gets the time that is left.
+pub(crate) async fn at_leader<'a, T>(
+    mut search: Search,
+    leader: impl Fn() -> Option<NodeId>,
+    until: Instant,
+    entropy: &dyn Entropy,
+    attempt: impl Fn(Route, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
+) -> Result<T, Error> {
+    let mut reasons = Reasons::default();
+    let mut pause = PAUSE_MIN;
+    search.begin(leader());
+    loop {
+        let left = until.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(Error::Unavailable(reasons.text()));
+        }
+        let route = search.next();
+        if route == Route::NoLeader {
+            // Half of the pause is random, so that requests that failed together do not retry at the same moment.
+            let jitter = entropy.u64() % (pause.as_millis() as u64 / 2).max(1);
+            sleep((pause / 2 + Duration::from_millis(jitter)).min(left)).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+            search.begin(leader());
+            continue;
+        }
+        match attempt(route, left).await {
+            Ok(result) => return Ok(result),
+            Err(AttemptError::Final(error)) => return Err(error),
+            Err(AttemptError::Retry { leader, why }) => {
+                search.learn(leader);
+                reasons.note(route, leader.is_some(), why);
+            }
+            Err(AttemptError::RetryInDoubt(why)) => {
+                // The search asks each node once per round, so this node is asked again only after the pause between
+                // rounds.
+                search.learn(None);
+                reasons.note(route, false, why);
+            }
+        }
+    }
+}
+
+impl From<AppendError> for AttemptError {
+    fn from(error: AppendError) -> Self {
+        let why = error.to_string();
+        match error {
+            AppendError::NotLeader { leader } => AttemptError::Retry { leader, why },
+            AppendError::Unavailable(_) => AttemptError::Retry { leader: None, why },
+            AppendError::Throttled { .. } | AppendError::OverQuota => {
+                AttemptError::Final(Error::Throttled(why))
+            }
+            AppendError::StorageFull(why) => AttemptError::Final(Error::StorageFull(why)),
+            AppendError::KeyRefused(why) => AttemptError::Final(Error::KeyRefused(why)),
+            AppendError::Sealed => AttemptError::retry(why),
+            AppendError::Invalid(why) => AttemptError::Final(Error::Invalid(why)),
+            AppendError::Unknown(why) => AttemptError::Final(Error::Unknown(why)),
+        }
+    }
+}
+
+impl From<ProposeError> for AttemptError {
+    fn from(error: ProposeError) -> Self {
+        let why = error.to_string();
+        match error {
+            ProposeError::NotLeader { leader } => AttemptError::Retry { leader, why },
+            ProposeError::Unavailable(_) => AttemptError::Retry { leader: None, why },
+            ProposeError::Unknown(why) => AttemptError::Final(Error::Unknown(why)),
+        }
+    }
+}
+
+/// A barrier changes nothing, so it may be asked for again after any error.
+impl From<ReadError> for AttemptError {
+    fn from(error: ReadError) -> Self {
+        let why = error.to_string();
+        match error {
+            ReadError::NotLeader { leader } => AttemptError::Retry { leader, why },
+            ReadError::KeyRefused(why) => AttemptError::Final(Error::KeyRefused(why)),
+            ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Busy => {
+                AttemptError::retry(why)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use parking_lot::Mutex;
+
+    use super::*;
+    use tristream_base::entropy::OsEntropy;
+
+    /// Gives these answers in turn. Also returns the nodes that were asked.
+    async fn play(
+        known: Option<NodeId>,
+        answers: Vec<Result<u32, AttemptError>>,
+        time: Duration,
+    ) -> (Result<u32, Error>, Vec<Route>) {
+        let answers = Mutex::new(VecDeque::from(answers));
+        let asked = Mutex::new(vec![]);
+        let attempt = |route: Route, _: Duration| -> BoxFuture<'_, Result<u32, AttemptError>> {
+            asked.lock().push(route);
+            let answer = answers.lock().pop_front();
+            Box::pin(async move { answer.unwrap_or(Err(AttemptError::retry("still nobody"))) })
+        };
+        let search = Search::new(NodeId(1), &[NodeId(1), NodeId(2), NodeId(3)]);
+        let until = Instant::now() + time;
+        let result = at_leader(search, || known, until, &OsEntropy, attempt).await;
+        (result, asked.into_inner())
+    }
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    fn not_leader(leader: u64) -> Result<u32, AttemptError> {
+        Err(AppendError::NotLeader { leader: Some(NodeId(leader)) }.into())
+    }
+
+    #[tokio::test]
+    async fn misses_without_effect_are_followed_to_the_leader() {
+        let unavailable = Err(AppendError::Unavailable("starting".to_owned()).into());
+        let answers = vec![not_leader(3), unavailable, Ok(7)];
+        let (result, asked) = play(Some(NodeId(2)), answers, LONG).await;
+        assert!(matches!(result, Ok(7)), "{result:?}");
+        assert_eq!(asked, [Route::There(NodeId(2)), Route::There(NodeId(3)), Route::Here]);
+    }
+
+    #[tokio::test]
+    async fn another_round_begins_when_nobody_leads() {
+        let none = || Err(AppendError::NotLeader { leader: None }.into());
+        let (result, asked) = play(None, vec![none(), none(), none(), none(), Ok(1)], LONG).await;
+        assert!(matches!(result, Ok(1)), "{result:?}");
+        assert_eq!(asked.len(), 5);
+    }
+
+    #[tokio::test]
+    async fn an_unknown_outcome_is_never_tried_again() {
+        for unknown in [
+            AttemptError::from(AppendError::Unknown("deposed".to_owned())),
+            AttemptError::from(ProposeError::Unknown("deposed".to_owned())),
+        ] {
+            let (result, asked) = play(None, vec![not_leader(2), Err(unknown), Ok(1)], LONG).await;
+            assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");
+            assert_eq!(asked.len(), 2);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_doubtful_attempt_is_made_again_but_not_at_the_same_node_before_a_pause() {
+        let doubtful = || Err(AttemptError::RetryInDoubt("it went silent".to_owned()));
+        let begun = Instant::now();
+        let answers = vec![doubtful(), not_leader(2), not_leader(2), Ok(1)];
+        let (result, asked) = play(Some(NodeId(2)), answers, LONG).await;
+        assert!(matches!(result, Ok(1)), "{result:?}");
+        let two = Route::There(NodeId(2));
+        assert_eq!(asked, [two, Route::Here, Route::There(NodeId(3)), two]);
+        assert!(begun.elapsed() >= PAUSE_MIN / 2, "the second round waits");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_reason_of_the_leader_outlasts_the_referrals_to_it() {
+        let answers = vec![Err(AttemptError::retry("the cause")), not_leader(2), not_leader(2)];
+        let (result, _) = play(Some(NodeId(2)), answers, PAUSE_MIN / 4).await;
+        assert_eq!(result, Err(Error::Unavailable("the cause".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn throttling_is_the_callers_to_handle() {
+        let throttled = Err(AppendError::Throttled { waiting_bytes: 5 }.into());
+        let (result, asked) = play(None, vec![throttled, Ok(1)], LONG).await;
+        assert!(matches!(result, Err(Error::Throttled(_))), "{result:?}");
+        assert_eq!(asked.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn the_deadline_ends_it_with_the_last_reason_and_no_effect() {
+        let (result, asked) = play(None, vec![], Duration::from_millis(300)).await;
+        let Err(Error::Unavailable(why)) = &result else { panic!("{result:?}") };
+        assert_eq!(why, "still nobody");
+        assert!(asked.len() >= 3, "{asked:?}");
+    }
+}

@@ -1,0 +1,192 @@
+//! Carries calls to the lease tables: a write to their leader, and a read to any replica that has passed a read barrier.
+//!
+//! Invariant: every write has an id before its first attempt, and the tables remember it for longer than the attempts
+//! last. So a write is repeated after any failure, and takes effect at most once. Must not know what a call does.
+
+pub(crate) mod internal_calls;
+pub(crate) mod job_table;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::time::{Instant, timeout};
+use tristream_base::planted;
+use tristream_boxed::boxed;
+use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::wire;
+use tristream_raft::ProposeError;
+use tristream_state::metadata::Command;
+use tristream_state::table_group::{self, CallId};
+use tristream_tables::{Call, Request, Response};
+
+use crate::router::routing::leader_search::{Route, Search};
+use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::{Error, Router};
+
+/// The operation under which nodes forward the calls of queues. Users cannot call it.
+pub(super) const QUEUES_OPERATION: &str = "Queues";
+/// How long a call waits for a leader.
+const CALL_TIME: Duration = Duration::from_secs(8);
+const _: () = assert!(CALL_TIME.as_secs() < table_group::REMEMBERED_MIN.as_secs());
+/// The deadline of one attempt. If a node is silent, another one may have become the leader.
+const ATTEMPT_TIME: Duration = Duration::from_secs(1);
+/// The time added to `ATTEMPT_TIME` for each MiB of a request.
+const TIME_PER_MEBIBYTE: Duration = Duration::from_secs(1);
+
+fn unavailable(why: impl ToString) -> ProposeError {
+    ProposeError::Unavailable(why.to_string())
+}
+
+impl Router {
+    /// Runs a call linearizably, and creates the tables' group at the first one. A write that is repeated with the same
+    /// `id` and body gets its first response.
+    ///
+    /// # Errors
+    /// `Unavailable` or `Unknown`: no quorum responded in time.
+    #[boxed]
+    pub async fn call_tables(&self, call: Call, id: Option<&str>) -> Result<Response, Error> {
+        let request = match Request::parse(&call) {
+            Ok(request) => Arc::new(request),
+            Err(refusal) => return Ok(refusal),
+        };
+        let until = Instant::now() + CALL_TIME;
+        Box::pin(self.create_tables(until)).await?;
+        let id = match request.token().or(id).filter(|id| !id.is_empty()) {
+            Some(id) => CallId::of(&call, id.as_bytes()),
+            None => CallId::of(&call, self.inner.entropy.uuid().as_bytes()),
+        };
+        let (is_write, in_doubt) = (request.is_write(), AtomicBool::new(false));
+        let time = self.with_round_trips(ATTEMPT_TIME)
+            + TIME_PER_MEBIBYTE * (call.body.len() >> 20) as u32;
+        let (call, request, in_doubt) = (&call, &request, &in_doubt);
+        let attempt = |route, left: Duration| -> BoxFuture<'_, Result<Response, AttemptError>> {
+            Box::pin(async move {
+                let left = left.min(time);
+                let result = match route {
+                    Route::There(node) => {
+                        self.inner.forward.call_tables(node, call, id, left).await
+                    }
+                    _ => {
+                        self.run_here(request, id, call.body.len(), left).await.map_err(Into::into)
+                    }
+                };
+                result.map_err(|error| match error {
+                    AttemptError::Final(Error::Unknown(why)) => {
+                        in_doubt.store(is_write, Ordering::Relaxed);
+                        AttemptError::RetryInDoubt(why)
+                    }
+                    other => other,
+                })
+            })
+        };
+        let first = || if is_write { self.leader_of(GroupId::TABLES) } else { Some(self.inner.me) };
+        let search = Search::new(self.inner.me, &self.tables_replicas());
+        let result = at_leader(search, first, until, &*self.inner.entropy, attempt).await;
+        result.map_err(|error| match error {
+            Error::Unavailable(why) if in_doubt.load(Ordering::Relaxed) => {
+                self.explained_in(GroupId::TABLES, Error::Unknown(why), "changed")
+            }
+            other => self.explained_in(GroupId::TABLES, other, "changed"),
+        })
+    }
+
+    /// Runs a call that another node has forwarded.
+    #[boxed]
+    pub async fn call_tables_here(
+        &self,
+        forwarded: wire::CallTablesRequest,
+        deadline: Duration,
+    ) -> Result<Response, ProposeError> {
+        let wire::CallTablesRequest { account, region, operation, body, is_internal, id, .. } =
+            forwarded;
+        if is_internal && operation == QUEUES_OPERATION {
+            return Ok(Response {
+                status: 200,
+                body: self.call_queues_for_peer(body, deadline).await?,
+            });
+        }
+        let id = CallId(id[..].try_into().map_err(unavailable)?);
+        let call = Call { account, region, operation, body, is_internal };
+        match Request::parse(&call) {
+            Ok(request) => self.run_here(&Arc::new(request), id, call.body.len(), deadline).await,
+            Err(refusal) => Ok(refusal),
+        }
+    }
+
+    async fn run_here(
+        &self,
+        request: &Arc<Request>,
+        id: CallId,
+        bytes: usize,
+        left: Duration,
+    ) -> Result<Response, ProposeError> {
+        if !request.is_write() {
+            return self.current_tables(left).await?.read(request).await.map_err(unavailable);
+        }
+        let replica = self.open_tables()?;
+        let written = timeout(left, replica.write(id, request.clone(), bytes)).await;
+        written.unwrap_or_else(|_| Err(ProposeError::Unknown("no quorum responded in time".into())))
+    }
+
+    /// The rows for a backup, including every write that was acknowledged before this call.
+    #[boxed]
+    pub async fn export_tables(&self) -> Result<Bytes, Error> {
+        let replica = self.current_tables(CALL_TIME).await;
+        let replica = replica.map_err(|error| Error::Unavailable(error.to_string()));
+        let rows =
+            replica.map_err(|it| self.explained_in(GroupId::TABLES, it, "read"))?.export().await;
+        rows.map_err(|error| Error::Unavailable(error.to_string()))
+    }
+
+    /// This node's replica, once it has every write that was acknowledged before this call.
+    async fn current_tables(&self, left: Duration) -> Result<table_group::Handle, ProposeError> {
+        let (replica, until) = (self.open_tables()?, Instant::now() + left);
+        if replica.is_learner() {
+            return Err(unavailable("this node is still receiving the tables"));
+        }
+        if planted!(TableReadWithoutBarrier) {
+            return Ok(replica);
+        }
+        let barrier = self.barrier(GroupId::TABLES, &self.tables_replicas(), until).await;
+        let barrier = barrier.map_err(|_| unavailable("no quorum responded in time"))?;
+        match replica.wait_applied(barrier, until.saturating_duration_since(Instant::now())).await {
+            true => Ok(replica),
+            false => Err(unavailable("this node's replica of the tables is lagging")),
+        }
+    }
+
+    /// This node's replica of the tables, while it is open.
+    pub fn local_tables(&self) -> Option<table_group::Handle> {
+        self.inner.tables.borrow().clone()
+    }
+
+    pub(super) fn open_tables(&self) -> Result<table_group::Handle, ProposeError> {
+        self.local_tables().ok_or_else(|| unavailable("the tables are not open on this node"))
+    }
+
+    pub(super) fn tables_replicas(&self) -> Vec<NodeId> {
+        let view = self.view();
+        let replicas = view.tables.iter().flat_map(|tables| &tables.replicas);
+        replicas.map(|node| view.in_place_of(*node)).collect()
+    }
+
+    pub(super) async fn create_tables(&self, until: Instant) -> Result<(), Error> {
+        if self.view().tables.is_some() {
+            return Ok(());
+        }
+        let command = Command::CreateTables { nodes: self.members().ids() };
+        if let Err(ProposeError::Unavailable(why)) = self.inner.metadata.check_known(&command) {
+            return Err(Error::Unavailable(why));
+        }
+        // The caller's own request has not been attempted, whatever became of the command.
+        let (index, _) = self.proposed(&command, until).await.map_err(|error| match error {
+            Error::Unknown(_) => Error::Unavailable("no quorum responded in time".to_owned()),
+            other => other,
+        })?;
+        self.applied(index, until).await;
+        Ok(())
+    }
+}
