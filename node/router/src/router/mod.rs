@@ -64,11 +64,12 @@ pub use streams::data_keys::Keys;
 pub use streams::judge;
 pub use tristream_queues::{Action, Counts};
 
+use administration::restore_points::LastPoint;
 use monitoring::traffic;
 use reads::barrier::Barriers;
 use reads::{feed, page_limit, records};
 use routing::forward::Forward;
-use routing::unreachable_peers::Outlook;
+use routing::unreachable_peers::ProbeResults;
 
 /// Why a node that is new, or of a new cluster, refuses clients.
 pub const AWAITS_VERSION: &str = "this node waits for the cluster version, which a new cluster has once all three nodes have been up together";
@@ -196,7 +197,7 @@ struct Inner {
     /// The subscriptions to the shards that this node leads.
     holds: Holds,
     /// The result of the last probe of the other nodes.
-    outlook: Mutex<Outlook>,
+    probe_results: Mutex<ProbeResults>,
     page_limit: page_limit::PageLimit,
     /// Whether AWS's limits on control calls are enforced.
     limited: bool,
@@ -206,8 +207,7 @@ struct Inner {
     /// What other nodes have last reported of the encrypted shards that have no complete replica here.
     fences: Mutex<BTreeMap<GroupId, shard::Summary>>,
     is_starting: AtomicBool,
-    /// The name of the newest restore point, and since when this node knows it.
-    last_point: Mutex<Option<(String, tokio::time::Instant)>>,
+    last_point: LastPoint,
     /// Limits the number of concurrent reads.
     reads: Semaphore,
     queues: queues::Queues,
@@ -234,7 +234,7 @@ impl Router {
         tasks: Tasks,
     ) -> Router {
         let roster = peers.roster().clone();
-        let (forward, barriers) = (Forward::new(peers, tasks.clone()), Barriers::default());
+        let forward = Forward::new(peers, tasks.clone());
         let inner = Inner {
             me: roster.now().me,
             traffic: Mutex::new(traffic::History::new(clock.now(), roster.now().former.len())),
@@ -249,20 +249,21 @@ impl Router {
             clock,
             ages,
             entropy,
-            barriers,
+            barriers: Barriers::default(),
             tips: feed::Tips::new(tasks.clone()),
             holds: Holds::default(),
-            outlook: Mutex::default(),
+            probe_results: Mutex::default(),
             page_limit: Default::default(),
             limited,
             keys,
             has_confirmed_keys: AtomicBool::new(false),
             fences: Mutex::default(),
             is_starting: AtomicBool::new(true),
-            last_point: Mutex::default(),
+            last_point: LastPoint::default(),
             reads: Semaphore::new(records::READS_MAX),
             queues: queues::Queues::default(),
         };
+
         let router = Router { inner: Arc::new(Opaque::new(inner)) };
         router.start_traffic(&tasks);
         router
@@ -310,6 +311,7 @@ impl Router {
         if group.is_meta() {
             return self.inner.metadata.watch_leader().borrow().leader;
         }
+
         let known = match group {
             GroupId::TABLES => self.local_tables().and_then(|it| it.watch_leader().borrow().leader),
             _ => self.local_shard(group).and_then(|shard| shard.leadership().leader),

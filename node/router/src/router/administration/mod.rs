@@ -11,5 +11,5 @@
 mod backup;
 pub(super) mod join;
 pub(super) mod moves;
-mod restore_points;
+pub(super) mod restore_points;
 mod security;

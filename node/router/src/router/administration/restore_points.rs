@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_archive::points::{self, State};
 use tristream_archive::{self as archive, Archive, archived_bytes};
@@ -26,6 +27,27 @@ const SHARDS_PER_CALL: usize = 128;
 const STALL_PATIENCES: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// The newest restore point, as this node has seen it.
+#[derive(Default)]
+pub(crate) struct LastPoint(Mutex<Option<SeenPoint>>);
+
+struct SeenPoint {
+    name: String,
+    since: Instant,
+}
+
+impl LastPoint {
+    /// For how long the calls have given this name.
+    fn age_of(&self, name: &str) -> Duration {
+        let mut seen = self.0.lock();
+        seen.take_if(|point| point.name != name);
+
+        let point =
+            seen.get_or_insert_with(|| SeenPoint { name: name.to_owned(), since: Instant::now() });
+        point.since.elapsed()
+    }
+}
+
 impl Router {
     /// The archive, if this node is set to have one.
     pub fn archive(&self) -> Option<&Archive> {
@@ -35,10 +57,7 @@ impl Router {
     /// For how long this node has seen no new restore point named. It counts from the first call that sees the last one.
     pub fn since_last_point(&self) -> Duration {
         let state = self.view().archive.clone().unwrap_or_default();
-        let (name, mut seen) =
-            (state.pending.last().unwrap_or(&state.newest), self.inner.last_point.lock());
-        seen.take_if(|(known, _)| known != name);
-        seen.get_or_insert_with(|| (name.clone(), Instant::now())).1.elapsed()
+        self.inner.last_point.age_of(state.pending.last().unwrap_or(&state.newest))
     }
 
     /// Writes a restore point with everything that was acknowledged before this call. The first one turns the archive on.
@@ -323,4 +342,19 @@ async fn keep_newer(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_age_of_a_restore_point_counts_from_when_its_name_was_first_seen() {
+        let last = LastPoint::default();
+        assert_eq!(last.age_of("first"), Duration::ZERO);
+
+        tokio::time::advance(Duration::from_secs(5)).await;
+        assert_eq!(last.age_of("first"), Duration::from_secs(5));
+        assert_eq!(last.age_of("second"), Duration::ZERO);
+    }
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use tristream_base::metrics::traffic::{MINUTE_MS, Metric, Samples, Source, Traffic};
+use tristream_base::metrics::traffic::{Counted, MINUTE_MS, Metric, Samples, Source, Traffic};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
-use tristream_proto::domain::Timestamp;
+use tristream_proto::domain::{Incarnation, Timestamp};
 use tristream_proto::wire;
-use tristream_state::metadata::ShardMetric;
+use tristream_state::metadata::{ShardMetric, View};
 
 use crate::router::{Error, Router};
 
@@ -38,8 +38,21 @@ pub fn shard_level(metric: ShardMetric) -> Metric {
 }
 
 /// The fields of a [`wire::TrafficSeries`].
-type Series = (u64, Option<u32>, Option<u64>, Metric);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Series {
+    incarnation: u64,
+    shard_index: Option<u32>,
+    consumer: Option<u64>,
+    metric: Metric,
+}
 
+impl Series {
+    fn of_stream(incarnation: Incarnation, metric: Metric) -> Series {
+        Series { incarnation: incarnation.0, shard_index: None, consumer: None, metric }
+    }
+}
+
+/// This node's share of the metrics, by minute.
 pub(crate) struct History {
     minutes: BTreeMap<u64, BTreeMap<Series, Samples>>,
     complete_since: Timestamp,
@@ -52,23 +65,94 @@ impl History {
         History { minutes: BTreeMap::new(), complete_since: now, departed }
     }
 
+    /// Adds new samples. Those of a shard count for its stream, and the shard keeps its own only
+    /// for the metrics that are enabled.
+    fn record(&mut self, counted: Counted, view: &View) {
+        if counted.is_empty() {
+            return;
+        }
+
+        let mut shards = BTreeMap::new();
+        for stream in view.streams.values() {
+            shards.extend(stream.all_shards().map(|it| (it.group, (stream, it.id.index()))));
+        }
+
+        for ((minute, source), row) in counted {
+            for (metric, samples) in row {
+                match source {
+                    Source::Stream(stream) => {
+                        self.add(minute, Series::of_stream(stream, metric), samples);
+                    }
+                    Source::Consumer(stream, id) => {
+                        let whole = Series::of_stream(stream, metric);
+                        self.add(minute, Series { consumer: Some(id), ..whole }, samples);
+                    }
+                    Source::Shard(group) if let Some((stream, index)) = shards.get(&group) => {
+                        let whole = Series::of_stream(stream.incarnation, metric);
+                        self.add(minute, whole, samples);
+
+                        let enabled = &stream.settings.shard_metrics;
+                        if enabled.iter().any(|it| shard_level(*it) == metric) {
+                            let part = Series { shard_index: Some(*index), ..whole };
+                            self.add(minute, part, samples);
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
     fn add(&mut self, minute: u64, series: Series, samples: Samples) {
         self.minutes.entry(minute).or_default().entry(series).or_default().merge(samples);
     }
 
+    /// Drops the oldest minutes for their age or for space, and notes what is lost.
     fn trim(&mut self, now: Timestamp, departed: usize, points_max: usize) {
-        // The second case is a clock that was set back.
-        if departed != self.departed || now < self.complete_since {
-            (self.departed, self.complete_since) = (departed, now);
+        let has_lost_node = departed != self.departed;
+        let clock_was_set_back = now < self.complete_since;
+        if has_lost_node || clock_was_set_back {
+            self.departed = departed;
+            self.complete_since = now;
         }
+
         let mut points: usize = self.minutes.values().map(BTreeMap::len).sum();
-        while let Some(oldest) = self.minutes.first_entry()
-            && (points > points_max || oldest.key() + KEPT_MINUTES < now.0 / MINUTE_MS)
-        {
-            self.complete_since =
-                self.complete_since.max(Timestamp((oldest.key() + 1) * MINUTE_MS));
+        while let Some(oldest) = self.minutes.first_entry() {
+            let is_expired = oldest.key() + KEPT_MINUTES < now.0 / MINUTE_MS;
+            if points <= points_max && !is_expired {
+                break;
+            }
+
+            let end_of_minute = Timestamp((oldest.key() + 1) * MINUTE_MS);
+            self.complete_since = self.complete_since.max(end_of_minute);
             points -= oldest.remove().len();
         }
+    }
+
+    /// The points of the requested series and minutes.
+    fn points(&self, request: &wire::GetTrafficRequest) -> wire::GetTrafficResponse {
+        let range = request.start_minute..request.end_minute.max(request.start_minute);
+        let mut points = Vec::new();
+
+        for (series, asked) in (0..).zip(&request.series) {
+            let Some(metric) = Metric::named(&asked.metric) else {
+                // A newer release counts something that this node does not.
+                return wire::GetTrafficResponse { complete_since_ms: u64::MAX, points };
+            };
+
+            let key = Series {
+                incarnation: asked.incarnation,
+                shard_index: asked.shard_index,
+                consumer: asked.consumer,
+                metric,
+            };
+            points.extend(self.minutes.range(range.clone()).filter_map(|(&minute, all)| {
+                let Samples { count, sum, minimum, maximum, .. } = *all.get(&key)?;
+                Some(wire::TrafficPoint { series, minute, count, sum, minimum, maximum })
+            }));
+        }
+
+        wire::GetTrafficResponse { complete_since_ms: self.complete_since.0, points }
     }
 }
 
@@ -97,6 +181,7 @@ impl Router {
                 ))
             })
         });
+
         let mut all = self.traffic_here(request);
         for share in try_join_all(ask).await? {
             all.complete_since_ms = all.complete_since_ms.max(share.complete_since_ms);
@@ -108,25 +193,15 @@ impl Router {
     /// This node's points.
     pub fn traffic_here(&self, request: &wire::GetTrafficRequest) -> wire::GetTrafficResponse {
         self.collect_traffic();
-        let (history, mut points) = (self.inner.traffic.lock(), Vec::new());
-        let range = request.start_minute..request.end_minute.max(request.start_minute);
-        for (series, asked) in (0..).zip(&request.series) {
-            let Some(metric) = Metric::named(&asked.metric) else {
-                // A newer release counts something that this node does not.
-                return wire::GetTrafficResponse { complete_since_ms: u64::MAX, points };
-            };
-            let key = (asked.incarnation, asked.shard_index, asked.consumer, metric);
-            points.extend(history.minutes.range(range.clone()).filter_map(|(&minute, all)| {
-                let Samples { count, sum, minimum, maximum, .. } = *all.get(&key)?;
-                Some(wire::TrafficPoint { series, minute, count, sum, minimum, maximum })
-            }));
-        }
-        wire::GetTrafficResponse { complete_since_ms: history.complete_since.0, points }
+        self.inner.traffic.lock().points(request)
     }
 
     pub(crate) fn start_traffic(&self, tasks: &Tasks) {
         self.traffic().start(self.inner.clock.clone());
-        let (router, ticks) = (Arc::downgrade(&self.inner), tasks.clone());
+
+        // The task must not keep the router alive.
+        let router = Arc::downgrade(&self.inner);
+        let ticks = tasks.clone();
         tasks.spawn(Kind::Helper, async move {
             loop {
                 ticks.tick(COLLECT_PAUSE).await;
@@ -136,46 +211,66 @@ impl Router {
         });
     }
 
-    /// Moves new samples into the history. A shard keeps its own only for the metrics that are enabled.
+    /// Moves new samples into the history.
     fn collect_traffic(&self) {
         let mut history = self.inner.traffic.lock();
-        let (counted, view) = (self.traffic().take(), self.view());
-        let mut shards = BTreeMap::new();
-        for stream in view.streams.values().take_while(|_| !counted.is_empty()) {
-            shards.extend(stream.all_shards().map(|it| (it.group, (stream, it.id.index()))));
-        }
-        for ((minute, source), row) in counted {
-            for (metric, samples) in row {
-                let mut add = |stream, shard, consumer| {
-                    history.add(minute, (stream, shard, consumer, metric), samples)
-                };
-                match source {
-                    Source::Stream(stream) => add(stream.0, None, None),
-                    Source::Consumer(stream, id) => add(stream.0, None, Some(id)),
-                    Source::Shard(group) if let Some((stream, index)) = shards.get(&group) => {
-                        add(stream.incarnation.0, None, None);
-                        if stream.settings.shard_metrics.iter().any(|it| shard_level(*it) == metric)
-                        {
-                            add(stream.incarnation.0, Some(*index), None);
-                        }
-                    }
-                    _ => {}
-                }
-            }
-        }
+        history.record(self.traffic().take(), &self.view());
         history.trim(self.inner.clock.now(), self.members().former.len(), POINTS_MAX);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tristream_proto::domain::GroupId;
+
     use super::*;
+
+    #[test]
+    fn samples_are_summed_by_minute_and_found_by_series() {
+        let metric = Metric::IncomingBytes;
+        let stream = Source::Stream(Incarnation(1));
+        let mut history = History::new(Timestamp(7), 0);
+        for (minute, source, bytes) in [
+            (1, stream, 10),
+            (1, stream, 30),
+            (2, stream, 5),
+            (3, stream, 1_000),
+            (1, Source::Consumer(Incarnation(1), 9), 200),
+            (1, Source::Shard(GroupId(99)), 1_000),
+        ] {
+            let counted = Counted::from([((minute, source), vec![(metric, Samples::one(bytes))])]);
+            history.record(counted, &View::default());
+        }
+
+        let series = |consumer| wire::TrafficSeries {
+            incarnation: 1,
+            shard_index: None,
+            consumer,
+            metric: metric.name().to_owned(),
+        };
+        let mut request = wire::GetTrafficRequest {
+            start_minute: 1,
+            end_minute: 3,
+            series: vec![series(None), series(Some(9))],
+        };
+        let response = history.points(&request);
+        let found = response.points.iter().map(|it| (it.series, it.minute, it.count, it.sum));
+        assert_eq!(Vec::from_iter(found), [(0, 1, 2, 40), (0, 2, 1, 5), (1, 1, 1, 200)]);
+        assert_eq!(response.complete_since_ms, 7);
+
+        request.series[1].metric = "OfANewerRelease".to_owned();
+        assert_eq!(history.points(&request).complete_since_ms, u64::MAX);
+    }
 
     #[test]
     fn the_history_is_bounded_and_knows_what_it_has_lost() {
         let mut history = History::new(Timestamp(0), 0);
         for minute in 0..200 {
-            history.add(minute, (1, None, None, Metric::IncomingBytes), Samples::one(1));
+            history.add(
+                minute,
+                Series::of_stream(Incarnation(1), Metric::IncomingBytes),
+                Samples::one(1),
+            );
         }
         for (departed, points_max, kept, since) in
             [(0, 999, 190, 10), (0, 50, 50, 150), (1, 50, 50, 200)]

@@ -86,7 +86,8 @@ impl Router {
             waiting: Mutex::new(Some(Vec::new())),
             wake: Notify::new(),
         });
-        *self.inner.queues.term.lock() = Arc::downgrade(&term);
+        self.inner.queues.begin_term(&term);
+
         let mut replicas = self.inner.tables.clone();
         replicas.mark_unchanged();
         let tend = async {

@@ -39,7 +39,7 @@ pub struct Absent {
 
 /// What `look_around` found.
 #[derive(Debug, Default)]
-pub(crate) struct Outlook {
+pub(crate) struct ProbeResults {
     absent: Vec<Absent>,
     impaired: BTreeMap<NodeId, String>,
     elsewhere: Option<String>,
@@ -116,8 +116,8 @@ impl Router {
             true => self.ask_where_they_look().await,
             false => None,
         };
-        *self.inner.outlook.lock() =
-            Outlook { absent, impaired: impaired.lock().clone(), elsewhere };
+        *self.inner.probe_results.lock() =
+            ProbeResults { absent, impaired: impaired.lock().clone(), elsewhere };
     }
 
     /// Whether another node responds now with the expected identity. No Raft group is involved.
@@ -131,23 +131,23 @@ impl Router {
 
     /// Clears the results of `look_around` once the trouble is over.
     pub fn forget_absent(&self) {
-        *self.inner.outlook.lock() = Outlook::default();
+        *self.inner.probe_results.lock() = ProbeResults::default();
     }
 
     /// The nodes that did not respond to `look_around`.
     pub fn absent(&self) -> Vec<Absent> {
-        self.inner.outlook.lock().absent.clone()
+        self.inner.probe_results.lock().absent.clone()
     }
 
     /// A sentence that names the nodes with a wrong address for this one: it has moved, and their settings were not
     /// updated.
     pub fn looked_for_elsewhere(&self) -> Option<String> {
-        self.inner.outlook.lock().elsewhere.clone()
+        self.inner.probe_results.lock().elsewhere.clone()
     }
 
     /// The nodes that answered `look_around` but cannot store entries, each with the end of a sentence about it.
     pub(crate) fn impaired(&self) -> BTreeMap<NodeId, String> {
-        self.inner.outlook.lock().impaired.clone()
+        self.inner.probe_results.lock().impaired.clone()
     }
 
     async fn ask_where_they_look(&self) -> Option<String> {

@@ -1,0 +1,145 @@
+//! Carries a call of the queues to the leader of the tables' group, on this node or one hop away.
+//!
+//! Invariant: after an unknown outcome, only a call that may be repeated is sent again. Must not
+//! know what a call does.
+
+use std::future::ready;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use prost::Message;
+use tokio::time::{Instant, timeout};
+use tristream_boxed::boxed;
+use tristream_proto::domain::{GroupId, StoredRecord};
+use tristream_queues::HandleKey;
+use tristream_raft::ProposeError;
+use tristream_state::metadata::Queue;
+use tristream_state::shard::{Page, PageSize};
+use tristream_state::table_group::CallId;
+
+use super::calls::{Call, Reply};
+use super::service::Cluster;
+use super::{ATTEMPT_TIME, POLL_TIME};
+use crate::router::routing::leader_search::{Route, Search};
+use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::tables::QUEUES_OPERATION;
+use crate::router::{Error, Router};
+
+/// How long a call looks for a leader.
+const CALL_TIME: Duration = Duration::from_secs(8);
+
+impl Cluster for Router {
+    fn call_leader(
+        &self,
+        call: Call,
+    ) -> impl Future<Output = Result<(Reply, Route), Error>> + Send {
+        self.call_queues(call)
+    }
+
+    async fn count_against_budget(
+        &self,
+        records: Vec<StoredRecord>,
+    ) -> Result<Vec<StoredRecord>, Error> {
+        // The budget counts fetched pages, so the records are presented as one.
+        let size = PageSize { count_max: 0, bytes_max: 0, may_shrink: false };
+        let fetched = self.inner.shards.fetch(size, true, move |_, _| {
+            let page = Page { records: records.clone(), ..Page::default() };
+            ready(Ok::<_, Error>((page, ())))
+        });
+        let (page, ()) = fetched.await?;
+        Ok(page.records)
+    }
+
+    fn handle_key(&self, queue: &Queue) -> HandleKey {
+        HandleKey::new(&self.members().cluster, queue.secret)
+    }
+}
+
+impl Router {
+    /// Retries a call until the leader replies. Returns the reply, and where the leader was.
+    #[boxed]
+    async fn call_queues(&self, call: Call) -> Result<(Reply, Route), Error> {
+        // The leader waits for this view, so that it knows every queue that this node knows.
+        let call = Call { view: self.view().applied, ..call };
+        let is_in_doubt = AtomicBool::new(false);
+
+        let search = Search::new(self.inner.me, &self.tables_replicas());
+        let leader = || self.leader_of(GroupId::TABLES);
+        let until = Instant::now() + CALL_TIME;
+        let attempt = |route, _| self.attempt_queues(&call, route, &is_in_doubt).boxed();
+        let result = at_leader(search, leader, until, &*self.inner.entropy, attempt).await;
+
+        // `Unavailable` promises that the call had no effect.
+        let result = result.map_err(|error| match error {
+            Error::Unavailable(why) if is_in_doubt.load(Ordering::Relaxed) => Error::Unknown(why),
+            other => other,
+        });
+        result.map_err(|error| self.explained_in(GroupId::TABLES, error, "changed"))
+    }
+
+    /// Makes one attempt. Sets `is_in_doubt` if its outcome is unknown and another one may follow.
+    async fn attempt_queues(
+        &self,
+        call: &Call,
+        route: Route,
+        is_in_doubt: &AtomicBool,
+    ) -> Result<(Reply, Route), AttemptError> {
+        match self.call_queues_at(call, route).await {
+            Ok(reply) => Ok((reply, route)),
+            Err(AttemptError::Final(Error::Unknown(why))) if call.is_repeatable() => {
+                is_in_doubt.store(true, Ordering::Relaxed);
+                Err(AttemptError::RetryInDoubt(why))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn call_queues_at(&self, call: &Call, route: Route) -> Result<Reply, AttemptError> {
+        let time = ATTEMPT_TIME + call.wait();
+        let Route::There(node) = route else { return Ok(self.call_queues_here(call, time).await?) };
+
+        // Between nodes, the call travels as an internal operation of the tables.
+        let call = tristream_tables::Call {
+            account: String::new(),
+            region: String::new(),
+            operation: QUEUES_OPERATION.to_owned(),
+            body: call.encode_to_vec().into(),
+            is_internal: true,
+        };
+        let response = self.inner.forward.call_tables(node, &call, CallId([0; 16]), time).await?;
+        Reply::decode(response.body)
+            .map_err(|error| AttemptError::Final(Error::Unknown(error.to_string())))
+    }
+
+    /// Runs a call that another node has forwarded.
+    pub(crate) async fn call_queues_for_peer(
+        &self,
+        call: Bytes,
+        time: Duration,
+    ) -> Result<Bytes, ProposeError> {
+        let call =
+            Call::decode(call).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
+        Ok(self.call_queues_here(&call, time).await?.encode_to_vec().into())
+    }
+
+    #[boxed]
+    async fn call_queues_here(&self, call: &Call, time: Duration) -> Result<Reply, ProposeError> {
+        let number = self.open_tables()?.leading_term()?;
+        let Some(term) = self.inner.queues.current_term(number) else {
+            return Err(ProposeError::Unavailable("the queues are starting".to_owned()));
+        };
+
+        // With an older view than the caller's, a new queue would be reported as deleted.
+        let is_behind_caller = self.view().applied < call.view;
+        if is_behind_caller && !self.inner.metadata.wait_applied(call.view, POLL_TIME).await {
+            return Err(ProposeError::Unavailable(
+                "the metadata of the queues' leader is lagging".to_owned(),
+            ));
+        }
+
+        let late = |_| Err(ProposeError::Unknown("no quorum responded in time".to_owned()));
+        timeout(time, term.serve(call)).await.unwrap_or_else(late)
+    }
+}
