@@ -213,24 +213,24 @@ impl Server {
         Server { faults: Some(FaultControl::new(faults, token)), ..self }
     }
 
-    /// Serves who comes through the doors until the node stops, over TLS where that is given. Returns at once;
+    /// Serves the connections of these listeners until the node stops, over TLS where that is given. Returns at once;
     /// `Tasks::shutdown` waits for the requests at work, for at most `drain_wait`.
-    pub fn open(self, doors: impl IntoIterator<Item = (Acceptor, Option<Tls>)>, tasks: &Tasks) {
-        self.open_behind(doors.into_iter().map(|(door, tls)| (door, tls, None)), tasks);
+    pub fn open(self, listeners: impl IntoIterator<Item = (Acceptor, Option<Tls>)>, tasks: &Tasks) {
+        self.open_behind(listeners.into_iter().map(|(listener, tls)| (listener, tls, None)), tasks);
     }
 
     /// Like [`Server::open`]. On a port with proxies, TLS is optional, and only for the connections that they relay.
     pub fn open_behind(
         mut self,
-        doors: impl IntoIterator<Item = (Acceptor, Option<Tls>, Option<Proxies>)>,
+        listeners: impl IntoIterator<Item = (Acceptor, Option<Tls>, Option<Proxies>)>,
         tasks: &Tasks,
     ) {
         self.event_streams.stop = tasks.stopping();
         let server = Arc::new(self);
         tasks.spawn(Kind::Helper, shedding::watch_health(server.clone(), tasks.clone()));
-        for (door, tls, proxies) in doors {
-            let greeter = Arc::new(Greeter { tls, proxies, signpost: door.signpost() });
-            let accept = accept_all(server.clone(), door, greeter, tasks.clone());
+        for (listener, tls, proxies) in listeners {
+            let greeter = Arc::new(Greeter { tls, proxies, signpost: listener.signpost() });
+            let accept = accept_all(server.clone(), listener, greeter, tasks.clone());
             // Dropped as a whole when the node stops: no connection is accepted after that.
             tasks.spawn(Kind::Door, accept);
         }
@@ -238,9 +238,9 @@ impl Server {
 }
 
 #[boxed]
-async fn accept_all(server: Arc<Server>, door: Acceptor, greeter: Arc<Greeter>, tasks: Tasks) {
+async fn accept_all(server: Arc<Server>, listener: Acceptor, greeter: Arc<Greeter>, tasks: Tasks) {
     loop {
-        let (mut stream, from) = door.next().await;
+        let (mut stream, from) = listener.next().await;
         let reset = stream.resettable();
         tracing::trace!(%from, "connection");
         let (server, greeter, at) = (server.clone(), greeter.clone(), tasks.clone());

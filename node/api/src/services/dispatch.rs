@@ -41,15 +41,7 @@ impl<'a> Destination<'a> {
         parts: &'a Parts,
         request_id: &'a str,
     ) -> Destination<'a> {
-        let (service, protocol, operation) = match request::target(&parts.headers) {
-            Some(target) => by_target(services, parts, target)
-                .unwrap_or_else(|| by_scope(services, parts, false)),
-            None => by_path(services, parts).unwrap_or_else(|| {
-                let is_form =
-                    request::content_type(&parts.headers) == Protocol::Query.content_type();
-                by_scope(services, parts, is_form)
-            }),
-        };
+        let Choice { service, protocol, operation } = choose(services, parts);
         Destination { services, parts, request_id, service, protocol, operation }
     }
 
@@ -76,18 +68,22 @@ impl<'a> Destination<'a> {
         foreign::refusal(self.foreign_scope()?, self.parts, self.request_id)
     }
 
+    /// The signing name of the request's service, if that service is not included.
     fn foreign_scope(&self) -> Option<&'a str> {
         if self.operation.is_some() {
             return None;
         }
+
         // This service has the signing name of DynamoDB.
-        if request::target(&self.parts.headers)
-            .is_some_and(|it| it.0.starts_with("DynamoDBStreams"))
-        {
+        let target = request::target(&self.parts.headers);
+        if target.is_some_and(|(prefix, _)| prefix.starts_with("DynamoDBStreams")) {
             return Some("dynamodbstreams");
         }
-        let scope = Credential::of(self.parts)?.service.filter(|it| *it != NATIVE_SERVICE)?;
-        self.services.iter().all(|it| it.model.signing_name != scope).then_some(scope)
+
+        let scope = Credential::of(self.parts)?.service?;
+        let is_ours = scope == NATIVE_SERVICE
+            || self.services.iter().any(|service| service.model.signing_name == scope);
+        if is_ours { None } else { Some(scope) }
     }
 
     /// An error in the format of the service.
@@ -98,10 +94,10 @@ impl<'a> Destination<'a> {
     /// The error for a request that is refused before its operation runs.
     pub(crate) fn refusal(&self, exception: Exception) -> Exception {
         let is_kinesis = std::ptr::eq(self.service, &kinesis::SERVICE);
-        match is_kinesis && self.operation.is_some_and(kinesis::is_put) {
-            true => Attempts::of(self.parts).refusal(exception),
-            false => exception,
-        }
+        let is_put = is_kinesis && self.operation.is_some_and(kinesis::is_put);
+
+        // An earlier attempt of a retried put may have been stored, and the error must allow for it.
+        if is_put { Attempts::of(self.parts).refusal(exception) } else { exception }
     }
 
     /// Serves the request.
@@ -109,16 +105,21 @@ impl<'a> Destination<'a> {
         let Destination { parts, operation, .. } = self;
         let caller = Caller::of(parts, context.api.as_deref());
         let request = Request { context, caller, operation, parts, body, id: self.request_id };
+
         match self.service.handler {
             Handler::Custom { serve, .. } => serve(request).await,
             Handler::Table(_) => Box::pin(self.serve_from_table(request)).await,
         }
     }
 
+    /// Serves a request to a service that lists its operations in a table.
     async fn serve_from_table(mut self, request: Request<'_>) -> Done {
-        let (sent, bytes_max) = (request.body.clone(), self.service.model.body_bytes_max);
+        let sent = request.body.clone();
+        let bytes_max = self.service.model.body_bytes_max;
         let body = request::decompressed(&self.parts.headers, &sent, bytes_max);
-        let form = body.as_deref().ok().filter(|_| self.protocol == Protocol::Query);
+
+        // A form names its operation in its body, and its service too if the head did not.
+        let form = if self.protocol == Protocol::Query { body.as_deref().ok() } else { None };
         let action = form.and_then(|form| query::field(form, "Action"));
         if let Some(form) = form
             && std::ptr::eq(self.service, &ANY_FORM)
@@ -126,6 +127,7 @@ impl<'a> Destination<'a> {
             let Some(action) = &action else { return kinesis::serve(request).await };
             self.service = by_form(self.services, form, action);
         }
+
         let name = action.as_deref().or(self.operation);
         let operation = self.service.operations().iter().find(|it| Some(it.name) == name);
         let response = match (&body, operation) {
@@ -136,6 +138,7 @@ impl<'a> Destination<'a> {
             (Ok(_), None) => Err(self.service.unknown_operation(name)),
             (Err(exception), _) => Err(exception.clone()),
         };
+
         let label = operation.map_or(NO_OPERATION, |operation| operation.name);
         match response {
             Ok(response) => Done::new(response, label, "ok"),
@@ -143,6 +146,7 @@ impl<'a> Destination<'a> {
         }
     }
 
+    /// Authenticates the caller, checks the permission, runs the operation, and audits it.
     async fn admit_and_run(
         &self,
         operation: &Operation,
@@ -153,16 +157,17 @@ impl<'a> Destination<'a> {
         | Permission::OnAccount(_, class)
         | Permission::OnResource(_, class, _)) = operation.permission;
 
-        // Services of the Query protocol refuse with 403, in whichever protocol they are called.
-        let refused = |refusal: Exception| {
-            let is_forbidden =
-                self.service.model.speaks(Protocol::Query) && refusal.status.is_client_error();
-            if is_forbidden { refusal.with_status(StatusCode::FORBIDDEN) } else { refusal }
-        };
+        let refused = |refusal| self.with_refusal_status(refusal);
         let mut call =
             request.admit(&self.service.model, operation.name, class).await.map_err(refused)?;
-        let (input, mut resource) = (self.input(operation, body), None);
-        input.iter().for_each(|input| facts::set(&mut call, input));
+
+        // A malformed input is reported only below, so that the call is audited with that error.
+        let input = self.input(operation, body);
+        if let Ok(input) = &input {
+            facts::set(&mut call, input);
+        }
+
+        let mut resource = None;
         match (operation.permission, &input) {
             (Permission::OnAccount(action, _), _) => {
                 call.permit(&[Need::new(action, Resource::Account)]).await.map_err(refused)?;
@@ -176,20 +181,30 @@ impl<'a> Destination<'a> {
             }
             _ => {}
         }
+
         let resource = resource.filter(|arn| arn != "*");
         let session =
             input.as_ref().ok().and_then(|it| it.peek("RoleSessionName")).map(str::to_owned);
         let named =
             |arn: &String| serde_json::json!({"resourceArn": arn, "roleSessionName": session});
-        let parameters = || resource.as_ref().map(named).into();
-        let running = call.begin(parameters);
+        let audited_parameters = || resource.as_ref().map(named).into();
+
+        let running = call.begin(audited_parameters);
         let response = async { self.run(operation, request, &call, input?).await }.await;
         running.finish(response.as_ref().err().map(|it| it.name));
         response
     }
 
+    /// Services of the Query protocol refuse with 403, in whichever protocol they are called.
+    fn with_refusal_status(&self, refusal: Exception) -> Exception {
+        let is_forbidden =
+            self.service.model.speaks(Protocol::Query) && refusal.status.is_client_error();
+        if is_forbidden { refusal.with_status(StatusCode::FORBIDDEN) } else { refusal }
+    }
+
+    /// The operation's route, if the request came by it.
     fn route(&self, operation: &Operation) -> Option<Route> {
-        operation.route.filter(|_| self.protocol == Protocol::RestJson)
+        if self.protocol == Protocol::RestJson { operation.route } else { None }
     }
 
     fn input(&self, operation: &Operation, body: &[u8]) -> Result<Members, Exception> {
@@ -212,6 +227,7 @@ impl<'a> Destination<'a> {
             request.context.cluster()?;
         }
         let output = (operation.run)(request.context, request.caller.of_call(call), input).await?;
+
         let mut response =
             model.success(self.protocol, operation.name, output.as_ref(), self.request_id);
         if let Some(route) = route {
@@ -221,52 +237,83 @@ impl<'a> Destination<'a> {
     }
 }
 
-/// A service, its protocol, and the name of the operation.
-type Choice<'a> = (&'static Service, Protocol, Option<&'a str>);
+/// What the head of a request shows.
+struct Choice<'a> {
+    service: &'static Service,
+    protocol: Protocol,
+    operation: Option<&'a str>,
+}
 
+fn choose<'a>(services: &[&'static Service], parts: &'a Parts) -> Choice<'a> {
+    if let Some((prefix, operation)) = request::target(&parts.headers) {
+        let named = by_target(services, parts, prefix, operation);
+        return named.unwrap_or_else(|| by_scope(services, parts, false));
+    }
+    if let Some(choice) = by_path(services, parts) {
+        return choice;
+    }
+
+    let is_form = request::content_type(&parts.headers) == Protocol::Query.content_type();
+    by_scope(services, parts, is_form)
+}
+
+/// Chooses by the two parts of the header `X-Amz-Target`.
 fn by_target<'a>(
     services: &[&'static Service],
     parts: &Parts,
-    (prefix, operation): (&str, &'a str),
+    prefix: &str,
+    operation: &'a str,
 ) -> Option<Choice<'a>> {
     let service = *services.iter().find(|it| it.model.target_prefix == Some(prefix))?;
+
+    // The protocol that the headers name comes first, and then those of the service.
     let sent = service.model.protocol_of(&parts.headers);
     let mut protocols = sent.iter().chain(service.model.protocols);
-    Some((service, *protocols.find(|protocol| protocol.has_target())?, Some(operation)))
+    let protocol = *protocols.find(|protocol| protocol.has_target())?;
+    Some(Choice { service, protocol, operation: Some(operation) })
 }
 
+/// Chooses by a path of RPC v2, or else by a REST route.
 fn by_path<'a>(services: &[&'static Service], parts: &'a Parts) -> Option<Choice<'a>> {
-    let rpc = request::rpc_target(parts.uri.path());
-    services.iter().find_map(|&service| match rpc {
-        Some((prefix, operation)) => {
-            let model = &service.model;
-            let is_named = model.target_prefix == Some(prefix) && model.speaks(Protocol::RpcV2Cbor);
-            is_named.then_some((service, Protocol::RpcV2Cbor, Some(operation)))
-        }
-        None => {
-            let mut operations = service.operations().iter();
-            let operation =
-                operations.find(|it| it.route.is_some_and(|route| route.matches(parts)))?;
-            Some((service, Protocol::RestJson, Some(operation.name)))
-        }
+    if let Some((prefix, operation)) = request::rpc_target(parts.uri.path()) {
+        let protocol = Protocol::RpcV2Cbor;
+        let service = *services.iter().find(|service| {
+            service.model.target_prefix == Some(prefix) && service.model.speaks(protocol)
+        })?;
+        return Some(Choice { service, protocol, operation: Some(operation) });
+    }
+
+    services.iter().find_map(|&service| {
+        let mut operations = service.operations().iter();
+        let operation = operations.find(|it| it.route.is_some_and(|route| route.matches(parts)))?;
+        Some(Choice { service, protocol: Protocol::RestJson, operation: Some(operation.name) })
     })
 }
 
+/// Chooses by the service for which the request is signed. This names no operation.
 fn by_scope(services: &[&'static Service], parts: &Parts, is_form: bool) -> Choice<'static> {
     let scope = Credential::of(parts).and_then(|credential| credential.service);
-    let mut able =
+    let mut candidates =
         services.iter().copied().filter(|it| !is_form || it.model.speaks(Protocol::Query));
-    let signed = able.find(|service| Some(service.model.signing_name) == scope);
-    let service = signed.unwrap_or(if is_form { &ANY_FORM } else { &kinesis::SERVICE });
-    (service, service.model.protocol_of(&parts.headers).unwrap_or(service.model.protocols[0]), None)
+    let signed = candidates.find(|service| Some(service.model.signing_name) == scope);
+
+    let fallback = if is_form { &ANY_FORM } else { &kinesis::SERVICE };
+    let service = signed.unwrap_or(fallback);
+    let protocol = service.model.protocol_of(&parts.headers).unwrap_or(service.model.protocols[0]);
+    Choice { service, protocol, operation: None }
 }
 
+/// Chooses by the `Version` of a form, or else by its `Action`.
 fn by_form(services: &[&'static Service], form: &[u8], action: &str) -> &'static Service {
-    let able = || services.iter().copied().filter(|service| service.model.speaks(Protocol::Query));
+    let candidates = || services.iter().copied().filter(|it| it.model.speaks(Protocol::Query));
+
     let version = query::field(form, "Version");
-    let by_version = able().find(|service| service.model.version == version.as_deref());
+    if let Some(service) = candidates().find(|it| it.model.version == version.as_deref()) {
+        return service;
+    }
+
     let has_action = |service: &&Service| service.operations().iter().any(|it| it.name == action);
-    by_version.or_else(|| able().find(has_action)).unwrap_or(&ANY_FORM)
+    candidates().find(has_action).unwrap_or(&ANY_FORM)
 }
 
 impl Service {
@@ -286,7 +333,6 @@ impl Service {
             (Some(name), []) => {
                 format!("Tristream does not support the service that has the operation {name}.")
             }
-
             (Some(name), _) => {
                 format!("Tristream does not support the {service} operation {name}.")
             }

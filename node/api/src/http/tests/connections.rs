@@ -20,9 +20,9 @@ fn open(limits: Limits) -> (MemoryPort, Arc<Metrics>) {
     let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
     let (api, ready) = (watch::channel(None).1, watch::channel(Ok(())).1);
     let ports = Ports { kinesis: 4567, tls: None, peer: 5567 };
-    let door = door(listener, &limits, &metrics).beside(ports);
+    let acceptor = acceptor(listener, &limits, &metrics).beside(ports);
     let server = Server::new(api, ready, metrics.clone(), Arc::new(OsEntropy), limits);
-    server.with_standing(|| Standing::Serving).open([(door, None)], &Tasks::new());
+    server.with_standing(|| Standing::Serving).open([(acceptor, None)], &Tasks::new());
     (port, metrics)
 }
 

@@ -180,13 +180,13 @@ impl TestServer {
         let (api, ready) = (watch::Sender::new(Some(fake.api())), watch::Sender::new(Ok(())));
         let listener = TcpNet.bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let door = door(listener, &limits, &metrics);
+        let acceptor = acceptor(listener, &limits, &metrics);
         let (api_seen, ready_seen) = (api.subscribe(), ready.subscribe());
         let server =
             Server::new(api_seen, ready_seen, metrics.clone(), Arc::new(OsEntropy), limits);
         let server = change(server);
         let trust = server.guard.parts.trust.clone();
-        server.open([(door, None)], &tasks);
+        server.open([(acceptor, None)], &tasks);
         TestServer { trust, fake, tasks, metrics, address, api, ready }
     }
 
@@ -238,8 +238,8 @@ impl TestServer {
     }
 }
 
-/// The door of a process that may have as many descriptors as it wants.
-fn door(listener: Box<dyn Listener>, limits: &Limits, metrics: &Arc<Metrics>) -> Acceptor {
+/// The acceptor of a process that may have as many descriptors as it wants.
+fn acceptor(listener: Box<dyn Listener>, limits: &Limits, metrics: &Arc<Metrics>) -> Acceptor {
     let admission = Admission::new(usize::MAX);
     Acceptor::new(listener, Port::Kinesis, limits.connections_max, &admission, metrics)
 }

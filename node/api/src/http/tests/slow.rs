@@ -18,9 +18,9 @@ fn open(limits: Limits) -> MemoryPort {
     let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
     let fake = Fake::new();
     let (api, ready) = (watch::channel(Some(fake.api())).1, watch::channel(Ok(())).1);
-    let door = door(listener, &limits, &metrics);
+    let acceptor = acceptor(listener, &limits, &metrics);
     let server = Server::new(api, ready, metrics, Arc::new(OsEntropy), limits);
-    server.open([(door, None)], &Tasks::new());
+    server.open([(acceptor, None)], &Tasks::new());
     port
 }
 

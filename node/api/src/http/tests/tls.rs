@@ -37,12 +37,12 @@ impl TwoPorts {
         let (api, ready) = (watch::channel(Some(fake.api())).1, watch::channel(Ok(())).1);
         let (admission, most) = (Admission::new(usize::MAX), limits.connections_max);
         let server = Server::new(api, ready, metrics.clone(), Arc::new(OsEntropy), limits);
-        let door = || {
+        let acceptor = || {
             let (port, listener) = MemoryPort::open();
             let ports = Ports { kinesis: 4567, tls: Some(6567), peer: 5567 };
             (port, Acceptor::new(listener, Port::Kinesis, most, &admission, &metrics).beside(ports))
         };
-        let ((plain, first), (secure, second)) = (door(), door());
+        let ((plain, first), (secure, second)) = (acceptor(), acceptor());
         server.open([(first, None), (second, Some(tls))], &tasks);
         TwoPorts { fake, plain, secure, roots, tasks }
     }

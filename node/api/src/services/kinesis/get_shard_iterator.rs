@@ -1,4 +1,4 @@
-//! GetShardIterator: a place in a shard as a token (docs/reference/kinesis-api.md, "Reading").
+//! GetShardIterator: a position in a shard as a token (docs/reference/kinesis-api.md, "Reading").
 //!
 //! Invariant: an iterator names a position. `LATEST` and `AT_TIMESTAMP` become one here, and not at
 //! the first read.
@@ -26,7 +26,7 @@ pub(super) struct Start {
     pub(super) time: Option<Timestamp>,
 }
 
-/// Makes an iterator.
+/// Resolves the starting position, and returns it as a token.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let address = Address::take(&mut input)?;
     let shard = input.text("ShardId")?;
@@ -34,6 +34,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let number = input.text("StartingSequenceNumber")?;
     let time = input.time("Timestamp")?;
     let dry_run = input.boolean("DryRun")?.unwrap_or(false);
+
     let mut checks = Checks::new();
     checks.required("shardId", &shard);
     checks.text("shardId", shard.as_deref(), NAME);
@@ -46,12 +47,14 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let name = address.resolve(api)?;
     let (stream, shard) = find(api, &name, &shard.unwrap_or_default()).await?;
     let Some(shard) = stream.map.get(shard) else { return Err(api.no_such_shard(&name, shard)) };
+
     let operation = "GetShardIterator";
     let start = Start { operation, kind: kind.unwrap_or_default(), number, time };
     let from = start.resolve(api, &stream, shard).await?;
     if dry_run {
         return Err(Error::DryRun);
     }
+
     let position = match from {
         // The shard is not asked, so these work while it has no leader, too.
         ReadFrom::TrimHorizon => RecordPosition::default(),
@@ -59,17 +62,19 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         // Only the shard knows these.
         ReadFrom::Latest | ReadFrom::Time(_) => api.streams.seek(shard, from).await?,
     };
+
     let token = api.shard_iterator(&stream, shard.id, position);
     Ok(Members::new().with("ShardIterator", token).into())
 }
 
-/// The stream, and the shard's id. AWS refuses a text that is no id before it looks for the stream.
+/// Finds the stream and parses the shard's ID. AWS refuses a malformed ID before it looks for the stream.
 async fn find(api: &Api, name: &Name, shard: &str) -> Result<(Stream, ShardId), Error> {
     let id = ShardId::parse_lenient(shard).ok_or_else(|| Error::NoShardId {
         shard: shard.to_owned(),
         stream: name.clone(),
         account: api.account.clone(),
     })?;
+
     let stream = api.serving_since(name, Incarnation::default(), id).await?;
     let stream = stream.ok_or_else(|| api.no_such_shard(name, id))?;
     Ok((stream, id))
@@ -90,7 +95,7 @@ impl Api {
 }
 
 impl Start {
-    /// The place that it names.
+    /// Checks that the members fit together, and returns where the read begins.
     pub(super) async fn resolve(
         &self,
         api: &Api,
@@ -117,6 +122,7 @@ impl Start {
         }
     }
 
+    /// The start for `AT_TIMESTAMP`, which must not be in the future.
     async fn at_time(&self, api: &Api, stream: &Stream, shard: &Shard) -> Result<ReadFrom, Error> {
         let Some(time) = self.time else {
             return Err(Error::InvalidArgument(
@@ -125,6 +131,7 @@ impl Start {
                     .to_owned(),
             ));
         };
+
         if api.is_future(stream, shard.id, time).await? {
             let now = api.clock.now();
             return Err(Error::InvalidArgument(format!(
@@ -136,7 +143,7 @@ impl Start {
         Ok(ReadFrom::Time(time))
     }
 
-    /// A number of this very shard, or AWS's reason why it is not.
+    /// Parses a sequence number. Fails with AWS's message unless this shard has issued it.
     fn own_number(
         &self,
         api: &Api,
@@ -152,6 +159,7 @@ impl Start {
                 self.operation, stream, api.account
             ))
         };
+
         let number = AwsSequenceNumber::parse(text).ok_or_else(|| invalid(""))?;
         if number.shard != i64::from(id.index()) {
             return Err(Error::InvalidArgument(format!(
@@ -163,9 +171,12 @@ impl Start {
         if number.version == 0 {
             return Err(Error::Internal(format!("sequence number {text} of the oldest layout")));
         }
-        let ours = text.parse::<SequenceNumber>().ok();
-        let ours = ours.filter(|ours| ours.creation_second == shard.creation_second);
-        ours.ok_or_else(|| invalid(" because it did not come from this stream"))
+
+        // Shards of other streams have the same ID, but rarely the same time of creation.
+        match text.parse::<SequenceNumber>() {
+            Ok(ours) if ours.creation_second == shard.creation_second => Ok(ours),
+            _ => Err(invalid(" because it did not come from this stream")),
+        }
     }
 }
 

@@ -1,9 +1,9 @@
-//! What PutRecord and PutRecords share: they make records of members, and translate the router's
-//! refusals.
+//! What PutRecord and PutRecords share: they validate records, find their stream, and translate the
+//! router's refusals.
 //!
-//! A put comes as members, or as a `Put`: its records, which a codec read without a tree of values
-//! between. Invariant: a `Put` keeps all constraints of the model. What does not comes as members, and
-//! the operation finds what is wrong.
+//! A put arrives as a tree of members, or as a `Put`, which `put_body.rs` decodes without that tree.
+//! Invariant: a `Put` meets all constraints of the model. Any other request arrives as members, so
+//! that the operation can report what is wrong.
 
 use bytes::Bytes;
 use tristream_proto::domain::limits::{PUT_RECORDS_COUNT_MAX, RECORD_DATA_BYTES_CEILING};
@@ -50,13 +50,18 @@ impl Put {
         explicit_hash_key: Option<&str>,
         data: Bytes,
     ) -> Option<Record> {
-        // This runs for every record, so it avoids the regular expression. A hash key that parses matches the pattern unless
-        // it has a leading zero.
-        let is_canonical = |text: &str| text == "0" || !text.starts_with('0');
-        let is_legal =
-            data.len() <= RECORD_DATA_BYTES_CEILING && explicit_hash_key.is_none_or(is_canonical);
-        let explicit_hash_key = explicit_hash_key.map(str::parse).transpose().ok()?;
-        is_legal.then_some(Record { partition_key, explicit_hash_key, data, origin: None })
+        if data.len() > RECORD_DATA_BYTES_CEILING {
+            return None;
+        }
+
+        // This runs for every record, so it avoids the regular expression. A hash key that parses
+        // matches the pattern unless it has a leading zero.
+        let explicit_hash_key = match explicit_hash_key {
+            Some(text) if text != "0" && text.starts_with('0') => return None,
+            Some(text) => Some(text.parse().ok()?),
+            None => None,
+        };
+        Some(Record { partition_key, explicit_hash_key, data, origin: None })
     }
 
     /// What its permissions depend on.
@@ -64,11 +69,12 @@ impl Put {
         self.address.named()
     }
 
-    /// Stores the records, and answers as the operation does.
+    /// Stores the records, and returns the operation's response.
     pub async fn run(self, api: &Api, call: Call) -> Result<Reply, Error> {
         self.attempt(api, &mut Attempt::new(api, call, Attempts::default())).await
     }
 
+    /// Like `run`, for an attempt that the client may have made before.
     pub(super) async fn attempt(self, api: &Api, attempt: &mut Attempt) -> Result<Reply, Error> {
         let stream = stream(api, self.address, None).await?;
         match self.records {
@@ -86,8 +92,8 @@ impl Put {
     }
 }
 
-/// The stream that records are for. `keyless` is the error of a request whose records lack partition keys: only a stream
-/// that distributes them by itself takes those.
+/// Finds the stream of a put. If its records lack partition keys, `keyless` is the error for that:
+/// only a stream that distributes records automatically accepts them.
 pub(super) async fn stream(
     api: &Api,
     address: Address,
@@ -101,15 +107,17 @@ pub(super) async fn stream(
         };
         found.ok_or_else(|| api.no_such_stream(&name))
     };
+
     match (find.await, keyless) {
+        // The stream may accept records without keys, so the client should retry.
         (Err(unsure @ Error::Unavailable(_)), _) => Err(unsure),
         (Err(_), Some(keyless)) => Err(keyless),
         (found, _) => found,
     }
 }
 
-/// The same stream, as a node knows it that has heard of its newest limit on sizes, if this one knows of a lower one than
-/// the records need.
+/// Looks the stream up again if a record exceeds its size limit, because the limit may have been
+/// raised and this node's view may lag.
 pub(super) async fn with_room(
     api: &Api,
     stream: Stream,
@@ -119,19 +127,21 @@ pub(super) async fn with_room(
     if largest <= stream.record_bytes_max {
         return Ok(stream);
     }
-    let takes =
+
+    let has_room =
         |now: &Stream| now.incarnation == stream.incarnation && largest <= now.record_bytes_max;
-    let newer = Box::pin(api.serving_if(&stream.name, takes)).await?;
+    let newer = Box::pin(api.serving_if(&stream.name, has_room)).await?;
     Ok(newer.unwrap_or(stream))
 }
 
-/// Whether the stream distributes records by itself.
+/// Whether the stream distributes records automatically.
 pub(super) fn is_auto(stream: &Stream) -> bool {
     stream.settings.distribution == Distribution::Auto
 }
 
-/// Chooses the shards of the records, if the stream distributes them by itself. They are marked with their call, which
-/// decides: so an attempt that is sent again finds the shard that remembers the first, or its children.
+/// Chooses the shards of the records, if the stream distributes them automatically. The choice
+/// depends only on their origin, so a retry reaches the shard that remembers the first attempt, or
+/// its children.
 pub(super) fn distribute(stream: &Stream, records: &mut [Record]) {
     if is_auto(stream) {
         for record in records {
@@ -168,7 +178,7 @@ impl RecordInput {
         checks.blob(&at("data"), length, RECORD_DATA_BYTES_CEILING);
     }
 
-    /// The record. Only after `check`.
+    /// Builds the record. The input must have passed `check`.
     pub(super) fn record(self) -> Result<Record, Error> {
         let partition_key = match &self.partition_key {
             Some(key) => PartitionKey::new(key)
@@ -181,7 +191,7 @@ impl RecordInput {
     }
 }
 
-/// The model's pattern allows numbers of 2^128 and above, which are no hash keys.
+/// The model's pattern allows numbers of 2^128 and above, which are not hash keys.
 fn hash_key(text: &str) -> Result<HashKey, Error> {
     text.parse().map_err(|_| {
         Error::InvalidArgument(format!(
@@ -201,7 +211,10 @@ pub(super) fn check_size(
     if record.bytes() <= max {
         return Ok(());
     }
-    let (path, length) = (path(), record.data.len());
+
+    // The message shows the value only if the data alone is too large.
+    let path = path();
+    let length = record.data.len();
     let shown = match length > max {
         true => format!(" 'java.nio.HeapByteBuffer[pos=0 lim={length} cap={length}]'"),
         false => String::new(),
@@ -212,7 +225,7 @@ pub(super) fn check_size(
     )))
 }
 
-/// Why a shard did not take records.
+/// Translates the reason why a shard did not store records.
 pub(super) fn refusal(api: &Api, stream: &Stream, shard: ShardId, error: router::Error) -> Error {
     match error {
         router::Error::Throttled(_) => {

@@ -1,8 +1,9 @@
 //! The fast path for puts: from the bytes of a body to its records, without a tree of values.
 //!
-//! Reads calls of PutRecord and PutRecords with the usual members and without a mistake. `None` says nothing
-//! about the body: the operation reads it once more, member by member, and finds what is wrong or unusual.
-//! Invariant: keys and data share the memory of the body, or, where base64 was decoded, one block for all records.
+//! It decodes only valid calls of PutRecord and PutRecords that have the usual members. `None` does
+//! not mean that the body is invalid: the operation then decodes it again, member by member.
+//! Invariant: keys and data share the memory of the body, or, where base64 was decoded, one block
+//! for all records.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -23,13 +24,14 @@ use super::{Operation, Put};
 pub fn read(operation: Operation, protocol: Protocol, body: &Bytes) -> Option<Put> {
     match operation.name() {
         "PutRecord" => {
-            let One { stream_name, stream_arn, partition_key, explicit_hash_key, data } =
+            let PutRecordBody { stream_name, stream_arn, partition_key, explicit_hash_key, data } =
                 parse(protocol, body)?;
             let entry = Entry { partition_key, explicit_hash_key, data };
-            Put::one(stream_name, stream_arn, records(vec![entry], body)?.pop()?)
+            let record = records(vec![entry], body)?.pop()?;
+            Put::one(stream_name, stream_arn, record)
         }
         "PutRecords" => {
-            let Many { stream_name, stream_arn, records: Entries(entries) } =
+            let PutRecordsBody { stream_name, stream_arn, records: Entries(entries) } =
                 parse(protocol, body)?;
             Put::many(stream_name, stream_arn, records(entries, body)?)
         }
@@ -37,21 +39,24 @@ pub fn read(operation: Operation, protocol: Protocol, body: &Bytes) -> Option<Pu
     }
 }
 
+/// Decodes a whole body. The result borrows from it.
 fn parse<'a, T: Deserialize<'a>>(protocol: Protocol, body: &'a [u8]) -> Option<T> {
     match protocol {
         Protocol::Json11 => serde_json::from_slice(body).ok().map(|Object(input)| input),
         Protocol::Cbor11 => {
             let mut reader = minicbor_serde::Deserializer::new(body);
             let input = T::deserialize(&mut reader).ok()?;
-            (reader.decoder().position() == body.len()).then_some(input)
+            let has_trailing_bytes = reader.decoder().position() != body.len();
+            if has_trailing_bytes { None } else { Some(input) }
         }
         _ => None,
     }
 }
 
+/// The body of a PutRecord.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct One<'a> {
+struct PutRecordBody<'a> {
     stream_name: Option<String>,
     #[serde(rename = "StreamARN")]
     stream_arn: Option<String>,
@@ -62,9 +67,10 @@ struct One<'a> {
     data: Data<'a>,
 }
 
+/// The body of a PutRecords.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Many<'a> {
+struct PutRecordsBody<'a> {
     stream_name: Option<String>,
     #[serde(rename = "StreamARN")]
     stream_arn: Option<String>,
@@ -72,6 +78,7 @@ struct Many<'a> {
     records: Entries<'a>,
 }
 
+/// One record of a body.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct Entry<'a> {
@@ -82,10 +89,10 @@ struct Entry<'a> {
     data: Data<'a>,
 }
 
-/// No more than one call may bring.
+/// The records of a PutRecords. Decoding stops as soon as there are too many.
 struct Entries<'a>(Vec<Entry<'a>>);
 
-/// A text or blob as it stands in the body, if it stands there in one piece and without escapes.
+/// A text or a blob. It borrows from the body if it is in one piece and has no escapes.
 enum Scalar<'a> {
     Text(Cow<'a, str>),
     Blob(&'a [u8]),
@@ -97,20 +104,26 @@ enum Data<'a> {
     Blob(&'a [u8]),
 }
 
-/// Makes records of entries of `body`.
+/// Converts entries that borrow from `body` to records that share its memory.
 fn records(entries: Vec<Entry<'_>>, body: &Bytes) -> Option<Vec<Record>> {
-    let decoded = entries.iter().map(|entry| entry.data.decoded_bytes_max()).sum();
-    let mut room = BytesMut::with_capacity(decoded);
-    let record = |entry: Entry<'_>| {
-        let explicit_hash_key = match &entry.explicit_hash_key {
+    // One allocation holds the decoded data of all records.
+    let decoded_bytes = entries.iter().map(|entry| entry.data.decoded_bytes_max()).sum();
+    let mut buffer = BytesMut::with_capacity(decoded_bytes);
+
+    entries.into_iter().map(|entry| entry.into_record(body, &mut buffer)).collect()
+}
+
+impl Entry<'_> {
+    fn into_record(self, body: &Bytes, buffer: &mut BytesMut) -> Option<Record> {
+        let explicit_hash_key = match &self.explicit_hash_key {
             Some(Scalar::Text(digits)) => Some(&**digits),
             Some(Scalar::Blob(_)) => return None,
             None => None,
         };
-        let partition_key = entry.partition_key.into_key(body)?;
-        Put::record(partition_key, explicit_hash_key, entry.data.into_blob(body, &mut room)?)
-    };
-    entries.into_iter().map(record).collect()
+        let partition_key = self.partition_key.into_key(body)?;
+        let data = self.data.into_blob(body, buffer)?;
+        Put::record(partition_key, explicit_hash_key, data)
+    }
 }
 
 impl Scalar<'_> {
@@ -126,16 +139,16 @@ impl Scalar<'_> {
 }
 
 impl Data<'_> {
-    /// The bytes, which are decoded into the front of `room` if they must be.
-    fn into_blob(self, body: &Bytes, room: &mut BytesMut) -> Option<Bytes> {
-        let length = self.decoded_bytes_max();
+    /// The bytes, which are decoded into the front of `buffer` if they must be.
+    fn into_blob(self, body: &Bytes, buffer: &mut BytesMut) -> Option<Bytes> {
+        let length_max = self.decoded_bytes_max();
         match self {
             Data::Blob(bytes) => Some(body.slice_ref(bytes)),
             Data::Base64(text) => {
-                room.resize(length, 0);
-                let length = BASE64.decode_slice(text, room).ok()?;
-                room.truncate(length);
-                Some(room.split().freeze())
+                buffer.resize(length_max, 0);
+                let length = BASE64.decode_slice(text, buffer).ok()?;
+                buffer.truncate(length);
+                Some(buffer.split().freeze())
             }
         }
     }
@@ -170,10 +183,11 @@ impl<'de> Visitor<'de> for Base64Visitor {
 
 impl<'de: 'a, 'a> Deserialize<'de> for Data<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Data<'a>, D::Error> {
-        // JSON is, and CBOR is not.
+        // This distinguishes JSON, which has only base64, from CBOR, which also has blobs.
         if deserializer.is_human_readable() {
             return deserializer.deserialize_bytes(Base64Visitor);
         }
+
         Ok(match Scalar::deserialize(deserializer)? {
             Scalar::Blob(bytes) => Data::Blob(bytes),
             Scalar::Text(text) => Data::Base64(Cow::Owned(text.into_owned().into_bytes())),
@@ -209,7 +223,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Scalar<'a> {
     }
 }
 
-/// A structure with the names of its members. By itself serde would also take a list of their values.
+/// A structure that must have named members. Serde alone would also accept a list of their values.
 struct Object<T>(T);
 
 struct ObjectVisitor<T>(PhantomData<T>);
@@ -270,7 +284,7 @@ mod tests {
         let (body, operation) = (body.into(), Operation::named("PutRecords").unwrap());
         // The usual name is legal, so whether there is a put depends on the records alone.
         read(operation, protocol, &body)?;
-        let Many { records: Entries(entries), .. } = parse(protocol, &body)?;
+        let PutRecordsBody { records: Entries(entries), .. } = parse(protocol, &body)?;
         records(entries, &body)
     }
 

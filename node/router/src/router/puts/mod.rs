@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
@@ -74,15 +75,17 @@ impl Router {
     ) -> Vec<Outcome> {
         let until = Instant::now() + deadline;
         let mut outcomes = put(cluster, stream, records, until).await;
+
+        // The stream may be missing only because this node's view lags.
         let is_gone = |outcome: &Outcome| matches!(outcome, Err(Error::StreamNotFound(_)));
         if outcomes.iter().any(is_gone) {
             let left = until.saturating_duration_since(Instant::now());
-            let gone = Box::pin(self.confirm_gone(stream, left)).await;
-            outcomes
-                .iter_mut()
-                .filter(|outcome| is_gone(outcome))
-                .for_each(|outcome| *outcome = Err(gone.clone()));
+            let confirmed = Box::pin(self.confirm_gone(stream, left)).await;
+            for outcome in outcomes.iter_mut().filter(|outcome| is_gone(outcome)) {
+                *outcome = Err(confirmed.clone());
+            }
         }
+
         self.count_failures(&outcomes);
         outcomes
     }
@@ -104,15 +107,17 @@ impl Router {
     async fn deposed(&self, group: GroupId, silent: NodeId) {
         if let Some(shard) = self.local_shard(group) {
             let mut leadership = shard.watch_leadership();
+
             // Only a later term counts, because this replica may lag and still name the leader that preceded `silent`.
             let term = leadership.borrow().term;
-            let other = |now: &Leadership| {
+            let has_successor = |now: &Leadership| {
                 now.term > term && now.leader.is_some_and(|leader| leader != silent)
             };
-            if leadership.wait_for(other).await.is_ok() {
+            if leadership.wait_for(has_successor).await.is_ok() {
                 return tokio::time::sleep(ANSWER_GRACE).await;
             }
         }
+
         // Without a local replica, a change of leader shows only in the other nodes' leadership claims.
         let neighbours = self.inner.groups.neighbours();
         let before = neighbours.claimant(group);
@@ -138,25 +143,28 @@ impl Router {
                 let request =
                     wire::PutRequest { throttles_new, ..put_request(stream, shard, records) };
                 let put = self.inner.forward.put(node, request, left);
-                match records.iter().all(|record| record.origin.is_some()) {
-                    false => put.await,
-                    true => tokio::select! {
-                        biased;
-                        answer = put => answer,
-                        () = self.deposed(shard.group, node) => {
-                            let why = "no response, and the leader has changed".to_owned();
-                            Err(AttemptError::Final(Error::Unknown(why)))
-                        }
-                        () = self.inner.groups.neighbours().stalled(node, true) => {
-                            Err(AttemptError::Final(Error::Unknown(self.timed_out(node))))
-                        }
-                    },
+                if !is_repeatable(records) {
+                    // Giving up early would gain nothing, because no other attempt may follow.
+                    return put.await;
+                }
+
+                tokio::select! {
+                    biased;
+                    answer = put => answer,
+                    () = self.deposed(shard.group, node) => {
+                        let why = "no response, and the leader has changed".to_owned();
+                        Err(AttemptError::Final(Error::Unknown(why)))
+                    }
+                    () = self.inner.groups.neighbours().stalled(node, true) => {
+                        Err(AttemptError::Final(Error::Unknown(self.timed_out(node))))
+                    }
                 }
             }
             Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
         }
     }
 
+    /// Makes one attempt at this node's replica.
     async fn put_here(
         &self,
         stream: &Stream,
@@ -168,13 +176,17 @@ impl Router {
         let Some(shard) = self.local_shard(group) else {
             return Err(AttemptError::retry(format!("group {group} is not open here")));
         };
-        let stored = match throttles_new.then(|| shard.throttle_if_new(records)) {
-            Some(Err(refusal)) => Err(refusal),
-            _ => shard.append_some(records.to_vec(), left).await,
+
+        let stored = if throttles_new && let Err(refusal) = shard.throttle_if_new(records) {
+            Err(refusal)
+        } else {
+            shard.append_some(records.to_vec(), left).await
         };
+
         match stored {
             Ok(numbers) => Ok(PutAnswer::Stored(numbers)),
-            Err(AppendError::Sealed) => Ok(PutAnswer::Moved(next(stream.map_version()))),
+            // The map that the put was routed by has the shard open, so only a later one can help.
+            Err(AppendError::Sealed) => Ok(PutAnswer::Moved(next_version(stream.map_version()))),
             Err(error) => Err(error.into()),
         }
     }
@@ -246,11 +258,13 @@ struct Share {
 
 /// The result of trying to store a share under one version of the shard map.
 enum ShareEnd {
-    Done(Vec<usize>, Result<Vec<SequenceNumber>, Error>),
+    /// The final result for the records at these places of the call.
+    Done { places: Vec<usize>, result: Result<Vec<SequenceNumber>, Error> },
     /// The map is outdated: go on with this newer one.
-    Rerouted(Share, Arc<Stream>),
+    Rerouted { share: Share, newer: Arc<Stream> },
 }
 
+/// Stores all shares concurrently, and divides again each one whose shard has moved.
 async fn put(
     cluster: &dyn Cluster,
     stream: &Stream,
@@ -259,48 +273,53 @@ async fn put(
 ) -> Vec<Outcome> {
     let mut stream = newest(&cluster.views().borrow(), stream);
     let mut call = Share { places: (0..records.len()).collect(), records, doubt: None };
+
     // A single record is always one share, so it needs no set of concurrent attempts.
     while let [record] = &call.records[..] {
         let shard = stream.map.owner(record.hash_key()).id;
         match put_share(cluster, stream, shard, call, until).await {
-            ShareEnd::Done(_, put) => return vec![outcome(&put, 0)],
-            ShareEnd::Rerouted(share, newer) => (call, stream) = (share, newer),
+            ShareEnd::Done { result, .. } => return vec![outcome(&result, 0)],
+            ShareEnd::Rerouted { share, newer } => {
+                call = share;
+                stream = newer;
+            }
         }
     }
+
     let mut outcomes = vec![None; call.records.len()];
     let mut running = FuturesUnordered::new();
-    running.extend(shares(&stream, call).map(|(shard, share)| {
-        let stream = stream.clone();
-        put_share(cluster, stream, shard, share, until)
-    }));
+    for (shard, share) in shares(&stream, call) {
+        running.push(put_share(cluster, stream.clone(), shard, share, until));
+    }
+
     while let Some(end) = running.next().await {
         match end {
-            ShareEnd::Done(places, put) => {
+            ShareEnd::Done { places, result } => {
                 for (at, place) in places.into_iter().enumerate() {
-                    outcomes[place] = Some(outcome(&put, at));
+                    outcomes[place] = Some(outcome(&result, at));
                 }
             }
-            ShareEnd::Rerouted(share, stream) => running.extend(
-                shares(&stream, share)
-                    .map(|(shard, share)| put_share(cluster, stream.clone(), shard, share, until)),
-            ),
+            ShareEnd::Rerouted { share, newer } => {
+                for (shard, part) in shares(&newer, share) {
+                    running.push(put_share(cluster, newer.clone(), shard, part, until));
+                }
+            }
         }
     }
+
     outcomes.into_iter().map(|it| it.unwrap_or_else(|| Err(no_outcome()))).collect()
 }
 
 /// Returns this node's version of `stream` if it has the same incarnation and its shard map is at least as new, and
 /// otherwise `stream` itself.
 fn newest(view: &View, stream: &Stream) -> Arc<Stream> {
-    match view.streams.get(&stream.name) {
-        Some(known)
-            if known.incarnation == stream.incarnation
-                && known.map_version() >= stream.map_version() =>
-        {
-            known.clone()
+    if let Some(known) = view.streams.get(&stream.name) {
+        let is_same_stream = known.incarnation == stream.incarnation;
+        if is_same_stream && known.map_version() >= stream.map_version() {
+            return known.clone();
         }
-        _ => Arc::new(stream.clone()),
     }
+    Arc::new(stream.clone())
 }
 
 /// Groups the records by the shard that owns their key. Keeps the order within each group.
@@ -324,22 +343,27 @@ async fn put_share(
     mut share: Share,
     until: Instant,
 ) -> ShareEnd {
+    // A failure comes with the group whose outage could explain it.
     let (group, error) = match at_shard(cluster, &stream, shard, &mut share, until).await {
-        Ok(PutAnswer::Stored(numbers)) => return ShareEnd::Done(share.places, Ok(numbers)),
+        Ok(PutAnswer::Stored(numbers)) => {
+            return ShareEnd::Done { places: share.places, result: Ok(numbers) };
+        }
         Ok(PutAnswer::Moved(version)) => {
             tracing::debug!(stream = %stream.name, %shard, %version, "a put is waiting for a newer shard map");
             match next_map(cluster, &stream, version, until).await {
-                Ok(newer) => return ShareEnd::Rerouted(share, newer),
+                Ok(newer) => return ShareEnd::Rerouted { share, newer },
                 Err(error) => (GroupId::META, error),
             }
         }
         Err(error) => (stream.map.get(shard).map_or(GroupId::META, |it| it.group), error),
     };
+
+    // Whatever the last attempt says, an earlier one may have stored the records.
     let error = match share.doubt {
         Some(why) => Error::Unknown(why),
         None => error,
     };
-    ShareEnd::Done(share.places, Err(cluster.with_cause(group, error)))
+    ShareEnd::Done { places: share.places, result: Err(cluster.with_cause(group, error)) }
 }
 
 /// Retries at the shard's leader until it answers. Sets `share.doubt` if an attempt's outcome is unknown.
@@ -352,42 +376,73 @@ async fn at_shard(
 ) -> Result<PutAnswer, Error> {
     check_size(&share.records)?;
     let shard = stream.map.get(shard).ok_or(Error::NoShard(shard))?;
-    let records = &share.records;
-    let count = records.len();
-    let is_repeatable = records.iter().all(|record| record.origin.is_some());
-    let (views, doubt) = (cluster.views(), Mutex::new(share.doubt.take()));
-    let (views, in_doubt) = (&views, &doubt);
-    let attempt = |route, left| -> BoxFuture<'_, Result<PutAnswer, AttemptError>> {
-        Box::pin(async move {
-            match ownership(&views.borrow(), stream, shard) {
-                Ownership::Holds => {}
-                Ownership::Moved(version) => return Ok(PutAnswer::Moved(version)),
-                Ownership::Gone => return Err(AttemptError::Final(not_found(stream))),
-            }
-            let answer = cluster.attempt(route, stream, shard, records, left).await;
-            let mut doubt = in_doubt.lock();
-            match answer {
-                Err(AttemptError::Final(Error::Unknown(why))) if is_repeatable => {
-                    *doubt = Some(why.clone());
-                    Err(AttemptError::RetryInDoubt(why))
-                }
-                // Throttling tells the caller that records were not stored. If an earlier attempt may have stored them,
-                // retry instead until the outcome is known.
-                Err(AttemptError::Final(Error::Throttled(why))) if doubt.is_some() => {
-                    Err(AttemptError::retry(why))
-                }
-                Ok(PutAnswer::Stored(numbers)) if numbers.len() < count && doubt.is_some() => {
-                    Err(AttemptError::retry("the shard's write quota for this second is used up"))
-                }
-                answer => answer,
-            }
-        })
+
+    let attempts = ShareAttempts {
+        cluster,
+        stream,
+        shard,
+        records: &share.records,
+        is_repeatable: is_repeatable(&share.records),
+        views: cluster.views(),
+        doubt: Mutex::new(share.doubt.take()),
     };
+
     let search = Search::new(cluster.me(), &shard.replicas);
     let leader = || cluster.leader_of(shard.group);
+    let attempt = |route, left| attempts.attempt(route, left).boxed();
     let answer = at_leader(search, leader, until, cluster.entropy(), attempt).await;
-    share.doubt = doubt.into_inner();
+
+    share.doubt = attempts.doubt.into_inner();
     answer
+}
+
+/// Whether the shard would recognize these records if they were sent again.
+fn is_repeatable(records: &[Record]) -> bool {
+    records.iter().all(|record| record.origin.is_some())
+}
+
+/// What the attempts to store one share on one shard have in common.
+struct ShareAttempts<'a> {
+    cluster: &'a dyn Cluster,
+    stream: &'a Stream,
+    shard: &'a Shard,
+    records: &'a [Record],
+    is_repeatable: bool,
+    views: watch::Receiver<Arc<View>>,
+    /// See [`Share::doubt`].
+    doubt: Mutex<Option<String>>,
+}
+
+impl ShareAttempts<'_> {
+    /// Makes one attempt, and decides whether another one may follow.
+    async fn attempt(&self, route: Route, left: Duration) -> Result<PutAnswer, AttemptError> {
+        // The view may have changed since the last attempt.
+        match ownership(&self.views.borrow(), self.stream, self.shard) {
+            Ownership::Holds => {}
+            Ownership::Moved(version) => return Ok(PutAnswer::Moved(version)),
+            Ownership::Gone => return Err(AttemptError::Final(not_found(self.stream))),
+        }
+
+        let answer = self.cluster.attempt(route, self.stream, self.shard, self.records, left).await;
+
+        let mut doubt = self.doubt.lock();
+        let is_in_doubt = doubt.is_some();
+        match answer {
+            Err(AttemptError::Final(Error::Unknown(why))) if self.is_repeatable => {
+                *doubt = Some(why.clone());
+                Err(AttemptError::RetryInDoubt(why))
+            }
+            // Throttling tells the caller that records were not stored. If an earlier attempt may
+            // have stored them, retry instead until the outcome is known.
+            Err(AttemptError::Final(Error::Throttled(why))) if is_in_doubt => {
+                Err(AttemptError::retry(why))
+            }
+            Ok(PutAnswer::Stored(numbers)) if is_in_doubt && numbers.len() < self.records.len() => {
+                Err(AttemptError::retry("the shard's write quota for this second is used up"))
+            }
+            answer => answer,
+        }
+    }
 }
 
 /// Whether the shard that a put was routed to still owns its keys, by the newest view.
@@ -403,11 +458,10 @@ enum Ownership {
 
 fn ownership(view: &View, stream: &Stream, shard: &Shard) -> Ownership {
     let Some(known) = live_stream(view, stream) else { return Ownership::Gone };
+
+    let has_newer_map = known.map_version() > stream.map_version();
     let is_open = known.map.get(shard.id).is_some_and(Shard::is_open);
-    match known.map_version() > stream.map_version() && !is_open {
-        true => Ownership::Moved(known.map_version()),
-        false => Ownership::Holds,
-    }
+    if has_newer_map && !is_open { Ownership::Moved(known.map_version()) } else { Ownership::Holds }
 }
 
 /// The stream, unless it was deleted or is being deleted.
@@ -429,19 +483,20 @@ async fn next_map(
     let decided = views.wait_for(|view| {
         live_stream(view, stream).is_none_or(|known| known.map_version() >= version)
     });
-    let unavailable = |why: &str| Error::Unavailable(why.to_owned());
-    let view = timeout_at(until, decided).await;
-    let view = view
-        .map_err(|_| unavailable("the shard is sealed, and no newer shard map arrived in time"))?;
-    let view = view.map_err(|_| unavailable("the node is stopping"))?;
-    live_stream(&view, stream).cloned().ok_or_else(|| not_found(stream))
+
+    let unavailable = |why: &str| Err(Error::Unavailable(why.to_owned()));
+    match timeout_at(until, decided).await {
+        Ok(Ok(view)) => live_stream(&view, stream).cloned().ok_or_else(|| not_found(stream)),
+        Ok(Err(_)) => unavailable("the node is stopping"),
+        Err(_) => unavailable("the shard is sealed, and no newer shard map arrived in time"),
+    }
 }
 
 fn not_found(stream: &Stream) -> Error {
     Error::StreamNotFound(stream.name.clone())
 }
 
-fn next(version: MapVersion) -> MapVersion {
+fn next_version(version: MapVersion) -> MapVersion {
     MapVersion(version.0 + 1)
 }
 
@@ -453,15 +508,20 @@ fn over_quota() -> Error {
     Error::Throttled("the shard's write quota for this second is used up".to_owned())
 }
 
-/// The outcome of one record of a share.
-fn outcome(put: &Result<Vec<SequenceNumber>, Error>, at: usize) -> Outcome {
-    put.as_ref().map_err(Error::clone)?.get(at).copied().ok_or_else(over_quota)
+/// The outcome of one record of a share. The records after the stored ones exceeded the quota.
+fn outcome(result: &Result<Vec<SequenceNumber>, Error>, at: usize) -> Outcome {
+    match result {
+        Ok(numbers) => numbers.get(at).copied().ok_or_else(over_quota),
+        Err(error) => Err(error.clone()),
+    }
 }
 
 fn check_size(records: &[Record]) -> Result<(), Error> {
+    let count = records.len();
     let bytes: usize = records.iter().map(Record::bytes).sum();
-    if records.is_empty() || records.len() > BATCH_RECORDS_MAX || bytes > PUT_RECORDS_BYTES_MAX {
-        let count = records.len();
+
+    let is_too_large = count > BATCH_RECORDS_MAX || bytes > PUT_RECORDS_BYTES_MAX;
+    if records.is_empty() || is_too_large {
         return Err(Error::Invalid(format!("a put of {count} records and {bytes} bytes")));
     }
     Ok(())

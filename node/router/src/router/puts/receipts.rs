@@ -12,6 +12,7 @@ use tristream_proto::wire;
 use tristream_raft::RECEIPTS_MAX;
 use tristream_state::metadata::Stream;
 
+use crate::router::reads::remote_reads::ReadSize;
 use crate::router::{Error, Router};
 
 /// How long a receipt waits for the commit of a record that was acked early.
@@ -43,7 +44,12 @@ impl Router {
         } else {
             let read = |waits| {
                 let how = wire::ReadShardRequest { waits, ..Default::default() };
-                Box::pin(self.read_there(shard, place, (1, 1), how))
+                Box::pin(self.read_there(
+                    shard,
+                    place,
+                    ReadSize { count_max: 1, bytes_max: 1 },
+                    how,
+                ))
             };
             let read = match read(true).await? {
                 found if found.page.records.is_empty() => read(false).await?,

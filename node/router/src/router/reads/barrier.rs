@@ -22,6 +22,7 @@ use crate::router::{Error, Router};
 /// The time limit of one attempt. It is short, because a leader that does not respond may have been replaced.
 const ATTEMPT_TIME: Duration = Duration::from_millis(500);
 
+/// The requests for a barrier of one group, of which concurrent reads share one.
 type Round = Coalesce<u64>;
 
 /// The barriers that reads are waiting for, by group.
@@ -62,9 +63,11 @@ impl Router {
         replicas: &[NodeId],
         until: Instant,
     ) -> Result<u64, Error> {
+        // No record follows in a retired shard, so its barrier needs no quorum.
         if let Some(last) = self.local_shard(group).and_then(|shard| shard.last_barrier()) {
             return Ok(last);
         }
+
         let share = self.inner.barriers.share(group);
         let round = share.round.join(self.ask_barrier(group, replicas, until));
         timeout_at(until, round)
@@ -85,12 +88,14 @@ impl Router {
         if group == GroupId::TABLES {
             return Ok(self.open_tables()?.read_barrier(deadline).await?);
         }
+
         match self.local_shard(group) {
             Some(shard) => shard.read_barrier(deadline).await,
             None => Err(ReadError::Unavailable(format!("group {group} is not open here"))),
         }
     }
 
+    /// Gets one barrier, for all the reads of a round.
     #[boxed]
     async fn ask_barrier(
         &self,
@@ -98,11 +103,13 @@ impl Router {
         replicas: &[NodeId],
         until: Instant,
     ) -> Result<u64, Error> {
+        // The leader and one follower are a quorum, which saves the leader a round of its own.
         if group.is_shard()
             && let Some(index) = self.inner.groups.pair_barrier(group, replicas).await
         {
             return Ok(index);
         }
+
         let search = Search::new(self.inner.me, replicas);
         let leader = || self.leader_of(group);
         let attempt = |route, left| self.barrier_at(route, group, left);

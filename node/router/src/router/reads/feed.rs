@@ -59,6 +59,7 @@ pub struct Feed {
 enum Progress {
     /// It yields its next portion, even if that has no records.
     Begins,
+    /// It reads on, because more records may be applied already.
     Reads,
     /// It has yielded all applied records, and waits for more.
     Waits,
@@ -75,8 +76,9 @@ impl Feed {
         position: RecordPosition,
         bytes_max: usize,
     ) -> Feed {
-        let (applied, progress) = (handle.watch_applied(), Progress::Begins);
+        let applied = handle.watch_applied();
         let _reader = handle.reader();
+        let progress = Progress::Begins;
         Feed { stream, shard, handle, _reader, applied, views, position, bytes_max, progress }
     }
 
@@ -91,31 +93,39 @@ impl Feed {
                 self.wait().await?;
                 self.progress = Progress::Reads;
             }
+
             // Mark both watches as seen before the read, so that a change during the read ends the next wait.
             self.applied.borrow_and_update();
             self.views.borrow_and_update();
-            let now = self.check_stream()?;
+            let stream = self.check_stream()?;
+
             let mut page =
                 match self.handle.read(self.position, PORTION_RECORDS, self.bytes_max).await {
+                    // The read has waited for memory in vain, and a feed has no deadline.
                     Err(ReadError::Busy) => continue,
                     page => page?,
                 };
-            let moved = page.next > self.position;
+
             // Do not move a reader back if it is ahead of this replica.
+            let has_advanced = page.next > self.position;
             page.next = self.position.max(page.next);
             self.position = page.next;
-            let children: Vec<Shard> = match page.at_end {
-                true => now.children_of(self.shard).cloned().collect(),
-                false => vec![],
+
+            let children: Vec<Shard> = if page.at_end {
+                stream.children_of(self.shard).cloned().collect()
+            } else {
+                vec![]
             };
             let is_first = self.progress == Progress::Begins;
-            let is_silent = page.records.is_empty() && children.is_empty() && !is_first;
-            self.progress = match page.at_tip || (is_silent && !moved) {
-                true => Progress::Waits,
-                false => Progress::Reads,
-            };
-            if !is_silent {
-                let (map_version, is_stale) = (now.map_version(), !self.handle.is_led());
+            let has_news = is_first || !page.records.is_empty() || !children.is_empty();
+
+            // Reading again at once would give the same result.
+            let is_stuck = !has_news && !has_advanced;
+            self.progress = if page.at_tip || is_stuck { Progress::Waits } else { Progress::Reads };
+
+            if has_news {
+                let map_version = stream.map_version();
+                let is_stale = !self.handle.is_led();
                 return Ok(Portion { page, children, map_version, is_stale });
             }
         }
@@ -145,6 +155,8 @@ impl Feed {
         if is_open {
             return Ok(());
         }
+
+        // If the stream was deleted, that is the better explanation.
         self.check_stream()?;
         Err(Error::Unavailable("the shard closed on this node".to_owned()))
     }
@@ -153,9 +165,11 @@ impl Feed {
 /// Looks up the stream in this node's view. Fails if it was deleted, even if a new stream has its name. The view need
 /// not be confirmed: an earlier view on this node had this incarnation, so a missing stream cannot be due to lag.
 fn current(view: &View, stream: &Stream) -> Result<Arc<Stream>, Error> {
-    let is_same = |now: &&Arc<Stream>| {
-        now.incarnation == stream.incarnation && now.status != StreamStatus::Deleting
-    };
-    let now = view.streams.get(&stream.name).filter(is_same);
-    now.cloned().ok_or_else(|| Error::StreamNotFound(stream.name.clone()))
+    if let Some(known) = view.streams.get(&stream.name) {
+        let is_same_stream = known.incarnation == stream.incarnation;
+        if is_same_stream && known.status != StreamStatus::Deleting {
+            return Ok(known.clone());
+        }
+    }
+    Err(Error::StreamNotFound(stream.name.clone()))
 }

@@ -12,6 +12,7 @@ use tristream_proto::domain::{GroupId, NodeId, ReadFrom, RecordPosition, Shard, 
 use tristream_proto::wire;
 use tristream_state::shard::{self, Page, Summary};
 
+use super::remote_reads::ReadSize;
 use crate::router::{Error, Router};
 
 const INSPECT_TIME: Duration = Duration::from_secs(1);
@@ -42,9 +43,8 @@ impl Replica {
             Place::Here(handle) => Ok(handle.peek(from, last, count_max, bytes_max).await?),
             Place::There(router, shard) => {
                 let how = wire::ReadShardRequest { peek_upto: Some(last), ..Default::default() };
-                Ok(Box::pin(router.read_there(shard, from, (count_max, bytes_max), how))
-                    .await?
-                    .page)
+                let size = ReadSize { count_max, bytes_max };
+                Ok(Box::pin(router.read_there(shard, from, size, how)).await?.page)
             }
         }
     }

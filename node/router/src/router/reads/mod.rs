@@ -17,5 +17,5 @@ pub(super) mod inspection;
 pub(super) mod page_limit;
 mod quota;
 pub(super) mod records;
-mod remote_reads;
+pub(super) mod remote_reads;
 pub(super) mod subscription_leases;

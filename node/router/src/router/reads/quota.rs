@@ -11,6 +11,7 @@ use tristream_proto::domain::{GroupId, NodeId, RecordPosition, Shard};
 use tristream_state::shard::{self, Page};
 
 use super::records::Local;
+use super::remote_reads::ReadSize;
 use crate::router::{Error, Router};
 
 /// How long the leader may take to respond.
@@ -29,7 +30,7 @@ impl Router {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<(Page, bool), Error> {
-        self.read_anywhere(shard, from, (count_max, bytes_max), true).await
+        self.read_anywhere(shard, from, ReadSize { count_max, bytes_max }, true).await
     }
 
     /// Reads a page from this node's replica, and counts it against the shard's read quota.

@@ -13,7 +13,7 @@ use tristream_proto::domain::{GroupId, ReadFrom, RecordPosition, Shard, Timestam
 use tristream_proto::wire;
 use tristream_state::shard::{self, Page, ReadError};
 
-use super::remote_reads::is_worth_forwarding;
+use super::remote_reads::{ReadSize, is_worth_forwarding};
 use crate::router::{Error, Router};
 
 /// How long a read waits for a quorum to confirm the tip. After that its answer is marked stale.
@@ -48,7 +48,7 @@ impl Router {
         count_max: usize,
         bytes_max: usize,
     ) -> Result<(Page, bool), Error> {
-        self.read_anywhere(shard, from, (count_max, bytes_max), false).await
+        self.read_anywhere(shard, from, ReadSize { count_max, bytes_max }, false).await
     }
 
     /// Reads this node's replica, or another one if this one is missing or behind. If no other one responds, a replica
@@ -57,40 +57,44 @@ impl Router {
         &self,
         shard: &Shard,
         from: RecordPosition,
-        size: (usize, usize),
+        size: ReadSize,
         is_counted: bool,
     ) -> Result<(Page, bool), Error> {
-        let mut behind = None;
+        let mut lagging_replica = None;
         if self.has_replica(shard)
             && let Ok(replica) = self.replica(shard.group).await
         {
-            let local = match is_counted {
-                true => self.count_read(&replica, from, size.0, size.1).await?,
-                false => self.read_here(shard, from, size.0, size.1).await?,
+            let local = if is_counted {
+                self.count_read(&replica, from, size.count_max, size.bytes_max).await?
+            } else {
+                self.read_here(shard, from, size.count_max, size.bytes_max).await?
             };
             match local {
                 Local::Page(page, is_stale) => return Ok((page, is_stale)),
-                Local::Behind => behind = Some(replica),
+                Local::Behind => lagging_replica = Some(replica),
             }
         }
-        match (self.forward_read(shard, from, size, is_counted).await, behind) {
-            (Err(Error::Unavailable(_)), Some(replica)) => {
-                let mut page = replica.read(from, size.0, size.1).await?;
-                let is_stale = !is_certain(&mut page);
-                if is_counted {
-                    self.count_page(&replica, &page, true).await?;
-                }
-                Ok((page, is_stale))
-            }
-            (read, _) => read,
+
+        let replica =
+            match (self.forward_read(shard, from, size, is_counted).await, lagging_replica) {
+                (Err(Error::Unavailable(_)), Some(replica)) => replica,
+                (forwarded, _) => return forwarded,
+            };
+
+        // No other replica responds, and a stale page is better than none.
+        let mut page = replica.read(from, size.count_max, size.bytes_max).await?;
+        let is_stale = !is_certain(&mut page);
+        if is_counted {
+            self.count_page(&replica, &page, true).await?;
         }
+        Ok((page, is_stale))
     }
 
     async fn forward_read(
         &self,
         shard: &Shard,
         from: RecordPosition,
-        size: (usize, usize),
+        size: ReadSize,
         is_counted: bool,
     ) -> Result<(Page, bool), Error> {
         let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
@@ -99,6 +103,7 @@ impl Router {
         Ok((read.page, read.is_stale))
     }
 
+    /// Reads this node's replica, and has a quorum confirm a page that ends at its tip.
     pub(crate) async fn read_here(
         &self,
         shard: &Shard,
@@ -109,22 +114,31 @@ impl Router {
         let _reading = self.inner.reads.try_acquire().map_err(|_| ReadError::Busy)?;
         let replica = self.replica(shard.group).await?;
         let _reader = replica.reader();
+
         let mut page = replica.read(from, count_max, bytes_max).await?;
         if is_certain(&mut page) {
             return Ok(Local::Page(page, false));
         }
+
+        // The page ends at this replica's tip, and only a quorum knows whether more is committed.
         let Some(confirmed) = self.confirm(shard).await else {
             return Ok(Local::Page(page, true));
         };
-        if !reaches(&page, confirmed) {
-            let has_caught_up = replica.wait_applied(confirmed, CATCH_UP_TIME).await;
-            page = replica.read_instead(page, from, count_max, bytes_max).await?;
-            if !is_certain(&mut page) && !has_caught_up && !reaches(&page, confirmed) {
-                if is_worth_forwarding(&page) {
-                    return Ok(Local::Behind);
-                }
-                page.at_tip = false;
+        if reaches(&page, confirmed) {
+            return Ok(Local::Page(page, false));
+        }
+
+        // More is committed, so give this replica a moment to apply it, and read again.
+        let has_caught_up = replica.wait_applied(confirmed, CATCH_UP_TIME).await;
+        page = replica.read_instead(page, from, count_max, bytes_max).await?;
+
+        let ends_too_early = !is_certain(&mut page) && !has_caught_up && !reaches(&page, confirmed);
+        if ends_too_early {
+            if is_worth_forwarding(&page) {
+                return Ok(Local::Behind);
             }
+            // The reader gets these records, and learns that more follow.
+            page.at_tip = false;
         }
         Ok(Local::Page(page, false))
     }
@@ -144,6 +158,7 @@ impl Router {
             ReadFrom::Latest => None,
             ReadFrom::Time(at) => Some(at),
         };
+
         if self.has_replica(shard)
             && let Some(found) = self.seek_here(shard, time).await?
         {
@@ -165,13 +180,17 @@ impl Router {
                 self.confirmed_tip(shard, Instant::now() + self.with_round_trips(TIP_TIME)).await?;
             return Ok(Some(RecordPosition { index: confirmed.saturating_add(1), position: 0 }));
         };
+
         let replica = self.replica(shard.group).await?;
         // Read the applied index first, because the search may miss entries that are applied while it runs.
-        let known = *replica.watch_applied().borrow();
+        let applied = *replica.watch_applied().borrow();
         let found = replica.seek(from).await?;
-        if known.is_some_and(|at| found.index <= at) {
+        let is_before_tip = applied.is_some_and(|applied| found.index <= applied);
+        if is_before_tip {
             return Ok(Some(found));
         }
+
+        // The record may be in an entry that is committed, but not applied here yet.
         let confirmed = self.confirmed_tip(shard, until).await?;
         if !replica.wait_applied(confirmed, CATCH_UP_TIME).await {
             return Ok(None);
@@ -185,8 +204,13 @@ impl Router {
         loop {
             let time = self.with_round_trips(CONFIRM_TIME);
             let confirmed = self.barrier(shard.group, &shard.replicas, Instant::now() + time).await;
-            if confirmed.is_ok() || self.with_round_trips(CONFIRM_TIME) < time * 5 / 4 {
-                return confirmed.ok();
+            if let Ok(index) = confirmed {
+                return Some(index);
+            }
+
+            let was_timeout_too_short = self.with_round_trips(CONFIRM_TIME) >= time * 5 / 4;
+            if !was_timeout_too_short {
+                return None;
             }
         }
     }

@@ -35,6 +35,13 @@ const WAIT_TIME: Duration = Duration::from_secs(1);
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 const READ_TIME: Duration = Duration::from_secs(4);
 
+/// The most that a reader wants in one page.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadSize {
+    pub(crate) count_max: usize,
+    pub(crate) bytes_max: usize,
+}
+
 /// What another node has read.
 pub(crate) struct Remote {
     pub(crate) page: Page,
@@ -67,12 +74,19 @@ impl Router {
     /// Whether this node reads the shard from a replica of its own.
     pub fn has_replica(&self, shard: &Shard) -> bool {
         let is_listed = shard.replicas.contains(&self.inner.me);
-        let is_usable = |it: shard::Handle| {
-            !it.is_left_behind() && (is_listed && !it.lacks_history() || !it.is_learner())
+        let Some(replica) = self.local_shard(shard.group) else {
+            // A listed replica is about to open, and the read waits for it.
+            return is_listed;
         };
-        self.local_shard(shard.group).map_or(is_listed, is_usable)
+        if replica.is_left_behind() {
+            return false;
+        }
+
+        let is_listed_with_history = is_listed && !replica.lacks_history();
+        is_listed_with_history || !replica.is_learner()
     }
 
+    /// This node's replica, if it votes and keeps up, and so may serve other nodes.
     pub(crate) fn complete_replica(&self, group: GroupId) -> Result<shard::Handle, Error> {
         let missing = || Error::Unavailable(format!("group {group} has no complete replica here"));
         let is_complete = |it: &shard::Handle| !it.is_learner() && !it.is_left_behind();
@@ -84,26 +98,21 @@ impl Router {
         &self,
         shard: &Shard,
         from: RecordPosition,
-        (count_max, bytes_max): (usize, usize),
+        wanted: ReadSize,
         how: wire::ReadShardRequest,
     ) -> Result<Remote, Error> {
-        let most = match self.has_replica(shard) {
-            _ if how.peek_upto.is_some() => usize::MAX,
-            true if self.inner.groups.neighbours().has_narrow_link() => NARROW_BYTES_MAX,
-            true => self.inner.page_limit.bytes().min(BEHIND_BYTES_MAX),
-            false => self.inner.page_limit.bytes(),
-        };
-        let (count_max, bytes_max) = (count_max.min(most / RECORD_BYTES_MIN), bytes_max.min(most));
+        let is_peek = how.peek_upto.is_some();
+        let link_bytes_max = if is_peek { usize::MAX } else { self.forwarded_bytes_max(shard) };
+        let page_bytes_max = if how.waits { AWAITED_BYTES_MAX } else { GET_RECORDS_BYTES_MAX };
         let size = PageSize {
-            count_max,
-            bytes_max: bytes_max.min(if how.waits {
-                AWAITED_BYTES_MAX
-            } else {
-                GET_RECORDS_BYTES_MAX
-            }),
-            may_shrink: how.peek_upto.is_none(),
+            count_max: wanted.count_max.min(link_bytes_max / RECORD_BYTES_MIN),
+            bytes_max: wanted.bytes_max.min(link_bytes_max).min(page_bytes_max),
+            may_shrink: !is_peek,
         };
-        let (router, shard) = (self.clone(), shard.clone());
+
+        // The budget for responses decides the final size, and runs the read in a task of its own.
+        let router = self.clone();
+        let shard = shard.clone();
         let read = move |count_max: usize, bytes_max: usize| {
             let request = wire::ReadShardRequest {
                 group: shard.group.0,
@@ -115,8 +124,23 @@ impl Router {
             let (router, shard) = (router.clone(), shard.clone());
             async move { router.ask_for_page(&shard, request).await }.boxed()
         };
+
         let (page, (is_stale, entry)) = self.inner.shards.fetch(size, how.waits, read).await?;
         Ok(Remote { page, is_stale, entry })
+    }
+
+    /// The largest page that the link to another node should carry now.
+    fn forwarded_bytes_max(&self, shard: &Shard) -> usize {
+        if !self.has_replica(shard) {
+            return self.inner.page_limit.bytes();
+        }
+
+        // The replica here is behind, and needs the same link to catch up.
+        if self.inner.groups.neighbours().has_narrow_link() {
+            NARROW_BYTES_MAX
+        } else {
+            self.inner.page_limit.bytes().min(BEHIND_BYTES_MAX)
+        }
     }
 
     /// One attempt, from whose duration later pages get their size.
@@ -130,9 +154,13 @@ impl Router {
         let response = tokio::select! {
             biased;
             response = self.inner.forward.read_shard(node, request, left) => response,
-            () = self.inner.groups.neighbours().stalled(node, false) => Err(AttemptError::retry(self.timed_out(node))),
+            () = self.inner.groups.neighbours().stalled(node, false) => {
+                Err(AttemptError::retry(self.timed_out(node)))
+            }
         };
+
         let bytes = match &response {
+            // The duration of a read that waits for records says nothing about the link.
             _ if request.waits => 0,
             Ok(page) => page
                 .records
@@ -147,6 +175,7 @@ impl Router {
         response
     }
 
+    /// Returns the page, whether it may be stale, and the entry at which it begins.
     async fn ask_for_page(
         &self,
         shard: &Shard,
@@ -154,6 +183,7 @@ impl Router {
     ) -> Result<(Page, (bool, Option<EntryId>)), Error> {
         let read = |node, left| self.page_from(node, request, left).boxed();
         let response = self.at_replica(shard, read).await?;
+
         let records = response.records.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
         let page = Page {
             records: records
@@ -203,15 +233,11 @@ impl Router {
                 Box::pin(async { Err(AttemptError::retry("no other replica responds")) })
             }
         };
-        let (search, leader) = (Search::new(me, &replicas), || self.leader_of(shard.group));
-        let read = at_leader(
-            search,
-            leader,
-            Instant::now() + self.with_round_trips(READ_TIME),
-            &*self.inner.entropy,
-            attempt,
-        )
-        .await;
+
+        let search = Search::new(me, &replicas);
+        let leader = || self.leader_of(shard.group);
+        let until = Instant::now() + self.with_round_trips(READ_TIME);
+        let read = at_leader(search, leader, until, &*self.inner.entropy, attempt).await;
         read.map_err(|error| self.explained_in(shard.group, error, "read"))
     }
 
@@ -226,6 +252,7 @@ impl Router {
         if request.waits {
             replica.wait_applied(from.index, WAIT_TIME).await;
         }
+
         let (count_max, bytes_max) = (request.count_max as usize, request.bytes_max as usize);
         let (page, stale) = match request.peek_upto {
             // A single entry is read without a limit on bytes, because a backward search needs all its records.
@@ -238,7 +265,8 @@ impl Router {
             None if request.waits => {
                 let mut page = replica.read(from, count_max, bytes_max).await?;
                 page.at_tip |= page.at_end;
-                let is_stale = page.at_tip && !page.at_end && !replica.is_led();
+                let is_at_open_tip = page.at_tip && !page.at_end;
+                let is_stale = is_at_open_tip && !replica.is_led();
                 (page, is_stale)
             }
             None => {
@@ -250,6 +278,7 @@ impl Router {
                 (page, is_stale)
             }
         };
+
         let id = |id: EntryId| wire::LogId { term: id.term, node: id.node.0, index: id.index };
         Ok(wire::ReadShardResponse {
             records: page.records.iter().map(Into::into).collect(),

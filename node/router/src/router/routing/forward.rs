@@ -32,7 +32,7 @@ use tristream_state::metadata::Outcome;
 
 use self::put_stream::{PutStream, Turn};
 use super::put_answer::PutAnswer;
-use super::put_batches::{self, Gather, Target, WasSent};
+use super::put_batches::{self, PutBatches, Target, WasSent};
 use super::retry::AttemptError;
 use super::subscription_claim::{Claim, Lost};
 use crate::router::Error;
@@ -50,7 +50,7 @@ pub(crate) struct Forward {
     peers: Peers,
     /// The name of each node, for errors.
     zones: Arc<PerPeer<String>>,
-    gather: Gather,
+    batches: PutBatches,
     streams: Arc<PerPeer<Arc<PutStream>>>,
     tasks: Tasks,
 }
@@ -58,14 +58,18 @@ pub(crate) struct Forward {
 impl Forward {
     pub(crate) fn new(peers: Peers, tasks: Tasks) -> Forward {
         let zones = Arc::new(PerPeer::new(peers.roster(), |member| Some(member.name.clone())));
-        let (members, channels) = (peers.roster().now(), peers.clone());
-        let stream = move |&Member { node: to, .. }: &Member| {
-            let cluster = members.cluster.clone();
-            let hello = wire::Hello { cluster, node: members.me.0, to: to.0, ..Default::default() };
-            Some(Arc::new(PutStream::new(peer_client(channels.requests(to)?), hello)))
-        };
-        let streams = Arc::new(PerPeer::new(peers.roster(), stream));
-        Forward { peers, zones, gather: Gather::default(), streams, tasks }
+
+        let members = peers.roster().now();
+        let channels = peers.clone();
+        let streams =
+            Arc::new(PerPeer::new(peers.roster(), move |&Member { node: to, .. }: &Member| {
+                let cluster = members.cluster.clone();
+                let hello =
+                    wire::Hello { cluster, node: members.me.0, to: to.0, ..Default::default() };
+                Some(Arc::new(PutStream::new(peer_client(channels.requests(to)?), hello)))
+            }));
+
+        Forward { peers, zones, batches: PutBatches::default(), streams, tasks }
     }
 
     /// Sends a put to the leader of its shard. Small puts for the same shard may share a request.
@@ -78,16 +82,20 @@ impl Forward {
         if !put_batches::is_shared(&put, left) {
             return self.send_alone(node, put, left).await;
         }
+
         let until = Instant::now() + left;
-        let (ticket, carry) = self.gather.join(node, put.clone(), left);
-        if let Some(target) = carry {
+        let (ticket, to_send) = self.batches.join(node, put.clone(), left);
+        if let Some(target) = to_send {
             // The task runs to completion, because a stopping node still answers the requests that it has accepted.
-            self.tasks.spawn_to_end(tasks::Kind::Helper, self.clone().carry(target));
+            self.tasks.spawn_to_end(tasks::Kind::Helper, self.clone().send_batches(target));
         }
+
         match ticket.wait().await {
             Ok(Some(answer)) => answer,
+            // The put has had no effect, and cannot share a request.
             Ok(None) => {
-                self.send_alone(node, put, until.saturating_duration_since(Instant::now())).await
+                let left = until.saturating_duration_since(Instant::now());
+                self.send_alone(node, put, left).await
             }
             Err(sent) => Err(self.unanswered(node, sent)),
         }
@@ -104,6 +112,7 @@ impl Forward {
         self.send(node, None, put, left).await
     }
 
+    /// The error of a put without a response. Only one that was never sent may be retried.
     fn unanswered(&self, node: NodeId, WasSent(was_sent): WasSent) -> AttemptError {
         let why =
             format!("{} does not respond (timed out, or the connection broke)", self.zone(node));
@@ -111,14 +120,16 @@ impl Forward {
     }
 
     /// Sends the puts that wait for a shard, one batch after the other, until none is left.
-    async fn carry(self, target: Target) {
-        while let Some(mut batch) = self.gather.next(&target) {
+    async fn send_batches(self, target: Target) {
+        while let Some(mut batch) = self.batches.next(&target) {
             let request = std::mem::take(&mut batch.request);
             let left = batch.until.saturating_duration_since(Instant::now());
             let turn = self.streams.get(target.node).and_then(|stream| stream.turn(&self.tasks));
             let answer = self.send(target.node, turn, request, left).await;
-            let is_ones_fault = matches!(answer, Err(AttemptError::Final(Error::Invalid(_))));
-            batch.answer(&answer, is_ones_fault);
+
+            // One invalid put must not fail the others of its batch.
+            let may_be_one_put = matches!(answer, Err(AttemptError::Final(Error::Invalid(_))));
+            batch.answer(&answer, may_be_one_put);
         }
     }
 
@@ -130,7 +141,9 @@ impl Forward {
         mut put: wire::PutRequest,
         left: Duration,
     ) -> Result<PutAnswer, AttemptError> {
-        let (count, routed_by) = (put.records.len(), MapVersion(put.map_version));
+        let count = put.records.len();
+        let routed_by = MapVersion(put.map_version);
+
         let answer = match turn {
             Some(turn) => turn
                 .put(put, Instant::now() + left)
@@ -145,12 +158,15 @@ impl Forward {
                 Box::pin(once(self.zone(node), client.put(bounded(put, wait)), wait)).await?
             }
         };
+
         if let Some(refusal) = &answer.refusal
             && refusal.kind() == Kind::StaleMap
         {
             return Ok(moved(refusal, routed_by));
         }
         refused(answer.refusal.clone())?;
+
+        // The leader gives a count only if its quota had no room for all records.
         let stored = match answer.stored {
             0 => count,
             part => count.min(part as usize),
@@ -336,24 +352,30 @@ impl Forward {
         left: Duration,
     ) -> Result<Option<Lost>, AttemptError> {
         let mut client = self.peer(node)?;
+
         // The request has no deadline, because that would also end the stream of responses.
         let ask = async {
             let answers = client.hold_subscription(Request::new(claim.into())).await?;
             let mut answers = answers.into_inner();
             Ok::<_, Status>((answers.message().await?, answers))
         };
+
         let (first, mut answers) = match timeout(left, ask).await {
             Ok(Ok(answers)) => answers,
             // The leader runs an older release that does not track subscriptions, so the claim is never lost.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 return Ok(Some(pending().boxed()));
             }
-            Ok(Err(status)) => return Err(AttemptError::retry(told(self.zone(node), &status))),
+            Ok(Err(status)) => {
+                return Err(AttemptError::retry(describe_failure(self.zone(node), &status)));
+            }
             Err(_) => return Err(AttemptError::retry(silent(self.zone(node)))),
         };
-        let none = || AttemptError::retry(format!("{} did not respond", self.zone(node)));
-        let first = first.ok_or_else(none)?;
+
+        let no_response = || AttemptError::retry(format!("{} did not respond", self.zone(node)));
+        let first = first.ok_or_else(no_response)?;
         refused_repeatable(first.refusal.as_ref())?;
+
         let lost = async move { matches!(answers.message().await, Ok(Some(news)) if news.taken) };
         Ok((!first.taken).then(|| lost.boxed()))
     }
@@ -398,11 +420,13 @@ fn numbers(
     answer: &wire::PutResponse,
     count: usize,
 ) -> Result<Vec<SequenceNumber>, InvalidSequenceNumber> {
+    // Consecutive numbers are sent as the first one alone.
     if answer.sequence_numbers.is_empty() {
         let first: SequenceNumber = answer.first_sequence_number.parse()?;
         let number = |i| SequenceNumber { counter: first.counter + i, ..first };
         return Ok((0..count as u64).map(number).collect());
     }
+
     let numbers: Vec<SequenceNumber> =
         answer.sequence_numbers.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
     if numbers.len() != count {
@@ -420,12 +444,14 @@ fn moved(refusal: &wire::Refusal, routed_by: MapVersion) -> PutAnswer {
     PutAnswer::Moved(MapVersion(refusal.map_version.max(routed_by.0 + 1)))
 }
 
+/// A request that the peer abandons after `left`.
 fn bounded<T>(message: T, left: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(left);
     request
 }
 
+/// The time that the leader gets: see `ANSWER_SLACK`.
 fn leader_deadline_ms(left: Duration) -> u32 {
     let share = left - ANSWER_SLACK.min(left / 4);
     // Send at least 1 ms, because 0 tells the leader to use its default deadline.
@@ -440,8 +466,12 @@ async fn once<T>(
 ) -> Result<T, AttemptError> {
     match timeout(left, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) if never_handled(&status) => Err(AttemptError::retry(told(zone, &status))),
-        Ok(Err(status)) => Err(AttemptError::Final(Error::Unknown(told(zone, &status)))),
+        Ok(Err(status)) if never_handled(&status) => {
+            Err(AttemptError::retry(describe_failure(zone, &status)))
+        }
+        Ok(Err(status)) => {
+            Err(AttemptError::Final(Error::Unknown(describe_failure(zone, &status))))
+        }
         Err(_) => Err(AttemptError::Final(Error::Unknown(silent(zone)))),
     }
 }
@@ -454,20 +484,22 @@ async fn repeatable<T>(
 ) -> Result<T, AttemptError> {
     match timeout(left, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(AttemptError::retry(told(zone, &status))),
+        Ok(Err(status)) => Err(AttemptError::retry(describe_failure(zone, &status))),
         Err(_) => Err(AttemptError::retry(silent(zone))),
     }
 }
 
 /// Describes a failed RPC. A status without a source error came from the peer, and any other from the transport.
-fn told(zone: &str, status: &Status) -> String {
+fn describe_failure(zone: &str, status: &Status) -> String {
     let Some(mut cause) = status.source() else { return format!("{zone}: {}", status.message()) };
     while let Some(deeper) = cause.source() {
         cause = deeper;
     }
+
     if cause.is::<TimeoutExpired>() {
         return silent(zone);
     }
+
     let text = cause.to_string();
     let text = text.split(" (os error").next().unwrap_or_default().to_lowercase();
     format!("{zone} does not respond ({text})")
@@ -485,6 +517,7 @@ fn never_handled(status: &Status) -> bool {
     if cause.is_none() {
         return status.code() == Code::Unimplemented;
     }
+
     while let Some(error) = cause {
         if error.is::<ConnectError>() {
             return true;
@@ -527,6 +560,7 @@ fn refused_repeatable(refusal: Option<&wire::Refusal>) -> Result<(), AttemptErro
     Err(AttemptError::Retry { leader: leader_in(refusal), why: refusal.message.clone() })
 }
 
+/// The leader that a refusal names. On the wire, 0 means none.
 fn leader_in(refusal: &wire::Refusal) -> Option<NodeId> {
     (refusal.leader != 0).then_some(NodeId(refusal.leader))
 }

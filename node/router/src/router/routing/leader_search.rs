@@ -22,7 +22,9 @@ pub(crate) struct Search {
     me: NodeId,
     /// This node first, when it has a replica: asking it costs nothing.
     replicas: Vec<NodeId>,
+    /// The nodes that were asked in this round.
     asked: Vec<NodeId>,
+    /// The node that was last named as the leader.
     hint: Option<NodeId>,
 }
 
@@ -43,13 +45,15 @@ impl Search {
 
     /// The next node: the newest hint, or else any replica that was not asked in this round.
     pub(crate) fn next(&mut self) -> Route {
-        let asked = &self.asked;
-        // A hint need not be among the replicas: a successor may lead before the metadata shows its replica.
-        let is_new = |node: &NodeId| !asked.contains(node);
+        let is_new = |node: &NodeId| !self.asked.contains(node);
+
+        // A hint need not be among the replicas: a successor may lead before the metadata shows its
+        // replica.
         let hinted = self.hint.filter(is_new);
         let Some(node) = hinted.or_else(|| self.replicas.iter().copied().find(is_new)) else {
             return Route::NoLeader;
         };
+
         self.asked.push(node);
         if node == self.me { Route::Here } else { Route::There(node) }
     }

@@ -48,7 +48,7 @@ pub(crate) struct Target {
 
 /// The puts that wait for each shard.
 #[derive(Clone, Default)]
-pub(crate) struct Gather {
+pub(crate) struct PutBatches {
     queues: Arc<Mutex<HashMap<Target, Queue>>>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Batch {
 
 /// The handle with which a queued put waits for its answer.
 pub(crate) struct Ticket {
-    gather: Gather,
+    batches: PutBatches,
     until: Instant,
     is_sent: Arc<AtomicBool>,
     answer: oneshot::Receiver<Option<Answer>>,
@@ -96,7 +96,7 @@ fn bytes(put: &wire::PutRequest) -> usize {
     put.records.iter().map(|record| record.partition_key.len() + record.data.len()).sum()
 }
 
-impl Gather {
+impl PutBatches {
     /// Queues a put that must be answered within `left`. If a target is returned, the caller must send the batches that
     /// `next` yields for it, until there are none.
     pub(crate) fn join(
@@ -114,7 +114,7 @@ impl Gather {
         };
         let (reply, answer) = oneshot::channel();
         let (until, is_sent) = (Instant::now() + left, Arc::<AtomicBool>::default());
-        let ticket = Ticket { gather: self.clone(), until, is_sent: is_sent.clone(), answer };
+        let ticket = Ticket { batches: self.clone(), until, is_sent: is_sent.clone(), answer };
         let mut queues = self.queues.lock();
         let queue = queues.entry(target).or_default();
         queue.waiting.push(Waiting { put, bytes, until, is_sent, reply });
@@ -172,17 +172,17 @@ fn batch(waiting: impl Iterator<Item = Waiting>) -> Option<Batch> {
 }
 
 impl Batch {
-    /// Gives each put its part of the response. If the batch has several puts and `is_ones_fault` says that one of them
+    /// Gives each put its part of the response. If the batch has several puts and `may_be_one_put` says that one of them
     /// may have caused the refusal, each is told to retry in a request of its own.
-    pub(crate) fn answer(self, answer: &Answer, is_ones_fault: bool) {
-        let is_common = self.members.len() > 1;
+    pub(crate) fn answer(self, answer: &Answer, may_be_one_put: bool) {
+        let has_several_puts = self.members.len() > 1;
         let mut numbers: &[SequenceNumber] = match answer {
             Ok(PutAnswer::Stored(numbers)) => numbers,
             _ => &[],
         };
         for (count, reply) in self.members {
             let own = match answer {
-                _ if is_common && is_ones_fault => None,
+                _ if has_several_puts && may_be_one_put => None,
                 Ok(PutAnswer::Stored(_)) => {
                     let (own, rest) = numbers.split_at(count.min(numbers.len()));
                     numbers = rest;
@@ -206,7 +206,7 @@ impl Ticket {
                 self.answer.close();
                 // `next` holds this lock while it skips puts with a closed channel and marks the others as sent. Once
                 // the lock is acquired here, `is_sent` can no longer change.
-                let _queues = self.gather.queues.lock();
+                let _queues = self.batches.queues.lock();
                 Err(WasSent(self.is_sent.load(Ordering::Relaxed)))
             }
         }
@@ -234,64 +234,64 @@ mod tests {
         (0..count).map(|counter| SequenceNumber { counter, ..first }).collect()
     }
 
-    fn join(gather: &Gather, group: u64, records: usize) -> (Ticket, Option<Target>) {
-        gather.join(NodeId(2), put(group, records), LONG)
+    fn join(batches: &PutBatches, group: u64, records: usize) -> (Ticket, Option<Target>) {
+        batches.join(NodeId(2), put(group, records), LONG)
     }
 
     #[tokio::test]
     async fn puts_go_together_once_enough_requests_are_under_way() {
-        let gather = Gather::default();
-        let (first, second) = (join(&gather, 1, 1), join(&gather, 1, 1));
+        let batches = PutBatches::default();
+        let (first, second) = (join(&batches, 1, 1), join(&batches, 1, 1));
         let target = first.1.expect("the first one goes at once");
         assert!(second.1.is_some(), "the second one too");
-        let (one, _other) = (gather.next(&target).unwrap(), join(&gather, 2, 1));
+        let (one, _other) = (batches.next(&target).unwrap(), join(&batches, 2, 1));
         assert_eq!(one.request.records.len(), 2, "what waits already goes along");
-        let (third, fourth) = (join(&gather, 1, 2), join(&gather, 1, 3));
+        let (third, fourth) = (join(&batches, 1, 2), join(&batches, 1, 3));
         assert!(third.1.is_none() && fourth.1.is_none());
-        let both = gather.next(&target).unwrap();
+        let both = batches.next(&target).unwrap();
         assert_eq!(both.request.records.len(), 5);
         both.answer(&Ok(PutAnswer::Stored(numbers(4))), false);
         let Ok(Some(Ok(PutAnswer::Stored(own)))) = third.0.wait().await else { panic!("stored") };
         assert_eq!(own, numbers(4)[..2]);
         let Ok(Some(Ok(PutAnswer::Stored(own)))) = fourth.0.wait().await else { panic!("stored") };
         assert_eq!(own, numbers(4)[2..], "the quota refused the last one");
-        assert!(gather.next(&target).is_none() && gather.next(&target).is_none());
-        assert_eq!(gather.queues.lock().len(), 1, "only the other shard's is left");
+        assert!(batches.next(&target).is_none() && batches.next(&target).is_none());
+        assert_eq!(batches.queues.lock().len(), 1, "only the other shard's is left");
     }
 
     #[tokio::test]
     async fn what_is_wrong_with_one_put_is_no_other_puts_answer() {
         let invalid = Err(AttemptError::Final(crate::router::Error::Invalid("large".to_owned())));
-        let gather = Gather::default();
-        let (first, second) = (join(&gather, 1, 1), join(&gather, 1, 1));
+        let batches = PutBatches::default();
+        let (first, second) = (join(&batches, 1, 1), join(&batches, 1, 1));
         let target = first.1.unwrap();
-        gather.next(&target).unwrap().answer(&invalid, true);
+        batches.next(&target).unwrap().answer(&invalid, true);
         assert!(matches!(first.0.wait().await, Ok(None)));
         assert!(matches!(second.0.wait().await, Ok(None)));
-        let alone = join(&gather, 1, 1).0;
-        gather.next(&target).unwrap().answer(&invalid, true);
+        let alone = join(&batches, 1, 1).0;
+        batches.next(&target).unwrap().answer(&invalid, true);
         assert_eq!(alone.wait().await.unwrap(), Some(invalid));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_put_that_was_not_sent_in_time_never_is() {
-        let gather = Gather::default();
-        let (sent, target) = join(&gather, 1, 1);
+        let batches = PutBatches::default();
+        let (sent, target) = join(&batches, 1, 1);
         let target = target.unwrap();
-        let _batch = gather.next(&target).unwrap();
-        let (waits, _) = join(&gather, 1, 1);
+        let _batch = batches.next(&target).unwrap();
+        let (waits, _) = join(&batches, 1, 1);
         assert_eq!(waits.wait().await, Err(WasSent(false)));
-        assert!(gather.next(&target).is_none());
+        assert!(batches.next(&target).is_none());
         assert_eq!(sent.wait().await, Err(WasSent(true)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_put_that_has_waited_long_shortens_no_others_time() {
-        let gather = Gather::default();
-        let (old, target) = join(&gather, 1, 1);
+        let batches = PutBatches::default();
+        let (old, target) = join(&batches, 1, 1);
         tokio::time::sleep(LONG - LEFT_TO_SEND_MIN / 2).await;
-        let (young, _) = join(&gather, 1, 1);
-        let batch = gather.next(&target.unwrap()).unwrap();
+        let (young, _) = join(&batches, 1, 1);
+        let batch = batches.next(&target.unwrap()).unwrap();
         assert_eq!(batch.request.records.len(), 1);
         assert!(batch.until > Instant::now() + LONG / 2);
         assert!(matches!(old.wait().await, Ok(None)), "it goes alone");

@@ -47,18 +47,28 @@ impl AttemptError {
 /// Each node's last reason for failing, and whether it merely pointed to the leader. They are collected for the error
 /// message, because the node that was asked last rarely knows the cause.
 #[derive(Default)]
-struct Reasons(Vec<(Route, bool, String)>);
+struct Reasons(Vec<Reason>);
+
+struct Reason {
+    route: Route,
+    /// Whether the node named a leader.
+    is_referral: bool,
+    why: String,
+}
 
 impl Reasons {
-    fn note(&mut self, route: Route, is_referral: bool, why: String) {
-        self.0.retain(|(other, ..)| *other != route);
-        self.0.push((route, is_referral, why));
+    fn note(&mut self, reason: Reason) {
+        self.0.retain(|earlier| earlier.route != reason.route);
+        self.0.push(reason);
     }
 
-    fn text(self) -> String {
-        let all_refer = self.0.iter().all(|(_, is_referral, _)| *is_referral);
-        let telling = self.0.into_iter().filter(|(_, is_referral, _)| all_refer || !is_referral);
-        let distinct = BTreeSet::from_iter(telling.map(|(.., why)| why));
+    fn text(mut self) -> String {
+        // A referral says nothing about the cause, so it is shown only if there is nothing else.
+        if self.0.iter().any(|reason| !reason.is_referral) {
+            self.0.retain(|reason| !reason.is_referral);
+        }
+
+        let distinct = BTreeSet::from_iter(self.0.into_iter().map(|reason| reason.why));
         let text = distinct.into_iter().reduce(|all, why| format!("{all}; {why}"));
         text.unwrap_or_else(|| "no replica could be asked".to_owned())
     }
@@ -76,32 +86,36 @@ pub(crate) async fn at_leader<'a, T>(
     let mut reasons = Reasons::default();
     let mut pause = PAUSE_MIN;
     search.begin(leader());
+
     loop {
         let left = until.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(Error::Unavailable(reasons.text()));
         }
+
         let route = search.next();
         if route == Route::NoLeader {
             // Half of the pause is random, so that requests that failed together do not retry at the same moment.
             let jitter = entropy.u64() % (pause.as_millis() as u64 / 2).max(1);
             sleep((pause / 2 + Duration::from_millis(jitter)).min(left)).await;
+
             pause = (pause * 2).min(PAUSE_MAX);
             search.begin(leader());
             continue;
         }
+
         match attempt(route, left).await {
             Ok(result) => return Ok(result),
             Err(AttemptError::Final(error)) => return Err(error),
             Err(AttemptError::Retry { leader, why }) => {
                 search.learn(leader);
-                reasons.note(route, leader.is_some(), why);
+                reasons.note(Reason { route, is_referral: leader.is_some(), why });
             }
             Err(AttemptError::RetryInDoubt(why)) => {
                 // The search asks each node once per round, so this node is asked again only after the pause between
                 // rounds.
                 search.learn(None);
-                reasons.note(route, false, why);
+                reasons.note(Reason { route, is_referral: false, why });
             }
         }
     }

@@ -18,7 +18,7 @@ use tristream_state::shard;
 
 use super::tips::{AGE_MAX, CHECK_EVERY, Tip, TipWatch};
 use super::{Feed, PORTION_RECORDS, Portion, Portions, Progress, current};
-use crate::router::reads::remote_reads::Remote;
+use crate::router::reads::remote_reads::{ReadSize, Remote};
 use crate::router::{Error, Router};
 
 /// How long a feed looks for a replica that it can read.
@@ -163,7 +163,7 @@ impl Lasting {
     /// The next portion from another node's replica. `None` if there is nothing new yet.
     #[boxed]
     async fn attempt_there(&mut self) -> Result<Option<Portion>, Error> {
-        let size = (PORTION_RECORDS, self.bytes_max);
+        let size = ReadSize { count_max: PORTION_RECORDS, bytes_max: self.bytes_max };
         let now = current(&self.router.view(), &self.stream)?;
         let is_recent = |at: &Instant| !self.confirms_tips || at.elapsed() < CHECK_EVERY;
         let (confirmed, began) = (self.confirmed_there.filter(is_recent), Instant::now());

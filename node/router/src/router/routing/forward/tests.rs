@@ -212,7 +212,7 @@ async fn a_node_that_does_not_answer_is_named() {
         let miss = forward(peer).read_barrier(NodeId(2), GroupId(1), SHORT).await;
         assert_eq!(miss, Err(AttemptError::retry(why)));
     }
-    assert_eq!(told("az-2", &Status::unavailable("starting")), "az-2: starting");
+    assert_eq!(describe_failure("az-2", &Status::unavailable("starting")), "az-2: starting");
 }
 
 #[test]
