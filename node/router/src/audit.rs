@@ -1,8 +1,10 @@
-//! The audit log: control calls and refusals, as JSON lines with CloudTrail's fields (docs/operating/audit.md).
+//! The audit log: control calls and refusals, as JSON lines with CloudTrail's fields
+//! (docs/operating/audit.md).
 //!
-//! Invariants: recording never waits, and takes bounded memory. Every change gets a line of its own, whereas other events
-//! that repeat are summed, so a flood of refusals cannot displace changes from the queue. Must not know what a call does:
-//! its callers keep data and secrets out of the events.
+//! Invariants: recording never waits, and takes bounded memory. Every change gets a line of its
+//! own, whereas other events that repeat are summed, so a flood of refusals cannot displace changes
+//! from the queue. Must not know what a call does: its callers keep data and secrets out of the
+//! events.
 
 mod event;
 pub mod file;
@@ -24,8 +26,8 @@ pub use event::{Class, Event, Identity, Refusal};
 
 /// Repeats are summed over this time.
 pub const SUM_EVERY: Duration = Duration::from_secs(60);
-/// The most kinds of repeating events per `SUM_EVERY`. Further kinds are dropped. For unauthenticated callers, the
-/// limit is half of this.
+/// The most kinds of repeating events per `SUM_EVERY`. Further kinds are dropped. For
+/// unauthenticated callers, the limit is half of this.
 const KINDS_MAX: usize = 4_096;
 /// The capacity of the queue of unwritten lines. Half of it is reserved for changes.
 const QUEUE_LINES: usize = 4 * KINDS_MAX;
@@ -36,8 +38,8 @@ const RECENT_MAX: usize = 100;
 pub struct Line {
     /// The event as JSON.
     pub text: String,
-    /// Whether the caller was refused for lack of a valid key. Anyone can cause such lines, so they have their own
-    /// files.
+    /// Whether the caller was refused for lack of a valid key. Anyone can cause such lines, so they
+    /// have their own files.
     pub is_unauthenticated: bool,
 }
 
@@ -48,11 +50,13 @@ pub struct Audit(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     lines: Option<mpsc::Sender<Line>>,
-    /// Receives the copies of new lines while the writer, which otherwise passes them on, waits for a file that hangs.
+    /// Receives the copies of new lines while the writer, which otherwise passes them on, waits for
+    /// a file that hangs.
     bypass: Mutex<Option<mpsc::Sender<String>>>,
     has_data_calls: bool,
     dropped: Counter,
-    /// By kind: the most recent repeat of an event that has been written, and the number of repeats.
+    /// By kind: the most recent repeat of an event that has been written, and the number of
+    /// repeats.
     repeats: Mutex<BTreeMap<String, Option<(Event, u64)>>>,
     recent: Mutex<Vec<(wire::RefusedCalls, Instant)>>,
 }
@@ -82,7 +86,8 @@ impl Audit {
         if event.class == Class::Change && event.refusal.is_none() {
             return self.write(&event, 1, 0);
         }
-        let (kind, mut repeats) = (event.kind(), self.0.repeats.lock());
+        let kind = event.kind();
+        let mut repeats = self.0.repeats.lock();
         if let Some(repeat) = repeats.get_mut(&kind) {
             let count = repeat.as_ref().map_or(0, |(_, count)| *count);
             *repeat = Some((event, count + 1));
@@ -135,7 +140,8 @@ impl Audit {
     /// Queues a line that stands for `count` events, if that leaves room for `reserve` others.
     fn write(&self, event: &Event, count: u64, reserve: usize) {
         let line = Line { text: event.line(count), is_unauthenticated: event.is_unauthenticated() };
-        // Held until the line is queued, so that either this function or the writer copies it, but never both.
+        // Held until the line is queued, so that either this function or the writer copies it, but
+        // never both.
         let bypass = self.0.bypass.lock();
         self.copy(bypass.as_ref(), [line.text.as_str()]);
         let lines = self.0.lines.as_ref().filter(|lines| lines.capacity() > reserve);

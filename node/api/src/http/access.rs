@@ -1,4 +1,5 @@
-//! Admits the requests for the node's own pages: metrics, the cluster's status, faults and the console.
+//! Admits the requests for the node's own pages: metrics, the cluster's status, faults and the
+//! console.
 //!
 //! Invariant: a page is served only with a [`Call`]. Must not know what a page shows.
 
@@ -43,7 +44,8 @@ impl<'a> Head<'a> {
         }
     }
 
-    /// Admits a request that needs `action` on the cluster. `body` is `None` for a page that reads none.
+    /// Admits a request that needs `action` on the cluster. `body` is `None` for a page that reads
+    /// none.
     pub(super) async fn admit(
         self,
         attempt: Attempt<'_>,

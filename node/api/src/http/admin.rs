@@ -1,4 +1,5 @@
-//! The node's own pages: `/healthz`, `/readyz`, `/metrics`, `/admin/v1/cluster` and `/admin/v1/queues`.
+//! The node's own pages: `/healthz`, `/readyz`, `/metrics`, `/admin/v1/cluster` and
+//! `/admin/v1/queues`.
 //!
 //! Must not know how the cluster status is gathered. `tristream_proto::status` defines its JSON.
 
@@ -20,8 +21,11 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
 /// Answers a request for one of these pages; `None` when the path is no such page.
 pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
-    let (server, method, uri) = (head.server, &head.parts.method, &head.parts.uri);
+    let server = head.server;
+    let method = &head.parts.method;
+    let uri = &head.parts.uri;
     let path = uri.path();
+
     let is_admin_page = matches!(path, "/admin/v1/cluster" | QUEUES);
     if path.starts_with("/admin/") && !is_admin_page {
         return Some(answer(StatusCode::NOT_FOUND, Some(TEXT), "no such page\n"));
@@ -29,12 +33,14 @@ pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
     if !matches!(path, "/healthz" | "/readyz" | "/metrics") && !is_admin_page {
         return None;
     }
+
     if method != Method::GET && method != Method::HEAD {
         // Kinesis takes a POST on any path, but not on the node's own pages.
         return path.starts_with("/admin/").then(|| {
             answer(StatusCode::METHOD_NOT_ALLOWED, Some(TEXT), "this page is read-only\n")
         });
     }
+
     Some(match path {
         "/healthz" => answer(StatusCode::OK, Some(TEXT), "ok\n"),
         "/readyz" => ready(server, uri.query().unwrap_or_default()).await,
@@ -53,9 +59,10 @@ pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
 
 async fn ready(server: &Server, query: &str) -> Answer {
     let asks = |name| query.split('&').any(|pair| pair.split('=').next() == Some(name));
-    let mut reason = match asks("node") && !asks("whole") {
-        true => (server.standing)().complaint().map(str::to_owned),
-        false => server.ready.borrow().clone().err(),
+    let mut reason = if asks("node") && !asks("whole") {
+        (server.standing)().complaint().map(str::to_owned)
+    } else {
+        server.ready.borrow().clone().err()
     };
     if reason.is_none() && asks("whole") {
         reason = Box::pin(not_whole(server)).await.map(|why| format!("whole=no: this node {why}"));

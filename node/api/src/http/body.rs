@@ -1,9 +1,9 @@
 //! Request bodies: read whole, within the limits of one request and of the node.
 //!
 //! Invariant: the bytes of all bodies in memory never exceed the budget. A body counts as long as
-//! anything refers to it, such as records that wait at a shard. A request that finds the budget used up
-//! is refused; it does not wait with half a body in memory, but the rest of the body is read and
-//! forgotten.
+//! anything refers to it, such as records that wait at a shard. A request that finds the budget
+//! used up is refused; it does not wait with half a body in memory, but the rest of the body is
+//! read and forgotten.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,8 +80,8 @@ where
     let _ = timeout_at(end, rest).await;
 }
 
-/// Reads all of `body`: at most `max` bytes, within `wait`. They go back to `budget` when the last reference to them
-/// is dropped.
+/// Reads all of `body`: at most `max` bytes, within `wait`. They go back to `budget` when the last
+/// reference to them is dropped.
 pub(super) async fn take<B>(
     body: B,
     max: usize,

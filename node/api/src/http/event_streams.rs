@@ -1,7 +1,7 @@
 //! Responses that continue for as long as the client listens.
 //!
-//! Owns how many there are at a time. Invariant: such a response ends after a complete message, even when the node
-//! stops. Must not know what a message means.
+//! Owns how many there are at a time. Invariant: such a response ends after a complete message,
+//! even when the node stops. Must not know what a message means.
 
 use std::sync::Arc;
 

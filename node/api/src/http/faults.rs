@@ -2,8 +2,9 @@
 //! `/admin/v1/faults/ID`.
 //!
 //! Invariants: the node refuses everything here unless it was started with `--enable-faults`. Only
-//! a caller with the token or the permission changes faults, or until the cluster is enforced one on the node's own
-//! machine; a web page never does here, whatever machine its browser runs on. Must not know what a fault does.
+//! a caller with the token or the permission changes faults, or until the cluster is enforced one
+//! on the node's own machine; a web page never does here, whatever machine its browser runs on.
+//! Must not know what a fault does.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -63,12 +64,14 @@ impl FaultControl {
         name: &'static str,
         body: &Bytes,
     ) -> Result<Call, Answer> {
-        let (attempt, trust) = (head.attempt(name, Class::Change), &head.server.guard.parts.trust);
+        let attempt = head.attempt(name, Class::Change);
+        let trust = &head.server.guard.parts.trust;
         let refusal = self.refusal(head.remote.ip, &head.parts.headers);
         let is_claimed = head.parts.headers.contains_key(AUTHORIZATION);
-        let needs_key = match is_claimed {
-            true => refusal.is_some() && trust.now().held.is_some(),
-            false => trust.stage() == Stage::Enforced,
+        let needs_key = if is_claimed {
+            refusal.is_some() && trust.now().held.is_some()
+        } else {
+            trust.stage() == Stage::Enforced
         };
         if needs_key {
             return head
@@ -134,8 +137,11 @@ where
     let Some(control) = &head.server.faults else {
         return told(StatusCode::FORBIDDEN, &json!({ "error": OFF, "faults_enabled": false }));
     };
-    let (method, headers) = (&head.parts.method, &head.parts.headers);
+
+    let method = &head.parts.method;
+    let headers = &head.parts.headers;
     let rest = head.parts.uri.path().strip_prefix(PATH).unwrap_or_default();
+
     if rest.is_empty() && (method == Method::GET || method == Method::HEAD) {
         let has_token =
             headers.contains_key(AUTHORIZATION) && control.refusal(None, headers).is_none();
@@ -146,6 +152,7 @@ where
         let page = told(StatusCode::OK, &listing);
         return if has_token { page } else { head.observe("ListFaults", |_| async { page }).await };
     }
+
     // Browsers add this header to every such request of a page.
     if headers.contains_key(ORIGIN) {
         return error(StatusCode::FORBIDDEN, "web pages may not change faults");
@@ -154,11 +161,13 @@ where
         Ok(body) => body,
         Err(refusal) => return no_body(refusal),
     };
+
     let name = if method == Method::DELETE { "HealFaults" } else { "InjectFault" };
     let call = match control.admit(head, name, &body).await {
         Ok(call) => call,
         Err(refused) => return refused,
     };
+
     let response = match (method, rest) {
         (&Method::POST, "") => impose(control, &body).await,
         (&Method::DELETE, "") => {
@@ -192,7 +201,8 @@ async fn impose(control: &FaultControl, body: &[u8]) -> Answer {
 
 /// What the audit log calls the error of a page.
 pub(super) fn error_code(response: &Answer) -> Option<&'static str> {
-    response.status().canonical_reason().filter(|_| !response.status().is_success())
+    let status = response.status();
+    if status.is_success() { None } else { status.canonical_reason() }
 }
 
 pub(super) fn no_body(refusal: Refusal) -> Answer {

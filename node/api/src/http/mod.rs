@@ -1,18 +1,21 @@
-//! HTTP on the node's Kinesis port: the AWS services for their clients, and the node's own pages for people and monitors.
+//! HTTP on the node's Kinesis port: the AWS services for their clients, and the node's own pages
+//! for people and monitors.
 //!
-//! Owns connections, bodies and the headers that all responses have. Invariant: every request gets a response, even while
-//! the node is not ready or is overloaded, or if a handler panics. Must not know what an operation means.
+//! Owns connections, bodies and the headers that all responses have. Invariant: every request gets
+//! a response, even while the node is not ready or is overloaded, or if a handler panics. Must not
+//! know what an operation means.
 //!
 //! ```text
 //!  server  accept, connections, drain -> service  one request: route, response, headers
 //!    |-> proxy     the client behind it    |-> standing when an isolated node gives up
 //!    `-> shedding  while it is unhealthy   |-> body     limits on size and memory
 //!                                          |-> origins  which web pages may call
-//!                                          |-> `crate::services`, and event_streams for responses that continue
+//!                                          |-> `crate::services`, and event_streams for
+//!                                          |   responses that continue
 //!                                          |-> access   who may see the node's own pages
 //!                                          |-> admin    health, metrics, cluster
 //!                                          |-> console  the page for people, and its API
-//!                                          `-> faults   what tests impose on messages between nodes
+//!                                          `-> faults   what tests do to messages between nodes
 //! ```
 
 mod access;

@@ -1,9 +1,9 @@
-//! Which web pages may use this node, judged by the `Origin` and `Host` headers that browsers set (docs/reference/configuration.md,
-//! "Web pages").
+//! Which web pages may use this node, judged by the `Origin` and `Host` headers that browsers set
+//! (docs/reference/configuration.md, "Web pages").
 //!
-//! The node checks no credentials, so without this any page that a developer opens could reach a local cluster.
-//! Invariant: by default, nothing passes that a stranger on the internet can serve a page from. Pure. Must not know
-//! what a request asks for.
+//! The node checks no credentials, so without this any page that a developer opens could reach a
+//! local cluster. Invariant: by default, nothing passes that a stranger on the internet can serve a
+//! page from. Pure. Must not know what a request asks for.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -37,7 +37,8 @@ struct Origin {
 }
 
 impl Origins {
-    /// Allows the entries of the setting `allow_origins`, and the hosts of the nodes' own `addresses` (`host:port`).
+    /// Allows the entries of the setting `allow_origins`, and the hosts of the nodes' own
+    /// `addresses` (`host:port`).
     ///
     /// # Errors
     /// An entry is malformed. The message says which forms there are.
@@ -54,7 +55,8 @@ impl Origins {
     pub fn check_origin(&self, parts: &Parts) -> Result<(), String> {
         for value in parts.headers.get_all(ORIGIN) {
             let text = String::from_utf8_lossy(value.as_bytes());
-            // Browsers send a URL or `null`. Anything else comes from a client that could have omitted the header.
+            // Browsers send a URL or `null`. Anything else comes from a client that could have
+            // omitted the header.
             if self.0.contains(&Allowed::Any) || !(text == "null" || text.contains("://")) {
                 continue;
             }
@@ -77,8 +79,8 @@ impl Origins {
         Ok(())
     }
 
-    /// Refuses to show the console's data to a foreign page. A page whose own name was pointed at this node (DNS
-    /// rebinding) sends no `Origin` with a GET, so only `Host` reveals it.
+    /// Refuses to show the console's data to a foreign page. A page whose own name was pointed at
+    /// this node (DNS rebinding) sends no `Origin` with a GET, so only `Host` reveals it.
     pub fn check_reader(&self, parts: &Parts) -> Result<(), String> {
         if host(parts).is_some() && !self.0.contains(&Allowed::Any) {
             self.check_host(parts)?;
@@ -86,7 +88,8 @@ impl Origins {
         if is_same_origin(parts) { Ok(()) } else { self.check_origin(parts) }
     }
 
-    /// Refuses a `Host` that a stranger could point at this node. The entry `*` has no effect on this.
+    /// Refuses a `Host` that a stranger could point at this node. The entry `*` has no effect on
+    /// this.
     pub fn check_host(&self, parts: &Parts) -> Result<(), String> {
         let name = host(parts).and_then(host_and_port).map(|(name, _)| name);
         let is_trusted = |name: &String| {
@@ -116,7 +119,8 @@ impl Origins {
     }
 }
 
-/// Whether the request comes from a page that was loaded from the host and port that the request is sent to.
+/// Whether the request comes from a page that was loaded from the host and port that the request is
+/// sent to.
 pub(super) fn is_same_origin(parts: &Parts) -> bool {
     let origin = parts.headers.get(ORIGIN).and_then(|value| Origin::parse(value.to_str().ok()?));
     origin.zip(host(parts)).is_some_and(|(origin, host)| {
@@ -172,7 +176,8 @@ impl Origin {
     }
 
     fn new(scheme: &str, authority: &str) -> Option<Origin> {
-        let (scheme, (host, port)) = (name(scheme)?, host_and_port(authority)?);
+        let scheme = name(scheme)?;
+        let (host, port) = host_and_port(authority)?;
         let port = port.filter(|port| !matches!((&*scheme, *port), ("http", 80) | ("https", 443)));
         Some(Origin { scheme, host, port })
     }

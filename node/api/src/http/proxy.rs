@@ -1,7 +1,7 @@
 //! Connections that a TCP proxy relays: which proxies are believed, and who their client is.
 //!
-//! Invariants: only a listed sender, or one that has the key, can name a client. A client on another machine never gets a
-//! loopback address. Must not know what a connection carries.
+//! Invariants: only a listed sender, or one that has the key, can name a client. A client on
+//! another machine never gets a loopback address. Must not know what a connection carries.
 
 mod header;
 
@@ -45,7 +45,8 @@ struct Senders {
 }
 
 impl Proxies {
-    /// For a port that serves only these senders: IP addresses, CIDR blocks, or host names, which `net` looks up.
+    /// For a port that serves only these senders: IP addresses, CIDR blocks, or host names, which
+    /// `net` looks up.
     ///
     /// # Errors
     /// An entry is none of these.
@@ -61,7 +62,8 @@ impl Proxies {
         Ok(Proxies { rule, refusals: Mutex::default() })
     }
 
-    /// For a port that serves clients, and also a proxy on this machine that sends [`Proxies::preamble`] with this key.
+    /// For a port that serves clients, and also a proxy on this machine that sends
+    /// [`Proxies::preamble`] with this key.
     pub fn keyed(key: &str) -> Proxies {
         let rule = Rule::Keyed([&[KEY_MARK], key.as_bytes()].concat());
         Proxies { rule, refusals: Mutex::default() }
@@ -77,7 +79,8 @@ impl Proxies {
         format!("{}{key}PROXY {client}\r\n", char::from(KEY_MARK))
     }
 
-    /// The rest of a connection, and the client if a proxy relays it. `None` if it has ended or is refused.
+    /// The rest of a connection, and the client if a proxy relays it. `None` if it has ended or is
+    /// refused.
     pub(super) async fn accept(
         &self,
         stream: Stream,
@@ -154,7 +157,8 @@ mod tests {
     async fn only_listed_senders_name_a_client_and_their_loopback_is_not_ours() {
         let listed =
             |entries: [&str; 2]| Proxies::listed(&entries.map(Into::into), Arc::new(TcpNet));
-        assert!(listed(["::1", "proxy:80"]).is_err() && listed(["::1", "10.0.0.256"]).is_err());
+        assert!(listed(["::1", "proxy:80"]).is_err());
+        assert!(listed(["::1", "10.0.0.256"]).is_err());
         let proxies = listed(["10.0.0.0/24", "localhost"]).unwrap();
         for (from, claimed, expected) in [
             ("::ffff:10.0.0.1", "192.0.2.1:1", "Some(192.0.2.1) G"),

@@ -1,5 +1,5 @@
-//! Answers: bodies, content types, and the headers that every answer carries (docs/reference/kinesis-api.md,
-//! "Requests").
+//! Answers: bodies, content types, and the headers that every answer carries
+//! (docs/reference/kinesis-api.md, "Requests").
 
 use std::convert::Infallible;
 
@@ -47,8 +47,9 @@ pub(super) fn map_complete(response: Answer, map: impl FnOnce(Bytes) -> Bytes) -
     })
 }
 
-/// Makes a response count against the budget until it is sent. An event stream counts event by event, and does not make
-/// the next event while the client has not taken the earlier ones. `stalled` closes the connection.
+/// Makes a response count against the budget until it is sent. An event stream counts event by
+/// event, and does not make the next event while the client has not taken the earlier ones.
+/// `stalled` closes the connection.
 pub(super) fn counted(response: Answer, budget: &Responses, stalled: &CancellationToken) -> Answer {
     /// The socket takes a smaller response at once.
     const COUNTED_BYTES_MIN: u64 = 4 << 10;
@@ -92,8 +93,8 @@ pub(super) fn is_of_service(response: &Answer) -> bool {
     response.headers().contains_key("x-amz-id-2")
 }
 
-/// Asks the client to wait for 1 to 1.5 s after a 5xx. By themselves, SDKs use up their attempts before a failover has
-/// ended, and they add no jitter to this value.
+/// Asks the client to wait for 1 to 1.5 s after a 5xx. By themselves, SDKs use up their attempts
+/// before a failover has ended, and they add no jitter to this value.
 pub(super) fn ask_to_wait(response: &mut Answer, entropy: &dyn Entropy) {
     if response.status().is_server_error() {
         response.headers_mut().insert("x-amz-retry-after", (1_000 + entropy.u64() % 500).into());

@@ -1,8 +1,9 @@
-//! The accept loop: HTTP/1.1 and HTTP/2 on each port, in the clear with prior knowledge, over TLS as agreed.
+//! The accept loop: HTTP/1.1 and HTTP/2 on each port, in the clear with prior knowledge, over TLS
+//! as agreed.
 //!
 //! Invariants: the server closes a connection that sends no request, or does not read its answer,
-//! after a while. When the node stops, the server first answers the requests it is working on. A connection whose calls it
-//! abandons is reset.
+//! after a while. When the node stops, the server first answers the requests it is working on. A
+//! connection whose calls it abandons is reset.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -48,14 +49,16 @@ pub struct Limits {
     pub connections_max: usize,
     /// Requests at a time on one HTTP/2 connection.
     pub streams_max: u32,
-    /// Kinesis requests that the node works on at a time; it refuses more, and SDKs send them again.
+    /// Kinesis requests that the node works on at a time; it refuses more, and SDKs send them
+    /// again.
     pub requests_max: usize,
-    /// Subscriptions at a time. Each takes the memory of one event, and a call between nodes: fewer than half of those
-    /// that a node takes from another one.
+    /// Subscriptions at a time. Each takes the memory of one event, and a call between nodes: fewer
+    /// than half of those that a node takes from another one.
     pub subscriptions_max: usize,
     /// Bytes of one request body.
     pub body_bytes_max: usize,
-    /// Bytes of a refused body that the server reads all the same, so that the client sees the answer.
+    /// Bytes of a refused body that the server reads all the same, so that the client sees the
+    /// answer.
     pub discarded_bytes_max: usize,
     /// Bytes of all request bodies in memory.
     pub bodies_bytes_max: usize,
@@ -213,13 +216,15 @@ impl Server {
         Server { faults: Some(FaultControl::new(faults, token)), ..self }
     }
 
-    /// Serves the connections of these listeners until the node stops, over TLS where that is given. Returns at once;
-    /// `Tasks::shutdown` waits for the requests at work, for at most `drain_wait`.
+    /// Serves the connections of these listeners until the node stops, over TLS where that is
+    /// given. Returns at once; `Tasks::shutdown` waits for the requests at work, for at most
+    /// `drain_wait`.
     pub fn open(self, listeners: impl IntoIterator<Item = (Acceptor, Option<Tls>)>, tasks: &Tasks) {
         self.open_behind(listeners.into_iter().map(|(listener, tls)| (listener, tls, None)), tasks);
     }
 
-    /// Like [`Server::open`]. On a port with proxies, TLS is optional, and only for the connections that they relay.
+    /// Like [`Server::open`]. On a port with proxies, TLS is optional, and only for the connections
+    /// that they relay.
     pub fn open_behind(
         mut self,
         listeners: impl IntoIterator<Item = (Acceptor, Option<Tls>, Option<Proxies>)>,
@@ -243,14 +248,19 @@ async fn accept_all(server: Arc<Server>, listener: Acceptor, greeter: Arc<Greete
         let (mut stream, from) = listener.next().await;
         let reset = stream.resettable();
         tracing::trace!(%from, "connection");
-        let (server, greeter, at) = (server.clone(), greeter.clone(), tasks.clone());
+
+        let server = server.clone();
+        let greeter = greeter.clone();
+        let at = tasks.clone();
         tasks.spawn_to_end(Kind::Connection, async move {
-            let (limits, accepted) = (&server.limits, Instant::now());
+            let limits = &server.limits;
+            let accepted = Instant::now();
             let wait =
                 if greeter.requires_tls() { limits.handshake_wait } else { limits.head_wait };
             let greeting =
                 timeout_at(accepted + wait, greeter.greet(stream, from, limits.handshake_wait));
             let stop = at.stopping();
+
             let too_late = async {
                 stopped_for(&stop, shedding::GRACE).await;
                 reset.on_close();
@@ -259,6 +269,7 @@ async fn accept_all(server: Arc<Server>, listener: Acceptor, greeter: Arc<Greete
                 greeted = greeting => greeted,
                 () = too_late => return,
             };
+
             match greeted {
                 Ok(Some((stream, client))) => {
                     let signpost = greeter.signpost.clone();
@@ -297,7 +308,8 @@ impl Greeter {
         self.tls.is_some() && self.proxies.is_none()
     }
 
-    /// The connection, once it has shown the port's protocol and completed the TLS handshake, if any.
+    /// The connection, once it has shown the port's protocol and completed the TLS handshake, if
+    /// any.
     async fn greet(
         &self,
         stream: Stream,
@@ -310,7 +322,8 @@ impl Greeter {
         };
         let remote =
             relayed.unwrap_or(Remote { ip: Some(from.ip()), is_over_tls: self.requires_tls() });
-        let stream = match self.tls.as_ref().filter(|_| remote.is_over_tls) {
+        let tls = if remote.is_over_tls { self.tls.as_ref() } else { None };
+        let stream = match tls {
             Some(tls) => {
                 let handshake = async {
                     tls.accept(self.signpost.check(stream, Protocol::Tls, from).await?, from).await
@@ -337,12 +350,14 @@ async fn connection(
     // Cloning the token itself would take its lock for each request.
     let stalled = Arc::new(CancellationToken::new());
     let shedding = Shedding::new(accepted);
-    let (of_responses, shed) = (stalled.clone(), shedding.clone());
+    let of_responses = stalled.clone();
+    let shed = shedding.clone();
     let service = service_fn(move |mut request: http::Request<_>| {
         if is_relayed {
             request.extensions_mut().insert(Relayed);
         }
-        let (server, stalled) = (server.clone(), of_responses.clone());
+        let server = server.clone();
+        let stalled = of_responses.clone();
         let call = shed.clone().begin(request.version());
         let advice = is_grpc(request.headers())
             .then(|| signpost.direct(Protocol::Grpc, Protocol::Http, Some(from)));

@@ -1,7 +1,8 @@
-//! One request: its limits, the route to an AWS service, `admin`, `console` or `faults`, the common headers, and the
-//! trace span.
+//! One request: its limits, the route to an AWS service, `admin`, `console` or `faults`, the common
+//! headers, and the trace span.
 //!
-//! Invariants: there is a response even if a handler panics, and it comes after the end of the body.
+//! Invariants: there is a response even if a handler panics, and it comes after the end of the
+//! body.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -34,6 +35,7 @@ where
 {
     let id = server.entropy.uuid();
     let (mut parts, mut body) = request.into_parts();
+
     if let Some(faults) = &server.faults {
         faults.expose(&mut parts);
     }
@@ -43,14 +45,17 @@ where
     if server.waits_for_streams {
         parts.extensions.insert(kinesis::settled::WaitsForStreams);
     }
+
     let destination = Destination::of(server.services, &parts, &id);
     let body_end = Instant::now() + server.limits.body_wait;
+
     // A span costs 2 % of a put, so events of higher levels name the request themselves.
     let span = tracing::debug_span!("request", request_id = %id, operation = tracing::field::Empty);
     let head =
         Head { server, parts: &parts, remote, request_id: &id, has_body: !body.is_end_stream() };
     let work =
         AssertUnwindSafe(route(head, destination, &mut body)).catch_unwind().instrument(span);
+
     let mut response = match work.await {
         Ok(response) => response,
         Err(panic) => {
@@ -60,6 +65,7 @@ where
             response
         }
     };
+
     if !body.is_end_stream() {
         Box::pin(body::discard(&parts, body, server.limits.discarded_bytes_max, body_end)).await;
     }
@@ -79,6 +85,7 @@ where
         ask_to_wait(&mut response, server.entropy.as_ref());
         return response;
     }
+
     // Before the node's pages, whose paths are also names of buckets.
     if let Some(refusal) = destination.foreign() {
         server.metrics.observe_request(
@@ -88,21 +95,26 @@ where
         );
         return complete(refusal);
     }
-    // Before CORS, which the console grants to nobody, and the rest grants to every page that gets past this.
+
+    // Before CORS, which the console grants to nobody, and the rest grants to every page that gets
+    // past this.
     if let Some(site) = &server.console {
         if super::console::is_for(parts) {
             return Box::pin(site.answer(head, body)).await;
         }
-        // A page without a key can do nothing on an enforced cluster, so any page may ask, as at AWS.
+        // A page without a key can do nothing on an enforced cluster, so any page may ask, as at
+        // AWS.
         if server.guard.parts.trust.stage() != Stage::Enforced
             && let Err(why) = site.check_caller(parts, head.request_id)
         {
             let denied = Exception::access_denied().with_message(why);
             server.metrics.observe_request(NO_OPERATION, denied.name, Duration::ZERO);
-            // A foreign page reaches no service, so the format does not depend on the one that it names.
+            // A foreign page reaches no service, so the format does not depend on the one that it
+            // names.
             return complete(kinesis::refused(&parts.headers, &denied));
         }
     }
+
     let headers = &parts.headers;
     let mut response = if body::announces_more(headers, server.limits.body_bytes_max) {
         no_body(server, destination, Refusal::TooLarge)
@@ -134,9 +146,10 @@ where
 {
     let limits = &server.limits;
     let is_long_poll = destination.is_long_poll();
-    let (bytes_max, permits) = match is_long_poll {
-        true => (LONG_POLL_BYTES_MAX, &server.long_polls),
-        false => (limits.body_bytes_max, &server.requests),
+    let (bytes_max, permits) = if is_long_poll {
+        (LONG_POLL_BYTES_MAX, &server.long_polls)
+    } else {
+        (limits.body_bytes_max, &server.requests)
     };
     let taken = body::take(body, bytes_max, &server.bodies, limits.body_wait).await;
     let body = match taken {

@@ -1,11 +1,13 @@
-//! Sends clients away while this node fails its health check, for load balancers that never close a connection.
+//! Sends clients away while this node fails its health check, for load balancers that never close a
+//! connection.
 //!
-//! Invariants: a call in flight is finished, and an event stream ends after a complete event. A connection and a
-//! subscription each last a minimum time, so clients do not spin while every node fails its check. Must not know why
-//! the check fails.
+//! Invariants: a call in flight is finished, and an event stream ends after a complete event. A
+//! connection and a subscription each last a minimum time, so clients do not spin while every node
+//! fails its check. Must not know why the check fails.
 //!
-//! Older JavaScript SDKs abandon the calls of a connection when it gets a GOAWAY, even if their responses have arrived.
-//! They use a connection for one or two calls, so a GOAWAY waits for those, but not for a connection that carries more.
+//! Older JavaScript SDKs abandon the calls of a connection when it gets a GOAWAY, even if their
+//! responses have arrived. They use a connection for one or two calls, so a GOAWAY waits for those,
+//! but not for a connection that carries more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,11 +29,13 @@ use super::{Server, Standing};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 pub(super) const CONNECTION_LIFE_MIN: Duration = Duration::from_millis(250);
-/// Any earlier, the shard's leader could also refuse the consumer's next subscription as a second one.
+/// Any earlier, the shard's leader could also refuse the consumer's next subscription as a second
+/// one.
 pub(super) const SUBSCRIPTION_LIFE_MIN: Duration = Duration::from_secs(5);
 /// A GOAWAY waits for the calls of a connection that has carried at most so many.
 const AWAITED_CALLS_MAX: usize = 2;
-/// How long a client gets to send its first request, or to read its last response, before its connection is closed.
+/// How long a client gets to send its first request, or to read its last response, before its
+/// connection is closed.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
 
 /// Keeps `server.is_unhealthy` current, so that no call has to run the check.
@@ -100,7 +104,8 @@ impl Shedding {
         Call { shedding: self, version, awaited }
     }
 
-    /// Resolves when the connection should accept no further request, because the node is unhealthy or stops.
+    /// Resolves when the connection should accept no further request, because the node is unhealthy
+    /// or stops.
     pub(super) async fn closing(&self, stop: &CancellationToken) {
         stop.run_until_cancelled(self.closing.notified()).await;
         let quiet = async {
@@ -119,12 +124,14 @@ impl Shedding {
 }
 
 impl Call {
-    /// Makes `response` the last one of its connection, if the node is unhealthy before that response ends.
+    /// Makes `response` the last one of its connection, if the node is unhealthy before that
+    /// response ends.
     pub(super) async fn finish(self, server: &Server, mut response: Answer) -> Answer {
         let Call { shedding, version, awaited } = self;
         let is_complete = response.body().size_hint().exact().is_some();
         if !is_complete && is_of_service(&response) {
-            let (mut health, began) = (server.is_unhealthy.subscribe(), Instant::now());
+            let mut health = server.is_unhealthy.subscribe();
+            let began = Instant::now();
             let end = async move {
                 sleep_until(began + SUBSCRIPTION_LIFE_MIN).await;
                 let _ = health.wait_for(|is_unhealthy| *is_unhealthy).await;

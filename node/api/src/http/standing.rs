@@ -1,7 +1,8 @@
-//! Whether a load balancer should use this node, and when the node gives up a call that another node could serve.
+//! Whether a load balancer should use this node, and when the node gives up a call that another
+//! node could serve.
 //!
-//! Invariant: a call is given up only if it came through a proxy and its client will repeat it. Must not know how isolation
-//! is detected.
+//! Invariant: a call is given up only if it came through a proxy and its client will repeat it.
+//! Must not know how isolation is detected.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use tristream_aws::Exception;
 use super::Server;
 use crate::services::Attempts;
 
-/// A call is given up after so many checks in a row have found the node isolated. By then the load balancer has noticed, so
-/// the client does not use up its attempts on this node.
+/// A call is given up after so many checks in a row have found the node isolated. By then the load
+/// balancer has noticed, so the client does not use up its attempts on this node.
 const CHECKS: u32 = 6;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 

@@ -1,7 +1,7 @@
 //! Who sends a request, and which call it is an attempt of.
 //!
-//! A verified key fixes the account. On an open cluster the credential only selects the account and the region, and
-//! distinguishes callers. Must not know what a service does with them.
+//! A verified key fixes the account. On an open cluster the credential only selects the account and
+//! the region, and distinguishes callers. Must not know what a service does with them.
 
 use http::request::Parts;
 use tristream_aws::request::{self, Credential};
@@ -21,9 +21,9 @@ pub struct Caller<'a> {
     pub account: &'a str,
     /// The region in the scope of the signature, or else the cluster's region.
     pub region: &'a str,
-    /// Who signed, in a form that is the same for all attempts of a call: the access key ID, or empty without a
-    /// signature. Temporary credentials can be renewed between two attempts, so they all have one value here. Their calls
-    /// still differ in `call_id`, which is random.
+    /// Who signed, in a form that is the same for all attempts of a call: the access key ID, or
+    /// empty without a signature. Temporary credentials can be renewed between two attempts, so
+    /// they all have one value here. Their calls still differ in `call_id`, which is random.
     pub signer: &'a str,
     /// The ID that the client sends with every attempt of this call.
     pub call_id: Option<&'a str>,
@@ -38,7 +38,8 @@ pub struct Caller<'a> {
 }
 
 impl<'a> Caller<'a> {
-    /// Reads the head of a request. `cluster` supplies the defaults, which are empty until the node has joined.
+    /// Reads the head of a request. `cluster` supplies the defaults, which are empty until the node
+    /// has joined.
     pub(super) fn of(parts: &'a Parts, cluster: Option<&'a Api>) -> Caller<'a> {
         let credential = Credential::of(parts);
         let key = credential.map_or("", |credential| credential.access_key);
@@ -61,8 +62,10 @@ impl<'a> Caller<'a> {
     /// The caller as far as `call` has verified it.
     pub(super) fn of_call(self, call: &'a access::Call) -> Caller<'a> {
         let Some(principal) = call.principal() else { return Caller { call: Some(call), ..self } };
-        let account =
-            self.named_account.filter(|_| principal.is_root()).unwrap_or(&principal.account);
+        let account = match self.named_account {
+            Some(named) if principal.is_root() => named,
+            _ => &principal.account,
+        };
         Caller { account, arn: Some(&principal.arn), call: Some(call), ..self }
     }
 }

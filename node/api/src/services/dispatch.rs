@@ -1,9 +1,10 @@
 //! Chooses the service that a request is for, and runs the operation.
 //!
-//! The first of these decides: the header `X-Amz-Target`, the path (RPC v2, then REST routes), the scope of the
-//! signature, and for a form its fields `Version` and `Action`. Kinesis responds to everything else, with AWS's errors.
-//! Invariant: an error has the format of the service and protocol that the head of the request indicates, even if the
-//! body is never read. Must not know what an operation means.
+//! The first of these decides: the header `X-Amz-Target`, the path (RPC v2, then REST routes), the
+//! scope of the signature, and for a form its fields `Version` and `Action`. Kinesis responds to
+//! everything else, with AWS's errors. Invariant: an error has the format of the service and
+//! protocol that the head of the request indicates, even if the body is never read. Must not know
+//! what an operation means.
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -50,7 +51,8 @@ impl<'a> Destination<'a> {
         self.parts.method == Method::POST || self.protocol == Protocol::RestJson
     }
 
-    /// Whether the operation continues while the budget for responses is exhausted, or `None` if the head names none.
+    /// Whether the operation continues while the budget for responses is exhausted, or `None` if
+    /// the head names none.
     pub fn has_small_response(&self) -> Option<bool> {
         self.operation.map(|operation| match self.service.handler {
             Handler::Custom { small_responses, .. } => small_responses.contains(&operation),
@@ -96,7 +98,8 @@ impl<'a> Destination<'a> {
         let is_kinesis = std::ptr::eq(self.service, &kinesis::SERVICE);
         let is_put = is_kinesis && self.operation.is_some_and(kinesis::is_put);
 
-        // An earlier attempt of a retried put may have been stored, and the error must allow for it.
+        // An earlier attempt of a retried put may have been stored, and the error must allow for
+        // it.
         if is_put { Attempts::of(self.parts).refusal(exception) } else { exception }
     }
 
@@ -222,7 +225,8 @@ impl<'a> Destination<'a> {
         call: &Call,
         input: Members,
     ) -> Result<Response<Bytes>, Exception> {
-        let (model, route) = (&self.service.model, self.route(operation));
+        let model = &self.service.model;
+        let route = self.route(operation);
         if operation.needs_cluster {
             request.context.cluster()?;
         }

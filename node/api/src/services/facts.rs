@@ -1,6 +1,7 @@
 //! Finds the values of condition keys in the input of an operation.
 //!
-//! Invariant: a value is read as the operation reads it, or else stays unknown, which never widens access.
+//! Invariant: a value is read as the operation reads it, or else stays unknown, which never widens
+//! access.
 
 use tristream_aws::{Exception, Members};
 use tristream_jobs::Kind;
@@ -20,8 +21,9 @@ pub(super) fn set(call: &mut Call, input: &Members) {
     }
 }
 
-/// Checks a need once for each value of `lambda:FunctionArn`: the function that a mapping has, and the one that it gets.
-/// A function counts with and without its qualifier, because workers have only one version of it.
+/// Checks a need once for each value of `lambda:FunctionArn`: the function that a mapping has, and
+/// the one that it gets. A function counts with and without its qualifier, because workers have
+/// only one version of it.
 pub(super) async fn permit(
     context: &Context<'_>,
     (call, caller): (&Call, Caller<'_>),

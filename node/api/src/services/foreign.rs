@@ -1,6 +1,8 @@
-//! Refuses the requests that are signed for a service that Tristream does not include, in that service's error format.
+//! Refuses the requests that are signed for a service that Tristream does not include, in that
+//! service's error format.
 //!
-//! `AWS_ENDPOINT_URL` sends the calls for all services here. Invariant: SDKs do not retry the error.
+//! `AWS_ENDPOINT_URL` sends the calls for all services here. Invariant: SDKs do not retry the
+//! error.
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -19,15 +21,18 @@ pub(super) fn exception(service: &str) -> Exception {
          service its own endpoint, for example with AWS_ENDPOINT_URL_<SERVICE>."))
 }
 
-/// The response, unless the request may still be for this node: a form, whose fields decide, or one for the node's pages.
+/// The response, unless the request may still be for this node: a form, whose fields decide, or one
+/// for the node's pages.
 pub(super) fn refusal(service: &str, parts: &Parts, request_id: &str) -> Option<Response<Bytes>> {
-    let (exception, path) = (exception(service), parts.uri.path());
+    let exception = exception(service);
+    let path = parts.uri.path();
     let error =
         |code: &str| Members::new().with("Code", code).with_some("Message", exception.text());
     let xml = |status, root, content: Members| {
         let document = Protocol::Query.encode(&Members::new().with(root, content));
         Some(Protocol::Query.response(status, document))
     };
+
     let protocol = match (service, MODEL.protocol_of(&parts.headers)) {
         // A response to HEAD has no body, so the status must say it.
         ("s3" | "s3express", _) => {

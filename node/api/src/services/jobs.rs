@@ -1,7 +1,7 @@
 //! What Firehose, Lambda and channels share: one call on a job, with its input and output as JSON.
 //!
-//! Invariants: a job is stored only if it has a plan whose names a worker has listed. A retried call that has already
-//! stored its job succeeds. Must not know the members of either API.
+//! Invariants: a job is stored only if it has a plan whose names a worker has listed. A retried
+//! call that has already stored its job succeeds. Must not know the members of either API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,8 +94,9 @@ impl<'a> JobCall<'a> {
 
     /// A job that is not stored yet.
     pub(super) fn new_job(&self, arn: String, name: &str, stream: StreamName, kind: Kind) -> Job {
-        let (created, name, call) =
-            (self.api.clock.now(), name.to_owned(), format!("{:?}", self.id));
+        let created = self.api.clock.now();
+        let name = name.to_owned();
+        let call = format!("{:?}", self.id);
         let tags = BTreeMap::new();
         Job { arn, name, stream, created, updated: created, version: 1, call, tags, kind }
     }
@@ -108,12 +109,14 @@ impl<'a> JobCall<'a> {
     /// The caller's jobs of a service.
     pub(super) async fn list(&self, service: &str) -> Result<Vec<Job>, Failure> {
         self.jobs.router().confirmed_view().await?;
-        let (mut jobs, prefix) = (self.jobs.list().await?, arn(self.caller, service, ""));
+        let mut jobs = self.jobs.list().await?;
+        let prefix = arn(self.caller, service, "");
         jobs.retain(|job| job.arn.starts_with(&prefix));
         Ok(jobs)
     }
 
-    /// The stream in an ARN of a stream or a consumer, which must be in the caller's account and region.
+    /// The stream in an ARN of a stream or a consumer, which must be in the caller's account and
+    /// region.
     pub(super) async fn stream(&self, named: &str) -> Result<Arc<Stream>, Failure> {
         let own = arn(self.caller, "kinesis", "stream/");
         let tail = |arn: &'_ str| arn.splitn(3, ':').last().unwrap_or_default().to_owned();
@@ -163,8 +166,10 @@ impl<'a> JobCall<'a> {
 
     /// Refuses a caller to whom a policy denies the stream that a job reads.
     pub(super) async fn check_source(&self, job: &Job) -> Result<(), Exception> {
-        let Some(call) = self.caller.call.filter(|_| !job.is_direct_put()) else { return Ok(()) };
-        call.permit_reader_of(&job.stream).await
+        match self.caller.call {
+            Some(call) if !job.is_direct_put() => call.permit_reader_of(&job.stream).await,
+            _ => Ok(()),
+        }
     }
 
     /// Deletes a job and its checkpoints.
@@ -185,7 +190,8 @@ impl<'a> JobCall<'a> {
 
     /// Stores a new version of a job's configuration.
     pub(super) async fn update(&self, old: &Job, kind: Kind) -> Result<Job, Failure> {
-        let (updated, version) = (self.api.clock.now(), old.version + 1);
+        let updated = self.api.clock.now();
+        let version = old.version + 1;
         let mut job = Job { kind, updated, version, ..old.clone() };
         if let Plan::Mapping(mapping) = self.check(&job).await? {
             self.check_failure_stream(&mapping).await?;
@@ -226,7 +232,8 @@ impl<'a> JobCall<'a> {
     }
 }
 
-/// An action on a job, with the tags that its input sets or removes. The operation refuses malformed ones.
+/// An action on a job, with the tags that its input sets or removes. The operation refuses
+/// malformed ones.
 pub(super) fn need(action: &'static str, arn: String, input: &Members) -> Need {
     let mut need = Need::new(action, Resource::Other(arn));
     let set = |read: fn(&Fields<'_>) -> Result<Vec<_>, Invalid>| {
@@ -357,7 +364,8 @@ fn to_json(value: &Value) -> Json {
     }
 }
 
-/// An integer whose name ends in `CreationTimestamp` is a time in milliseconds, which each protocol writes in its own way.
+/// An integer whose name ends in `CreationTimestamp` is a time in milliseconds, which each protocol
+/// writes in its own way.
 fn from_json(json: Json) -> Value {
     match json {
         Json::Null => Value::Null,
@@ -371,7 +379,7 @@ fn from_json(json: Json) -> Value {
             let mut members = Members::new();
             let present = all.into_iter().filter(|(_, value)| !value.is_null());
             for (name, value) in present {
-                let time = value.as_u64().filter(|_| name.ends_with("CreationTimestamp"));
+                let time = if name.ends_with("CreationTimestamp") { value.as_u64() } else { None };
                 members
                     .push(name, time.map_or_else(|| from_json(value), |ms| Timestamp(ms).into()));
             }

@@ -1,15 +1,15 @@
 //! The AWS services that a node offers on its Kinesis port, one directory each.
 //!
-//! Owns what a request means, from its head and its complete body to the response. The protocols are those of
-//! `tristream_aws`. Must not know connections, or the limits on requests in progress.
+//! Owns what a request means, from its head and its complete body to the response. The protocols
+//! are those of `tristream_aws`. Must not know connections, or the limits on requests in progress.
 //!
 //! ```text
 //!  dispatch  chooses the service -> caller  account, region, call ID
 //!                                -> service  its table of operations, or its own handler
 //! ```
 //!
-//! To add a service, copy `sts/`, declare the module, and add its line to [`SERVICES`]. To add an operation, write its
-//! file and add its line to the table in the service's `mod.rs`.
+//! To add a service, copy `sts/`, declare the module, and add its line to [`SERVICES`]. To add an
+//! operation, write its file and add its line to the table in the service's `mod.rs`.
 
 mod caller;
 mod dispatch;

@@ -1,6 +1,7 @@
 //! What the head of a request says about the other attempts of its call.
 //!
-//! Pure. Invariant: no other module reads a client's ID of a call. Must not know what the call asks for.
+//! Pure. Invariant: no other module reads a client's ID of a call. Must not know what the call asks
+//! for.
 
 use http::StatusCode;
 use http::request::Parts;
@@ -10,7 +11,8 @@ use tristream_base::planted;
 
 /// The KPL sends an ID, but puts the records of a failed call into a new one.
 const KPL_AGENT: &str = "KinesisProducerLibrary";
-/// The C++ SDK draws its IDs from a generator that a fork copies, so different calls get the same ID.
+/// The C++ SDK draws its IDs from a generator that a fork copies, so different calls get the same
+/// ID.
 const REPEATING_AGENT: &str = "aws-sdk-cpp/";
 
 /// Marks a request whose ID counts, whichever SDK has sent it.
@@ -19,10 +21,10 @@ pub(crate) struct TrustsAllSdks;
 
 /// The ID that all attempts of a call have, and no other call.
 pub(super) fn call_id(parts: &Parts) -> Option<&str> {
-    invocation_id(&parts.headers).filter(|_| {
-        !header(parts, "user-agent").contains(REPEATING_AGENT)
-            || parts.extensions.get::<TrustsAllSdks>().is_some()
-    })
+    let id = invocation_id(&parts.headers)?;
+    let is_trusted = !header(parts, "user-agent").contains(REPEATING_AGENT)
+        || parts.extensions.get::<TrustsAllSdks>().is_some();
+    is_trusted.then_some(id)
 }
 
 /// The other attempts of a call. A call without an ID has none.
@@ -35,8 +37,8 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// SDKs count their attempts in `amz-sdk-request: attempt=1; max=3`. Older ones count retries in a header such as
-    /// `aws-sdk-retry: 0/0`.
+    /// SDKs count their attempts in `amz-sdk-request: attempt=1; max=3`. Older ones count retries
+    /// in a header such as `aws-sdk-retry: 0/0`.
     pub(crate) fn of(parts: &Parts) -> Attempts {
         if call_id(parts).is_none() || header(parts, "user-agent").contains(KPL_AGENT) {
             return Attempts::default();
@@ -54,8 +56,8 @@ impl Attempts {
         }
     }
 
-    /// The error for a put that was refused before it reached a shard. A 503 says that nothing was stored, and only a
-    /// shard can know that of earlier attempts.
+    /// The error for a put that was refused before it reached a shard. A 503 says that nothing was
+    /// stored, and only a shard can know that of earlier attempts.
     pub(super) fn refusal(self, exception: Exception) -> Exception {
         if !self.is_retry || exception.status != StatusCode::SERVICE_UNAVAILABLE {
             return exception;

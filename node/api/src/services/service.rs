@@ -78,7 +78,8 @@ impl Operation {
         Operation { route: Some(route), ..self }
     }
 
-    /// Also serves it before the node has joined its cluster, when the caller's account and region may be empty.
+    /// Also serves it before the node has joined its cluster, when the caller's account and region
+    /// may be empty.
     #[must_use]
     pub const fn without_cluster(self) -> Operation {
         Operation { needs_cluster: false, ..self }
@@ -130,14 +131,17 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// Verifies the caller. An operation must not run without the result, and `Caller::of_call` then says who calls.
+    /// Verifies the caller. An operation must not run without the result, and `Caller::of_call`
+    /// then says who calls.
     pub async fn admit(
         &self,
         model: &Model,
         name: &'static str,
         class: Class,
     ) -> Result<Call, Exception> {
-        let (parts, remote, service) = (self.parts, self.context.remote, model.signing_name);
+        let parts = self.parts;
+        let remote = self.context.remote;
+        let service = model.signing_name;
         let attempt =
             Attempt { parts, remote, request_id: self.id, service, name, class, is_strict: false };
         let call = self.context.guard.admit(attempt, Proof::Signature(&self.body)).await?;

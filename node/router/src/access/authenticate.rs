@@ -95,8 +95,8 @@ impl Guard {
         }
     }
 
-    /// Verifies a request. `is_final` says that a failure refuses the request, which justifies waiting for the
-    /// metadata.
+    /// Verifies a request. `is_final` says that a failure refuses the request, which justifies
+    /// waiting for the metadata.
     pub(super) async fn authenticate(
         &self,
         parts: &Parts,
@@ -153,7 +153,8 @@ impl Guard {
         Ok(principal)
     }
 
-    /// Adds the cause to the refusal of a signature's time. AWS's protocols keep AWS's exact message.
+    /// Adds the cause to the refusal of a signature's time. AWS's protocols keep AWS's exact
+    /// message.
     fn naming_clocks(&self, refusal: Exception) -> Exception {
         let text = refusal.text().unwrap_or_default().to_owned();
         if !["Signature expired", "Signature not yet current"].iter().any(|it| text.starts_with(it))
@@ -188,8 +189,8 @@ impl Guard {
         }
     }
 
-    /// Whether a principal still has the key with which it was verified. A principal from `stand_in` has no key that
-    /// could be revoked.
+    /// Whether a principal still has the key with which it was verified. A principal from
+    /// `stand_in` has no key that could be revoked.
     pub(super) fn still_holds(&self, principal: &Principal, view: &View) -> bool {
         if let Some(session) = &principal.session {
             return self.parts.clock.now() < session.expires
@@ -226,7 +227,8 @@ impl Guard {
             }
             None => (derived(id, secrets)?.0, self.home(view).0, None),
         };
-        let (access_key, arn) = (id.to_owned(), self.arn_in(view, account, user));
+        let access_key = id.to_owned();
+        let arn = self.arn_in(view, account, user);
         Some(Principal {
             access_key,
             account: account.to_owned(),

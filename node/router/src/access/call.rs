@@ -1,6 +1,7 @@
 //! One call, from its admission through its permissions to its line in the audit log.
 //!
-//! Invariant: a call has one outcome in the log, which names the resources that its permissions were checked on.
+//! Invariant: a call has one outcome in the log, which names the resources that its permissions
+//! were checked on.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,7 +36,8 @@ const AUDITED_KEY_BYTES_MAX: usize = 32;
 const AUDITED_RESOURCES_MAX: usize = 8;
 /// The most resources of one call whose tags are read. No valid call names more.
 const TAGGED_MAX: usize = 100;
-/// The code prefixes of job errors whose messages never come from a record, a function or a destination.
+/// The code prefixes of job errors whose messages never come from a record, a function or a
+/// destination.
 const OWN_ERRORS: [&str; 3] = ["Role.", "Stream.", "Worker."];
 
 /// A request whose sender is not known yet.
@@ -118,6 +120,7 @@ impl Guard {
         if call.stage == Stage::Open {
             return Ok(call);
         }
+
         let is_final = call.stage == Stage::Enforced;
         let verified = match proof {
             Proof::Native if !attempt.remote.is_over_tls => Err(Exception::new("TlsRequired")
@@ -133,6 +136,7 @@ impl Guard {
             }
             verified => verified,
         };
+
         match verified {
             Ok(principal) => call.principal = Some(principal),
             Err(exception) if exception.status.is_server_error() && is_final => {
@@ -155,17 +159,20 @@ impl Guard {
         Ok(call)
     }
 
-    /// A call whose caller was authorized in some other way. On an enforced cluster it has no permissions.
+    /// A call whose caller was authorized in some other way. On an enforced cluster it has no
+    /// permissions.
     pub fn unverified(self: &Arc<Guard>, attempt: Attempt<'_>) -> Call {
         let Attempt { parts, remote, request_id, service, name, class, is_strict } = attempt;
-        let stage = match is_strict && self.parts.trust.now().held.is_some() {
-            true => Stage::Enforced,
-            false => self.parts.trust.stage(),
+        let stage = if is_strict && self.parts.trust.now().held.is_some() {
+            Stage::Enforced
+        } else {
+            self.parts.trust.stage()
         };
+
         let trail = (stage != Stage::Open || self.parts.audit.wants(class)).then(|| {
             let credential = Credential::of(parts);
-            // Check the service, because a secret that is sent as the key ID may contain a slash, which shifts the
-            // fields of the scope.
+            // Check the service, because a secret that is sent as the key ID may contain a slash,
+            // which shifts the fields of the scope.
             let key = credential.filter(|it| it.service == Some(service)).map(|it| it.access_key);
             Arc::new(Trail {
                 access_key: key.filter(|it| it.len() <= AUDITED_KEY_BYTES_MAX).map(str::to_owned),
@@ -176,6 +183,7 @@ impl Guard {
                 ..Trail::default()
             })
         });
+
         let remote = remote.client(&parts.headers, &self.parts.trusted_proxies);
         Call {
             guard: self.clone(),
@@ -209,7 +217,8 @@ impl Call {
         &self.guard
     }
 
-    /// Whether [`Call::permit`] can refuse it. This can become true while the call waits for its message.
+    /// Whether [`Call::permit`] can refuse it. This can become true while the call waits for its
+    /// message.
     pub fn is_enforced(&self) -> bool {
         self.stage == Stage::Enforced || self.guard.parts.trust.stage() == Stage::Enforced
     }
@@ -224,7 +233,8 @@ impl Call {
         self.guard.parts.audit.wants(self.class)
     }
 
-    /// Refuses the call unless the policies allow all of its needs. During the trial it only audits that.
+    /// Refuses the call unless the policies allow all of its needs. During the trial it only audits
+    /// that.
     pub async fn permit(&self, needs: &[Need]) -> Result<(), Exception> {
         self.note_resources(needs);
         match (&self.principal, self.is_enforced()) {
@@ -270,8 +280,13 @@ impl Call {
     }
 
     fn note_resources(&self, needs: &[Need]) {
-        let Some(trail) = self.trail.as_ref().filter(|_| self.is_audited()) else { return };
-        let (view, mut noted) = (self.guard.view(), trail.resources.lock());
+        let Some(trail) = &self.trail else { return };
+        if !self.is_audited() {
+            return;
+        }
+
+        let view = self.guard.view();
+        let mut noted = trail.resources.lock();
         for arn in needs.iter().map(|need| self.guard.arn_of(&view, &need.resource)) {
             if arn != "*" && noted.len() < AUDITED_RESOURCES_MAX && !noted.contains(&arn) {
                 noted.push(arn);
@@ -291,7 +306,8 @@ impl Call {
         if self.is_enforced() { Err(refusal) } else { Ok(()) }
     }
 
-    /// Like [`Call::permit`], for resources that may have [`stored_tags`]. `router` is absent while the node starts.
+    /// Like [`Call::permit`], for resources that may have [`stored_tags`]. `router` is absent while
+    /// the node starts.
     #[boxed]
     pub async fn permit_tagged(
         &self,
@@ -323,7 +339,8 @@ impl Call {
         Ok(())
     }
 
-    /// Refuses a change to a group or a job of `stream` if a policy explicitly denies the caller its records.
+    /// Refuses a change to a group or a job of `stream` if a policy explicitly denies the caller
+    /// its records.
     pub async fn permit_reader_of(&self, stream: &StreamName) -> Result<(), Exception> {
         self.permit_unless_denied(Need::of_stream(READ, stream)).await
     }
@@ -335,7 +352,8 @@ impl Call {
         Call { terms, ..self.clone() }.permit(&[need]).await
     }
 
-    /// Replaces the message of a job's error, which may quote a record, unless the caller may read the job's `stream`.
+    /// Replaces the message of a job's error, which may quote a record, unless the caller may read
+    /// the job's `stream`.
     pub fn redact(&self, stream: &str, code: &str, message: &mut String) {
         let reader = self.principal.as_ref().zip(stream.parse().ok());
         let may_read = reader.is_some_and(|(principal, stream)| {
@@ -353,7 +371,8 @@ impl Call {
         !self.is_enforced() || self.principal.as_ref().is_some_and(|it| it.runs_jobs)
     }
 
-    /// Where policies are not enforced: whether the owner of a resource admits this call from another `account`.
+    /// Where policies are not enforced: whether the owner of a resource admits this call from
+    /// another `account`.
     #[boxed]
     pub async fn is_invited(&self, account: &str, needs: &[Need]) -> Result<(), Exception> {
         let stand_in = || self.guard.stand_in(account, None);
@@ -374,16 +393,20 @@ impl Call {
 
     /// Resolves when a long-running call has lost its key or one of its permissions.
     pub fn revocation(&self, needs: Vec<Need>) -> BoxFuture<'static, ()> {
-        let (call, trust) = (self.clone(), &self.guard.parts.trust);
+        let call = self.clone();
+        let trust = &self.guard.parts.trust;
         let Some(principal) = self.principal.clone() else {
             return trust.when(|posture| posture.stage == Stage::Enforced);
         };
         let Some(metadata) = self.guard.metadata.get() else { return Box::pin(pending()) };
-        let (mut postures, mut views) = (trust.watch(), metadata.views.clone());
+
+        let mut postures = trust.watch();
+        let mut views = metadata.views.clone();
         Box::pin(async move {
             loop {
                 if call.first_denial(&principal, &needs).is_some() {
-                    // The right to read for a channel has to be renewed. If that fails, the call ends.
+                    // The right to read for a channel has to be renewed. If that fails, the call
+                    // ends.
                     let _ = call.guard.find_channels(&principal, &needs).await;
                 }
                 let posture = postures.borrow_and_update().clone();
@@ -394,6 +417,7 @@ impl Call {
                 if is_lost && posture.stage == Stage::Enforced {
                     return;
                 }
+
                 let now = call.guard.parts.clock.now();
                 let left =
                     principal.session.as_ref().and_then(|it| it.expires.0.checked_sub(now.0));
@@ -404,6 +428,7 @@ impl Call {
                     Ok(()) = views.changed() => {}
                     () = tokio::time::sleep(pause) => {}
                 }
+
                 // The tags of a delivery are read again when the client repeats its call.
                 let caller = (&principal, call.remote);
                 if call.is_enforced()
@@ -415,7 +440,8 @@ impl Call {
         })
     }
 
-    /// A bearer token for the caller's key, and its expiry. A temporary key gets none, because the token would outlast it.
+    /// A bearer token for the caller's key, and its expiry. A temporary key gets none, because the
+    /// token would outlast it.
     pub fn issue_token(&self, purpose: Purpose, life: Duration) -> Option<(String, Timestamp)> {
         let access_key_id =
             self.principal.as_ref().filter(|it| it.session.is_none())?.access_key.clone();
@@ -431,14 +457,19 @@ impl Call {
         Running { call: self, parameters, error_code: Some("Interrupted") }
     }
 
-    /// Audits a call that was carried out, or has failed with `error_code`. Only the first outcome counts.
+    /// Audits a call that was carried out, or has failed with `error_code`. Only the first outcome
+    /// counts.
     pub fn finish(&self, parameters: impl FnOnce() -> Value, error_code: Option<&'static str>) {
-        let Some(trail) = self.trail.as_ref().filter(|_| self.is_audited()) else { return };
+        let Some(trail) = &self.trail else { return };
+        if !self.is_audited() {
+            return;
+        }
+
         if trail.is_settled.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (mut parameters, resources) =
-            (parameters(), std::mem::take(&mut *trail.resources.lock()));
+        let mut parameters = parameters();
+        let resources = std::mem::take(&mut *trail.resources.lock());
         let resources = (!resources.is_empty()).then(|| (RESOURCES, resources.into()));
         if parameters.is_null() || parameters.is_object() {
             for (name, value) in trail.notes.lock().drain(..).chain(resources) {
@@ -448,7 +479,8 @@ impl Call {
         self.guard.parts.audit.record(Event { parameters, error_code, ..self.event() });
     }
 
-    /// Whether the need is met by policies that do not test the tags of its resource, which then need not be read.
+    /// Whether the need is met by policies that do not test the tags of its resource, which then
+    /// need not be read.
     fn allows_with_any_tags(&self, need: &Need) -> bool {
         let Some(principal) = &self.principal else { return true };
         let view = self.guard.view();
@@ -494,7 +526,8 @@ impl Call {
             "IncompleteSignatureException" => "The signature is incomplete or malformed.",
             _ => exception.text().unwrap_or_default(),
         };
-        let (message, is_trial) = (message.to_owned(), !self.is_enforced());
+        let message = message.to_owned();
+        let is_trial = !self.is_enforced();
         if let Some(trail) = &self.trail {
             trail.is_settled.fetch_or(!is_trial, Ordering::Relaxed);
         }
@@ -522,6 +555,7 @@ impl Call {
                 access_key: Some(principal.access_key.clone()),
             },
         };
+
         let text =
             |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(512)]).into_owned();
         Event {

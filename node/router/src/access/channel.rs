@@ -1,7 +1,8 @@
-//! Lets a worker read the stream of a channel with the channel's role. As at AWS, that role needs no Allow for it, because
-//! the channel's creator had `kinesis:AssociateStreamsWithChannel`.
+//! Lets a worker read the stream of a channel with the channel's role. As at AWS, that role needs
+//! no Allow for it, because the channel's creator had `kinesis:AssociateStreamsWithChannel`.
 //!
-//! Invariants: an explicit Deny still applies, and the right ends at most `MEMORY` after the channel.
+//! Invariants: an explicit Deny still applies, and the right ends at most `MEMORY` after the
+//! channel.
 
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use crate::router::tables::job_table;
 const MEMORY: Duration = Duration::from_secs(120);
 
 impl Guard {
-    /// Whether `need` is a worker's read of a stream, with the role of that stream's channel. It uses only the channels
-    /// that `find_channels` has recently looked up.
+    /// Whether `need` is a worker's read of a stream, with the role of that stream's channel. It
+    /// uses only the channels that `find_channels` has recently looked up.
     pub(super) fn reads_for_channel(
         &self,
         view: &View,
@@ -46,7 +47,8 @@ impl Guard {
         for need in needs {
             let Some(stream) = read_by_worker(&view, principal, need) else { continue };
             let starting = || Error::Unavailable("the node is starting".to_owned());
-            let (router, now) = (self.router.get().ok_or_else(starting)?, Instant::now());
+            let router = self.router.get().ok_or_else(starting)?;
+            let now = Instant::now();
             let Some(arn) = router.channel_of(stream).await? else { continue };
             let Some(job) = job_table::get(router, &arn).await? else { continue };
             let Ok(Plan::Delivery(delivery)) = job.plan() else { continue };

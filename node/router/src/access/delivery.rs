@@ -1,7 +1,7 @@
 //! Extends a Deny on a DirectPut delivery to the stream that holds its records.
 //!
-//! Invariants: the delivery's ARN and tags only deny, and grant nothing. A delivery whose tags were not read is never
-//! treated as untagged.
+//! Invariants: the delivery's ARN and tags only deny, and grant nothing. A delivery whose tags were
+//! not read is never treated as untagged.
 
 use std::collections::BTreeMap;
 
@@ -33,11 +33,15 @@ fn actions(action: &str) -> impl Iterator<Item = &str> {
 /// The name of the delivery that would own the stream of `need`.
 pub(super) fn named_in(need: &Need) -> Option<&str> {
     let Resource::Stream(stream, _) = &need.resource else { return None };
-    stream.plain().strip_prefix(DIRECT_PUT_PREFIX).filter(|_| need.action != "kinesis:CreateStream")
+    if need.action == "kinesis:CreateStream" {
+        return None;
+    }
+    stream.plain().strip_prefix(DIRECT_PUT_PREFIX)
 }
 
 impl Guard {
-    /// The ARN of the delivery that owns the stream of `need`. An unknown stream counts, because it may be new.
+    /// The ARN of the delivery that owns the stream of `need`. An unknown stream counts, because it
+    /// may be new.
     pub fn delivery_of(&self, view: &View, need: &Need) -> Option<String> {
         let (Resource::Stream(stream, _), name) = (&need.resource, named_in(need)?) else {
             return None;
@@ -78,7 +82,8 @@ impl Guard {
         })
     }
 
-    /// Like `delivery_denial`, with the delivery's stored tags, which are read only if a policy tests them.
+    /// Like `delivery_denial`, with the delivery's stored tags, which are read only if a policy
+    /// tests them.
     pub(super) async fn ask_delivery(
         &self,
         caller: (&Principal, Remote),
@@ -102,7 +107,8 @@ impl Guard {
 
     /// The ARN of the delivery, if the decision may depend on its tags.
     fn tested_delivery(&self, view: &View, principal: &Principal, need: &Need) -> Option<String> {
-        let (arn, policies) = (self.delivery_of(view, need)?, principal.policies(view));
+        let arn = self.delivery_of(view, need)?;
+        let policies = principal.policies(view);
         let is_tested = |action| policies.iter().any(|(_, it)| it.tests_resource_tags(action));
         (actions(&need.action).any(is_tested) && !self.is_part_of_job(view, principal, need))
             .then_some(arn)

@@ -1,8 +1,10 @@
-//! Authentication and authorization (docs/operating/security.md). Every listener of the node goes through here.
+//! Authentication and authorization (docs/operating/security.md). Every listener of the node goes
+//! through here.
 //!
-//! Invariants: on an enforced cluster a [`Call`] exists only for a verified caller, and every refusal is audited. During
-//! the trial the same checks run, but only audit. A key or a policy that this node has not heard of causes a refusal only
-//! after it has asked for the newest metadata. Must not know what a call does.
+//! Invariants: on an enforced cluster a [`Call`] exists only for a verified caller, and every
+//! refusal is audited. During the trial the same checks run, but only audit. A key or a policy that
+//! this node has not heard of causes a refusal only after it has asked for the newest metadata.
+//! Must not know what a call does.
 //!
 //! ```text
 //!  Guard::admit --> authenticate  signature or token -> Principal
@@ -58,7 +60,8 @@ const CACHED_MAX: usize = 1_024;
 pub struct Metadata {
     /// Its view.
     pub views: watch::Receiver<Arc<View>>,
-    /// Brings the view up to date, and tells whether a quorum confirmed that. Concurrent calls share the work.
+    /// Brings the view up to date, and tells whether a quorum confirmed that. Concurrent calls
+    /// share the work.
     pub confirm: Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>,
 }
 
@@ -85,10 +88,11 @@ pub struct Guard {
     /// Empty until the node has joined its cluster.
     metadata: OnceLock<Metadata>,
     router: OnceLock<Router>,
-    /// Whether a quorum has confirmed the view since the start. Until then it may predate a revocation that this node
-    /// enforced before it restarted.
+    /// Whether a quorum has confirmed the view since the start. Until then it may predate a
+    /// revocation that this node enforced before it restarted.
     is_caught_up: AtomicBool,
-    /// Cached signing keys, by access key ID and scope. A key is cached only after a valid signature.
+    /// Cached signing keys, by access key ID and scope. A key is cached only after a valid
+    /// signature.
     signing_keys: RwLock<HashMap<String, SigningKey>>,
     /// Resource policies by their text.
     policies: Mutex<HashMap<String, Arc<Policy>>>,
@@ -127,7 +131,8 @@ impl Guard {
         self.metadata.get_or_init(|| metadata);
     }
 
-    /// Connects the guard to the router, which provides the tags of deliveries and the name of the node.
+    /// Connects the guard to the router, which provides the tags of deliveries and the name of the
+    /// node.
     pub fn attach_router(&self, router: Router) {
         self.router.get_or_init(|| router);
     }
@@ -144,7 +149,8 @@ impl Guard {
 
     /// A secret that all nodes have, also during a rotation.
     pub fn common_secret(&self) -> Option<Secret> {
-        let (posture, view) = (self.parts.trust.now(), self.view());
+        let posture = self.parts.trust.now();
+        let view = self.view();
         let current = view.security.secret_id().and_then(|id| posture.secrets()?.get(id));
         current.or_else(|| posture.secrets()?.all().last()).cloned()
     }

@@ -1,6 +1,7 @@
 //! The permission that a call needs, and its evaluation against the policies.
 //!
-//! Invariant: a stream is judged by its name in the metadata, so every spelling of it has the same ARN, owner and policy.
+//! Invariant: a stream is judged by its name in the metadata, so every spelling of it has the same
+//! ARN, owner and policy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -102,8 +103,8 @@ impl Need {
         Need::new(action, Resource::Stream(name.clone(), Part::Whole))
     }
 
-    /// Whether a text exceeds what any operation accepts. Requests are validated only later, and matching patterns
-    /// against such texts could take minutes.
+    /// Whether a text exceeds what any operation accepts. Requests are validated only later, and
+    /// matching patterns against such texts could take minutes.
     pub(super) fn is_oversized(&self) -> bool {
         let is_longer = |text: &str, chars_max| text.chars().nth(chars_max).is_some();
         let name = match &self.resource {
@@ -171,11 +172,13 @@ impl Guard {
             Holder::User(_) if self.is_part_of_job(view, principal, need) => Some(true),
             Holder::User(_) => None,
         };
+
         if need.is_oversized() {
             let message =
                 "The request has a name or a tag that is too long, or too many tags.".to_owned();
             return Err(Denial { message, resource: "*".to_owned() });
         }
+
         self.evaluate(
             view,
             (principal, remote),
@@ -205,7 +208,8 @@ impl Guard {
         )
     }
 
-    /// The message of the explicit Deny on a stream that covers a request for one of its consumers, groups or queues.
+    /// The message of the explicit Deny on a stream that covers a request for one of its consumers,
+    /// groups or queues.
     fn inherited(
         &self,
         view: &View,
@@ -229,7 +233,8 @@ impl Guard {
         {
             return denial.message(&on_stream);
         }
-        // A policy that was written for AWS denies `kinesis:*`, which does not match the action of a group.
+        // A policy that was written for AWS denies `kinesis:*`, which does not match the action of
+        // a group.
         let read = Request { action: READ, ..on_stream };
         // A policy that predates queues must also deny reading the records through a queue.
         let reads = matches!(part, Part::Group(_)) || need.action.starts_with("kinesis:Receive");
@@ -239,7 +244,8 @@ impl Guard {
         }
     }
 
-    /// Whether a user may do something, the ARN that was checked, and why. `None` if there is no such user.
+    /// Whether a user may do something, the ARN that was checked, and why. `None` if there is no
+    /// such user.
     pub fn explain(
         &self,
         view: &View,
@@ -250,7 +256,8 @@ impl Guard {
         self.explain_tagged(view, user, remote, need, &BTreeMap::new())
     }
 
-    /// Like [`Guard::explain`], with the [`stored_tags`](super::stored_tags) of the resource or its delivery.
+    /// Like [`Guard::explain`], with the [`stored_tags`](super::stored_tags) of the resource or its
+    /// delivery.
     pub fn explain_tagged(
         &self,
         view: &View,
@@ -276,7 +283,8 @@ impl Guard {
         }))
     }
 
-    /// A principal without a key: a user, or the root of an account, which has no rights in other accounts.
+    /// A principal without a key: a user, or the root of an account, which has no rights in other
+    /// accounts.
     pub(super) fn stand_in(&self, account: &str, user: Option<&str>) -> Principal {
         Principal {
             access_key: String::new(),
@@ -305,7 +313,7 @@ impl Guard {
         let tags = if is_new { &need.tags } else { tags };
         let may_grant = resource.owner == principal.account
             || SHARED.iter().any(|it| it.eq_ignore_ascii_case(&need.action));
-        let policy = resource.policy.filter(|_| may_grant).map(|text| self.parsed(text));
+        let policy = if may_grant { resource.policy.map(|text| self.parsed(text)) } else { None };
         let request = Request {
             principal_arn: &principal.arn,
             principal_account: &principal.account,
@@ -333,7 +341,8 @@ impl Guard {
             Resource::Account => return bare("*", account),
             Resource::Cluster => return bare("*", self.home(view).0),
             Resource::Other(arn) if let Some(queue) = self.queue(view, arn) => {
-                let (tags, policy) = (Some(&queue.tags), queue.policy.as_deref());
+                let tags = Some(&queue.tags);
+                let policy = queue.policy.as_deref();
                 return Described { tags, policy, ..bare(arn, self.queue_scope(view, queue).0) };
             }
             Resource::Other(arn) => {
@@ -343,12 +352,14 @@ impl Guard {
             }
             Resource::Stream(name, part) => (name, part),
         };
+
         let (owner, region) = name.scope().unwrap_or(self.home(view));
         let partition = partition::of(region);
         let arn = format!("arn:{partition}:kinesis:{region}:{owner}:stream/{}", name.plain());
         let stream = view.streams.get(name);
-        let (tags, policy) =
-            (stream.map(|it| &it.tags), stream.and_then(|it| it.settings.policy.as_deref()));
+        let tags = stream.map(|it| &it.tags);
+        let policy = stream.and_then(|it| it.settings.policy.as_deref());
+
         let (arn, tags, policy) = match part {
             Part::Whole => (arn, tags, policy),
             Part::Group(group) => (format!("{arn}/group/{group}"), tags, policy),

@@ -1,6 +1,7 @@
 //! The ARNs of queues.
 //!
-//! Invariant: all spellings that name a queue print as one ARN, so that no spelling escapes a policy.
+//! Invariant: all spellings that name a queue print as one ARN, so that no spelling escapes a
+//! policy.
 
 use std::fmt;
 
@@ -34,7 +35,7 @@ impl<'a> QueueArn<'a> {
     pub fn id(&self) -> Option<u64> {
         let is_exact = self.id.len() == 16
             && self.id.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
-        u64::from_str_radix(self.id, 16).ok().filter(|_| is_exact)
+        if is_exact { u64::from_str_radix(self.id, 16).ok() } else { None }
     }
 
     /// Whether it stands for a queue that is about to be created.

@@ -1,7 +1,8 @@
-//! Roles. A role is a user whose name begins with `role/`. It has no key: a native call that is signed with another key
-//! names it in a header, and then has its permissions.
+//! Roles. A role is a user whose name begins with `role/`. It has no key: a native call that is
+//! signed with another key names it in a header, and then has its permissions.
 //!
-//! Invariant: the call keeps the key that signed it, so it ends with that key or its right to the role.
+//! Invariant: the call keeps the key that signed it, so it ends with that key or its right to the
+//! role.
 
 use http::request::Parts;
 use tristream_aws::Exception;
@@ -36,7 +37,8 @@ impl Guard {
             let may = |need| self.decide(&view, (&signer, remote), &need).map_err(|it| it.message);
             may(Need::new(ASSUME, Resource::Other(role.arn.clone())))?;
             let runs_jobs = may(Need::of_cluster(WORK)).is_ok();
-            let (access_key, signer) = (signer.access_key.clone(), Some(Box::new(signer.clone())));
+            let access_key = signer.access_key.clone();
+            let signer = Some(Box::new(signer.clone()));
             Ok::<_, String>(Principal { access_key, signer, runs_jobs, ..role })
         };
         match assume() {
@@ -83,7 +85,8 @@ impl Guard {
         needs.iter().find_map(|need| match &need.resource {
             // S3 uses the key, for the objects under each prefix.
             Resource::Other(key) if need.action.starts_with("kms:") && !objects.is_empty() => {
-                let (mut role, region) = (role.clone(), key.split(':').nth(3).unwrap_or_default());
+                let mut role = role.clone();
+                let region = key.split(':').nth(3).unwrap_or_default();
                 role.facts.set(Fact::ViaService, Some(&format!("s3.{region}.amazonaws.com")));
                 objects.iter().find_map(|arn| {
                     role.facts.set(Fact::EncryptedObject, Some(arn));
@@ -102,7 +105,8 @@ impl Guard {
         Ok(self.stand_in(&user.account, Some(&name)))
     }
 
-    /// Whether a worker needs this for its own purposes, so that the role's policies, as written for AWS, do not allow it.
+    /// Whether a worker needs this for its own purposes, so that the role's policies, as written
+    /// for AWS, do not allow it.
     pub(super) fn is_part_of_job(&self, view: &View, principal: &Principal, need: &Need) -> bool {
         let Resource::Stream(stream, part) = &need.resource else { return false };
         let (owner, _) = stream.scope().unwrap_or(self.home(view));
@@ -134,7 +138,8 @@ mod tests {
             {"Effect": "Allow", "Action": "kms:GenerateDataKey", "Resource": "*", "Condition": {
                 "StringEquals": {"kms:ViaService": "s3.us-east-1.amazonaws.com"},
                 "StringLike": {"kms:EncryptionContext:aws:s3:arn": "arn:aws:s3:::b/logs*"}}}]}"#;
-        let (mut view, guard) = (View::default(), Guard::open());
+        let mut view = View::default();
+        let guard = Guard::open();
         let directory = &mut Arc::make_mut(&mut view.security).directory;
         for change in [
             Change::CreateUser {

@@ -62,7 +62,8 @@ impl Guard {
 }
 
 impl Call {
-    /// Binds a session to its role in `account` and to the caller's key. Returns its token and its secret access key.
+    /// Binds a session to its role in `account` and to the caller's key. Returns its token and its
+    /// secret access key.
     ///
     /// It checks the permission during a trial too, because the session would outlast the trial.
     #[boxed]
@@ -72,9 +73,11 @@ impl Call {
         mut session: Session,
     ) -> Result<(String, String), Exception> {
         let denied = |why: String| Exception::access_denied().with_message(why);
-        let (guard, caller) = (self.guard(), self.principal().ok_or_else(unknown_key)?);
+        let guard = self.guard();
+        let caller = self.principal().ok_or_else(unknown_key)?;
         let is_confirmed = guard.confirm().await;
-        let (view, name) = (guard.view(), &session.role);
+        let view = guard.view();
+        let name = &session.role;
         let need = Need::new(ASSUME, Resource::Other(guard.principal_arn(account, Some(name))));
         guard.decide(&view, (caller, self.remote), &need).map_err(|it| denied(it.message))?;
         if view.cluster_version < cluster_version::AGREEMENT {
@@ -82,12 +85,13 @@ impl Call {
             return Err(Exception::unavailable().with_message(why));
         }
         let role = view.security.directory.users.get(name).filter(|it| it.account == account);
-        let role = role.ok_or_else(|| match is_confirmed {
-            true => denied(format!(
+        let role = role.ok_or_else(|| if is_confirmed {
+denied(format!(
                 "Account {account} has no {name}. Create it with `tristream user create {name}`."
-            )),
-            false => unconfirmed(),
-        })?;
+            ))
+} else {
+unconfirmed()
+})?;
         session.role_created = role.created;
         session
             .source

@@ -17,7 +17,8 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// The client of a request on this connection. Each proxy appends the address of its own caller to `X-Forwarded-For`.
+    /// The client of a request on this connection. Each proxy appends the address of its own caller
+    /// to `X-Forwarded-For`.
     pub(super) fn client(self, headers: &HeaderMap, proxies: &[IpNet]) -> Remote {
         let is_proxy =
             |ip: Option<IpAddr>| proxies.iter().any(|it| ip.is_some_and(|ip| it.contains(&ip)));
@@ -40,7 +41,8 @@ impl Remote {
     }
 }
 
-/// The items of a list header, the last one first. An item that is not valid text is returned as an empty string.
+/// The items of a list header, the last one first. An item that is not valid text is returned as an
+/// empty string.
 fn from_last<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
     let items =
         headers.get_all(name).into_iter().flat_map(|it| it.as_bytes().split(|b| *b == b','));

@@ -1,6 +1,7 @@
 //! Reads the tags that are not in the metadata: those of jobs and tables.
 //!
-//! Invariant: the read is linearizable, and a failed read is never mistaken for a resource without tags.
+//! Invariant: the read is linearizable, and a failed read is never mistaken for a resource without
+//! tags.
 
 use std::collections::BTreeMap;
 

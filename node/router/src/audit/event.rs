@@ -1,6 +1,7 @@
 //! An event of the audit log, and its line.
 //!
-//! Invariant: every text that a caller chose is truncated to a bounded length, and is written as a JSON string.
+//! Invariant: every text that a caller chose is truncated to a bounded length, and is written as a
+//! JSON string.
 
 use std::net::IpAddr;
 
@@ -26,7 +27,8 @@ pub enum Class {
 /// Who called.
 #[derive(Clone, Debug, Default)]
 pub struct Identity {
-    /// CloudTrail's `Root`, `IAMUser`, `AWSService` for a node, or `Unknown` if no signature was verified.
+    /// CloudTrail's `Root`, `IAMUser`, `AWSService` for a node, or `Unknown` if no signature was
+    /// verified.
     pub kind: &'static str,
     /// The ARN of a verified caller.
     pub arn: Option<String>,
@@ -81,7 +83,8 @@ pub struct Event {
 }
 
 impl Event {
-    /// Truncates the texts that come from the request's body, because the event may wait in memory for a minute.
+    /// Truncates the texts that come from the request's body, because the event may wait in memory
+    /// for a minute.
     pub(super) fn cut(&mut self) {
         tidy(&mut self.parameters);
         if let Some(Refusal { message, resource, .. }) = &mut self.refusal {
@@ -103,6 +106,7 @@ impl Event {
             "tristream" => "tristream".to_owned(),
             service => format!("{service}.amazonaws.com"),
         };
+
         let mut parameters = self.parameters.clone();
         let checked = parameters.as_object_mut().and_then(|all| all.remove(RESOURCES));
         let arns = checked.or_else(|| Some(json!([refusal?.resource.as_ref()?])));
@@ -110,6 +114,7 @@ impl Event {
             .as_ref()
             .and_then(Value::as_array)
             .map(|all| Value::from_iter(all.iter().map(|arn| json!({"ARN": arn}))));
+
         let mut line = json!({
             "eventVersion": "1.09",
             "eventTime": time.unwrap_or_default().format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
@@ -140,6 +145,7 @@ impl Event {
                 "servedInTrial": refusal.is_some_and(|it| it.is_trial).then_some(true),
             },
         });
+
         tidy(&mut line);
         line.to_string()
     }
@@ -157,7 +163,8 @@ impl Event {
 
     /// What `tristream secure` shows of a refusal.
     pub(super) fn summary(&self) -> Option<wire::RefusedCalls> {
-        let (refusal, Identity { arn, access_key, .. }) = (self.refusal.as_ref()?, &self.identity);
+        let refusal = self.refusal.as_ref()?;
+        let Identity { arn, access_key, .. } = &self.identity;
         let text = |text: Option<&String>| cut(text.map_or("", |it| it), TEXT_BYTES_MAX).to_owned();
         Some(wire::RefusedCalls {
             caller: text(arn.as_ref().or(access_key.as_ref())),

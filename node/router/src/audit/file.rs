@@ -1,7 +1,8 @@
-//! Appends the lines of the audit log to `audit.jsonl` or `unauthenticated.jsonl`, and rotates these files.
+//! Appends the lines of the audit log to `audit.jsonl` or `unauthenticated.jsonl`, and rotates
+//! these files.
 //!
-//! Invariants: the files take a bounded amount of space, and trouble with them never stops the node. A write that
-//! hangs holds up neither the copy in a stream nor a shutdown.
+//! Invariants: the files take a bounded amount of space, and trouble with them never stops the
+//! node. A write that hangs holds up neither the copy in a stream nor a shutdown.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -48,7 +49,8 @@ impl Writer {
     /// Writes until `stop`, and then what is left, unless that takes too long.
     #[boxed]
     pub async fn run(mut self, stop: CancellationToken) {
-        let (audit, dir) = (self.audit.clone(), self.dir.clone());
+        let audit = self.audit.clone();
+        let dir = self.dir.clone();
         let summing = async {
             let mut sums = tokio::time::interval(SUM_EVERY);
             while stop.run_until_cancelled(sums.tick()).await.is_some() {
@@ -80,10 +82,12 @@ impl Writer {
         self.write(rest).await;
     }
 
-    /// Appends the lines to their files, and then copies them. While a file hangs, copying continues without waiting
-    /// for it.
+    /// Appends the lines to their files, and then copies them. While a file hangs, copying
+    /// continues without waiting for it.
     async fn write(&mut self, mut lines: Vec<Line>) {
-        let (audit, dir, metrics) = (self.audit.clone(), self.dir.clone(), self.metrics.clone());
+        let audit = self.audit.clone();
+        let dir = self.dir.clone();
+        let metrics = self.metrics.clone();
         let mut uncopied = Vec::from_iter(lines.iter().map(|line| line.text.clone()));
         while !lines.is_empty() {
             let mut storing = pin!(store(std::mem::take(&mut lines), &dir, &audit, &metrics));
@@ -103,7 +107,8 @@ impl Writer {
         }
     }
 
-    /// Opens or closes the bypass, and takes the lines that wait. All of them have then been copied.
+    /// Opens or closes the bypass, and takes the lines that wait. All of them have then been
+    /// copied.
     fn set_bypass(&mut self, copies: Option<mpsc::Sender<String>>) -> Vec<Line> {
         let mut bypass = self.audit.0.bypass.lock();
         let waiting = Vec::from_iter(std::iter::from_fn(|| self.lines.try_recv().ok()));
@@ -121,7 +126,8 @@ async fn store(lines: Vec<Line>, dir: &Path, audit: &Audit, metrics: &Metrics) {
         if lines.is_empty() {
             continue;
         }
-        let (path, count) = (dir.to_owned(), lines.len() as u64);
+        let path = dir.to_owned();
+        let count = lines.len() as u64;
         let text = String::from_iter(lines.into_iter().map(|line| line.text + "\n"));
         let written =
             tokio::task::spawn_blocking(move || append(&path, name, &text, FILE_BYTES)).await;

@@ -25,7 +25,8 @@ fn change(stream: usize) -> Event {
 }
 
 fn refused(stream: usize) -> Event {
-    let (message, action) = ("no".to_owned(), "kinesis:CreateStream".to_owned());
+    let message = "no".to_owned();
+    let action = "kinesis:CreateStream".to_owned();
     let refusal = Some(Refusal { message, action, resource: None, is_trial: false });
     Event { error_code: Some("AccessDeniedException"), refusal, ..change(stream) }
 }

@@ -1,8 +1,9 @@
-//! The coordinator of one group: reads its items, makes the writes of the plan, and pushes assignments.
+//! The coordinator of one group: reads its items, makes the writes of the plan, and pushes
+//! assignments.
 //!
-//! Invariants: it remembers nothing between rounds. It bases its writes only on a shard map that a quorum confirmed
-//! after the items were read, so it never mistakes a new shard or stream for a removed one. Must not know how shards
-//! are shared: `plan` does.
+//! Invariants: it remembers nothing between rounds. It bases its writes only on a shard map that a
+//! quorum confirmed after the items were read, so it never mistakes a new shard or stream for a
+//! removed one. Must not know how shards are shared: `plan` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,6 +49,7 @@ pub(super) async fn run(term: Arc<Term>, key: Key, wake: Arc<Notify>) {
         let grace = term.grace_end.saturating_duration_since(Instant::now());
         let outcome = round(&term, &key, !grace.is_zero()).await;
         failures = if outcome.is_err() { failures.saturating_add(1) } else { 0 };
+
         let pause = match outcome {
             Ok(Outcome::Wrote) => continue,
             Ok(Outcome::Conflict) => RETRY_PAUSE,
@@ -58,7 +60,8 @@ pub(super) async fn run(term: Arc<Term>, key: Key, wake: Arc<Notify>) {
             Ok(Outcome::Settled { shards, .. }) => pause_between_passes(CHECK_PERIOD, shards),
             Err(error) => {
                 if failures.is_power_of_two() {
-                    let (stream, group) = (&key.stream, &key.name);
+                    let stream = &key.stream;
+                    let group = &key.name;
                     if matches!(error, Error::StorageFull(_)) {
                         tracing::warn!(%stream, group, %error, "a consumer group cannot add members or shards");
                     } else {
@@ -73,6 +76,7 @@ pub(super) async fn run(term: Arc<Term>, key: Key, wake: Arc<Notify>) {
                 RETRY_PAUSE * failures.min(10)
             }
         };
+
         let stream_changed = async {
             if views.wait_for(|view| view.streams.get(&key.stream) != seen.as_ref()).await.is_err()
             {
@@ -92,18 +96,21 @@ async fn round(term: &Term, key: &Key, is_grace: bool) -> Result<Outcome, Error>
     let router = &term.router;
     let mut seats = term.seats(key);
     let group = store::load(router, key).await?;
-    let instance = group.instance.filter(|_| group.is_ready);
+    let instance = if group.is_ready { group.instance } else { None };
+
     let is_of_deleted = |seat: &Seat| seat.instance().is_some_and(|it| Some(it) != instance);
     for seat in seats.values().filter(|seat| is_of_deleted(seat)) {
         seat.tell(Err(Error::Invalid(format!("group {} was deleted", key.name))));
     }
     seats.retain(|_, seat| !seat.is_refused());
+
     let connected = seats.keys().map(String::as_str).collect();
     let plan = |stream: &Stream| Plan::new(&group, &stream.map, &connected, is_grace);
     let mut view = router.view();
     if instance.is_none() || key.stream_in(&view).is_none_or(|stream| plan(stream).has_writes()) {
         view = router.confirmed_view().await?;
     }
+
     let calls = match (key.stream_in(&view), instance, seats.values().next()) {
         (Some(stream), Some(instance), _) => {
             let plan = plan(stream);
@@ -127,6 +134,7 @@ async fn round(term: &Term, key: &Key, is_grace: bool) -> Result<Outcome, Error>
             vec![]
         }
     };
+
     if calls.is_empty() {
         return Ok(Outcome::Settled { members: group.members.len(), shards: group.leases.len() });
     }
@@ -149,13 +157,15 @@ fn push(
     let mut held: BTreeMap<&str, Vec<Held>> = BTreeMap::new();
     for shard in stream.map.shards() {
         if let Some(owner) = group.owner(shard.id) {
-            let (lease, is_recalled) = (group.lease(shard), plan.recalled.contains(&shard.id));
+            let lease = group.lease(shard);
+            let is_recalled = plan.recalled.contains(&shard.id);
             held.entry(owner).or_default().push(Held { shard: shard.clone(), lease, is_recalled });
         }
     }
     for (member, seat) in seats.iter().filter(|(member, _)| group.members.contains(*member)) {
         let shards = held.remove(member.as_str()).unwrap_or_default();
-        let (cluster, stream) = (cluster.to_owned(), stream.name.clone());
+        let cluster = cluster.to_owned();
+        let stream = stream.name.clone();
         seat.tell(Ok(Assignment { cluster, stream, instance, shards }));
     }
 }

@@ -1,7 +1,8 @@
 //! Creates a group, and resolves where it begins.
 //!
-//! Invariant: the positions of all shards are stored before the group exists, so no member ever resolves "latest" or a
-//! time again. Later shards are read from their beginning. An interrupted creation starts over. Must not know members.
+//! Invariant: the positions of all shards are stored before the group exists, so no member ever
+//! resolves "latest" or a time again. Later shards are read from their beginning. An interrupted
+//! creation starts over. Must not know members.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tristream_base::entropy::Entropy;
@@ -17,7 +18,8 @@ const GROUPS_MAX: usize = 1_000;
 /// Shards whose positions are resolved at a time.
 const SEEKS_MAX: usize = 32;
 
-/// Replaces the `remains` of a deleted or incomplete group. Returns `false` if another node interfered.
+/// Replaces the `remains` of a deleted or incomplete group. Returns `false` if another node
+/// interfered.
 pub(super) async fn create(
     (router, entropy, creating): (&Router, &dyn Entropy, &tokio::sync::Mutex<()>),
     key: &Key,
@@ -49,8 +51,8 @@ pub(super) async fn create(
     store::write(router, calls).await
 }
 
-/// Deletes the `remains` of a deleted or incomplete group. Returns `false` if another node interfered: a deposed leader
-/// must not delete what its successor has completed meanwhile.
+/// Deletes the `remains` of a deleted or incomplete group. Returns `false` if another node
+/// interfered: a deposed leader must not delete what its successor has completed meanwhile.
 pub(super) async fn clear(router: &Router, key: &Key, remains: &Group) -> Result<bool, Error> {
     let mut calls = Vec::from_iter(remains.instance.map(|it| steps::abandon(key, it)));
     calls.extend(key.remove(None, remains.item_names()));

@@ -1,4 +1,5 @@
-//! The cursor of a group: one process owns all of its shards, and stores a note beside their positions.
+//! The cursor of a group: one process owns all of its shards, and stores a note beside their
+//! positions.
 //!
 //! ```text
 //! step   condition                             change
@@ -32,10 +33,12 @@ pub struct Store {
 }
 
 impl ConsumerGroups {
-    /// Claims the cursor, and returns the group with the caller's epoch. A missing group begins at `start`.
+    /// Claims the cursor, and returns the group with the caller's epoch. A missing group begins at
+    /// `start`.
     #[boxed]
     pub async fn claim(&self, member: Member, start: ReadFrom) -> Result<Group, Error> {
-        let (router, key) = (&self.inner.router, self.key_of_incarnation(member).await?);
+        let router = &self.inner.router;
+        let key = self.key_of_incarnation(member).await?;
         let seen = self.ensure(&key, start).await?;
         let epoch = seen.cursor.as_ref().map_or(0, |cursor| cursor.epoch);
         let claim = json!({
@@ -46,7 +49,8 @@ impl ConsumerGroups {
             json!({":epoch": number(epoch), ":next": number(epoch + 1), ":zero": number(0)});
         let claim = vec![json!({"Update": key.on(CURSOR, claim, &values)})];
         let is_claimed = store::write(router, key.transactions(seen.instance, claim)).await?;
-        // Read the group again, because the previous owner may have written to it right up to the claim.
+        // Read the group again, because the previous owner may have written to it right up to the
+        // claim.
         let group = store::load(router, &key).await?;
         let is_own = group.cursor.as_ref().is_some_and(|cursor| cursor.epoch == epoch + 1);
         (is_claimed && is_own && group.instance == seen.instance)

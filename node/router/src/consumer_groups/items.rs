@@ -1,15 +1,18 @@
-//! The items of native consumer groups in the table `tristream.groups`, and the calls that read, seek and delete them.
+//! The items of native consumer groups in the table `tristream.groups`, and the calls that read,
+//! seek and delete them.
 //!
 //! ```text
 //! group (hash key)          item (range key)       attributes
 //! STREAM/INCARNATION/NAME   group                  instance, ready
 //!                           member/ID              none: the item exists while the member lives
-//!                           shardId-000000000007   epoch, generation, position, upto, count, holder, ended
+//!                           shardId-000000000007   epoch, generation, position, upto, count,
+//!                                                  holder, ended
 //!                           cursor                 epoch, generation, step, note: see `cursor.rs`
 //! ```
 //!
-//! A group exists while its `group` item is `ready`. A shard without an item is unread. A stream that is created again
-//! has another incarnation, and so has no groups. Pure. Must not know who makes the calls.
+//! A group exists while its `group` item is `ready`. A shard without an item is unread. A stream
+//! that is created again has another incarnation, and so has no groups. Pure. Must not know who
+//! makes the calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +56,8 @@ pub struct Key {
 /// The items of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// A random number that distinguishes the group from earlier ones of its name. `None` after a deletion.
+    /// A random number that distinguishes the group from earlier ones of its name. `None` after a
+    /// deletion.
     pub instance: Option<u64>,
     /// Whether the group exists: it was created completely, and not deleted.
     pub is_ready: bool,
@@ -85,9 +89,11 @@ pub struct Lease {
     pub epoch: u64,
     /// Rises with each seek.
     pub generation: u64,
-    /// The checkpoint: the unread records begin at its `position_after()`. It need not be the number of a record.
+    /// The checkpoint: the unread records begin at its `position_after()`. It need not be the
+    /// number of a record.
     pub position: SequenceNumber,
-    /// The last record of the batch that is fixed but not finished, and how many records that batch has.
+    /// The last record of the batch that is fixed but not finished, and how many records that batch
+    /// has.
     pub upto: Option<(SequenceNumber, u32)>,
     /// Whether the shard is closed and all its records are done.
     pub ended: bool,
@@ -124,7 +130,9 @@ impl Key {
     ) -> Result<Key, Error> {
         check_name("a group name", name)?;
         let (account, region) = stream.scope().unwrap_or(home);
-        let (account, region, name) = (account.to_owned(), region.to_owned(), name.to_owned());
+        let account = account.to_owned();
+        let region = region.to_owned();
+        let name = name.to_owned();
         Ok(Key { account, region, stream: stream.clone(), incarnation, name })
     }
 
@@ -149,8 +157,9 @@ impl Key {
         bind(query, &json!({":group": text(self.hash_key())}))
     }
 
-    /// The transactions that move shards, to be run in order. Their holders are fenced, and their next batches get new
-    /// ids. To keep each key in order, `targets` must also have the descendants of each closed shard in it.
+    /// The transactions that move shards, to be run in order. Their holders are fenced, and their
+    /// next batches get new ids. To keep each key in order, `targets` must also have the
+    /// descendants of each closed shard in it.
     pub fn seek(&self, instance: u64, targets: &[(&Shard, Target)]) -> Vec<Call> {
         let mut targets = targets.to_vec();
         targets.sort_by_key(|(shard, _)| shard.id);
@@ -178,14 +187,15 @@ impl Key {
         self.transactions(group.instance, Vec::from_iter(group.cursor.as_ref().map(|_| update)))
     }
 
-    /// The calls that delete the group, to be run in order. The first ends its existence, and its members stop. If the
-    /// others fail, the tables' leader removes what is left.
+    /// The calls that delete the group, to be run in order. The first ends its existence, and its
+    /// members stop. If the others fail, the tables' leader removes what is left.
     pub fn delete(&self, group: &Group) -> Vec<Call> {
         let head = group.instance.map(|it| self.call("DeleteItem", &self.if_instance(Some(it))));
         head.into_iter().chain(self.remove(None, group.item_names())).collect()
     }
 
-    /// The transactions that remove items while the group's own item has this instance, or is absent.
+    /// The transactions that remove items while the group's own item has this instance, or is
+    /// absent.
     pub(super) fn remove(
         &self,
         instance: Option<u64>,
@@ -195,7 +205,8 @@ impl Key {
         self.transactions(instance, items.map(delete).collect())
     }
 
-    /// Transactions of `actions`, each on the condition that the group's own item has this instance, or is absent.
+    /// Transactions of `actions`, each on the condition that the group's own item has this
+    /// instance, or is absent.
     pub(super) fn transactions(&self, instance: Option<u64>, actions: Vec<Value>) -> Vec<Call> {
         let transaction = |actions: &[Value]| {
             let check = json!({"ConditionCheck": self.if_instance(instance)});
@@ -212,7 +223,8 @@ impl Key {
         self.on(HEAD, json!({"ConditionExpression": condition}), &values)
     }
 
-    /// Completes an action on an item with the key, and with the names and values that its expressions use.
+    /// Completes an action on an item with the key, and with the names and values that its
+    /// expressions use.
     pub(super) fn on(&self, item: &str, expressions: Value, values: &Value) -> Value {
         let mut action = bind(expressions, values);
         action["Key"] = json!({"group": text(self.hash_key()), "item": text(item)});
@@ -229,17 +241,19 @@ impl Key {
 }
 
 impl Group {
-    /// Adds an item in DynamoDB's JSON. Returns `None` if it is malformed. Unknown kinds of items are ignored.
+    /// Adds an item in DynamoDB's JSON. Returns `None` if it is malformed. Unknown kinds of items
+    /// are ignored.
     pub fn add(&mut self, item: &Value) -> Option<()> {
         let text = |name: &str| item[name]["S"].as_str();
         let number = |name: &str| item[name]["N"].as_str()?.parse::<u64>().ok();
         let flag = |name: &str| item[name]["BOOL"] == true;
         let name = text("item")?;
         if name == HEAD {
-            (self.instance, self.is_ready) = (Some(number("instance")?), flag("ready"));
+            self.instance = Some(number("instance")?);
+            self.is_ready = flag("ready");
         } else if name == CURSOR {
-            let (generation, note) =
-                (number("generation").unwrap_or(0), text("note").unwrap_or(""));
+            let generation = number("generation").unwrap_or(0);
+            let note = text("note").unwrap_or("");
             self.cursor =
                 Some(Cursor { epoch: number("epoch")?, generation, note: note.to_owned() });
         } else if let Some(member) = name.strip_prefix(MEMBER_PREFIX) {
@@ -292,10 +306,12 @@ pub(super) fn member_item(member: &str) -> String {
     format!("{MEMBER_PREFIX}{member}")
 }
 
-/// Adds the table to a request, and the placeholders of its expressions: `#name` stands for the attribute `name`, and
-/// `:name` is looked up in `values`. DynamoDB refuses placeholders that are not used.
+/// Adds the table to a request, and the placeholders of its expressions: `#name` stands for the
+/// attribute `name`, and `:name` is looked up in `values`. DynamoDB refuses placeholders that are
+/// not used.
 pub(super) fn bind(mut request: Value, values: &Value) -> Value {
-    let (mut names, mut used) = (Map::new(), Map::new());
+    let mut names = Map::new();
+    let mut used = Map::new();
     let expressions = request.as_object().into_iter().flatten().filter_map(|(_, it)| it.as_str());
     for word in expressions.flat_map(|it| it.split([' ', ',', '(', ')'])) {
         if let Some(name) = word.strip_prefix('#') {

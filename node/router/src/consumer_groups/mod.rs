@@ -1,30 +1,36 @@
-//! Native consumer groups: members share the shards of a stream, and keep their checkpoints in the tables.
+//! Native consumer groups: members share the shards of a stream, and keep their checkpoints in the
+//! tables.
 //!
-//! Each member holds a session with the tables' leader and pings it. There, one coordinator per group keeps an item for
-//! each member that has a session, takes shards on their behalf, and pushes to each the shards that it holds. A member
-//! then works on a shard by its own steps, at any node. Every step is a conditional write:
+//! Each member holds a session with the tables' leader and pings it. There, one coordinator per
+//! group keeps an item for each member that has a session, takes shards on their behalf, and pushes
+//! to each the shards that it holds. A member then works on a shard by its own steps, at any node.
+//! Every step is a conditional write:
 //!
 //! ```text
-//! step      by           condition                                           change
-//! join      coordinator  the group exists                                    the member's item appears
-//! leave     coordinator  (its session closed, or was silent for a second)    the member's item disappears
-//! take      coordinator  the epoch is as seen, the holder's item is gone,    holder, epoch + 1
-//!                        the taker's exists, all parents have ended
-//! fix       member       own epoch and bounds                                upto
-//! finish    member       own epoch and bounds                                position = upto; the next upto, if any
-//! end       member       own epoch and bounds                                ended; no holder
-//! release   member       own epoch                                           no holder
-//! seek      operator     the group exists                                    position; no upto or holder;
-//!                                                                            epoch + 1, generation + 1
-//! delete    operator     the group exists                                    all its items disappear
+//! step     by           condition                           change
+//! join     coordinator  the group exists                    the member's item appears
+//! leave    coordinator  (its session closed, or was silent  the member's item disappears
+//!                       for a second)
+//! take     coordinator  the epoch is as seen, the holder's  holder, epoch + 1
+//!                       item is gone, the taker's exists,
+//!                       all parents have ended
+//! fix      member       own epoch and bounds                upto
+//! finish   member       own epoch and bounds                position = upto; the next upto, if any
+//! end      member       own epoch and bounds                ended; no holder
+//! release  member       own epoch                           no holder
+//! seek     operator     the group exists                    position; no upto or holder;
+//!                                                           epoch + 1, generation + 1
+//! delete   operator     the group exists                    all its items disappear
 //! ```
 //!
-//! A member hands out a batch only after `upto` is stored, so the next holder repeats exactly that batch. To balance the
-//! group, the coordinator recalls shards, which their holders release between two batches. A new leader gives all
-//! members one second to reconnect; that also removes the members of a restored backup.
+//! A member hands out a batch only after `upto` is stored, so the next holder repeats exactly that
+//! batch. To balance the group, the coordinator recalls shards, which their holders release between
+//! two batches. A new leader gives all members one second to reconnect; that also removes the
+//! members of a restored backup.
 //!
-//! Invariants: safety rests on the conditions alone, so a member wrongly presumed dead or a deposed coordinator costs
-//! at most a repeated batch. An idle group writes nothing. Must not know gRPC, or what members do with their records.
+//! Invariants: safety rests on the conditions alone, so a member wrongly presumed dead or a deposed
+//! coordinator costs at most a repeated batch. An idle group writes nothing. Must not know gRPC, or
+//! what members do with their records.
 
 mod coordinator;
 mod creation;
@@ -58,7 +64,8 @@ pub use steps::{Bounds, Step};
 
 /// A member that sends no ping for this long is dead.
 pub const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// How often the leader looks for items of deleted streams and expired shards in groups without members.
+/// How often the leader looks for items of deleted streams and expired shards in groups without
+/// members.
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 /// How often a node looks for its replica of the tables while that is not open.
 const OPEN_PAUSE: Duration = Duration::from_millis(100);
@@ -112,8 +119,8 @@ impl From<Error> for Refusal {
 }
 
 impl ConsumerGroups {
-    /// Starts the task that coordinates all groups whenever this node leads the tables. `home` is the cluster's own
-    /// account and region.
+    /// Starts the task that coordinates all groups whenever this node leads the tables. `home` is
+    /// the cluster's own account and region.
     pub fn start(
         router: Router,
         entropy: Arc<dyn Entropy>,
@@ -152,7 +159,8 @@ impl ConsumerGroups {
         term.seat(self.key(&member)?, member.id, Seat::new(instance, start))
     }
 
-    /// The error for a stream that this node did not know. It is only "not found" if a quorum confirms that.
+    /// The error for a stream that this node did not know. It is only "not found" if a quorum
+    /// confirms that.
     #[boxed]
     pub async fn unknown_stream(&self, name: StreamName, incarnation: Incarnation) -> Error {
         match self.inner.router.confirmed_view().await {
@@ -164,7 +172,8 @@ impl ConsumerGroups {
         }
     }
 
-    /// Takes a step on a shard that `member` holds in `epoch`. Returns `false` if the member is fenced.
+    /// Takes a step on a shard that `member` holds in `epoch`. Returns `false` if the member is
+    /// fenced.
     #[boxed]
     pub async fn step(
         &self,
@@ -187,7 +196,8 @@ impl ConsumerGroups {
 
     fn key(&self, member: &Member) -> Result<Key, Error> {
         items::check_name("a member id", &member.id)?;
-        let (view, (account, region)) = (self.inner.router.view(), &self.inner.home);
+        let view = self.inner.router.view();
+        let (account, region) = &self.inner.home;
         Key::new(&member.stream, member.incarnation, &member.group, view.home_or(account, region))
     }
 
@@ -196,7 +206,8 @@ impl ConsumerGroups {
         if router.watch_view().wait_for(|view| view.tables.is_some()).await.is_err() {
             return;
         }
-        // A leader that is cut off does not learn of its successor, and must send its members there.
+        // A leader that is cut off does not learn of its successor, and must send its members
+        // there.
         let has_majority = || router.led_by(GroupId::TABLES) == Some(router.members().me);
         loop {
             if let Some(mut leader) = router.local_tables().map(|tables| tables.watch_leader())
@@ -219,13 +230,15 @@ impl ConsumerGroups {
     }
 }
 
-/// The term, once this node leads. Gives up after a while, because the replica may have been reopened.
+/// The term, once this node leads. Gives up after a while, because the replica may have been
+/// reopened.
 async fn elected(leader: &mut watch::Receiver<Leadership>) -> Option<u64> {
     let leads = timeout(REOPEN_PERIOD, leader.wait_for(|it| it.ready_here)).await;
     Some(leads.ok()?.ok()?.term)
 }
 
-/// Starts a coordinator for each group, which ends as soon as the group has no members and needs no cleaning.
+/// Starts a coordinator for each group, which ends as soon as the group has no members and needs no
+/// cleaning.
 async fn sweep(router: &Router, term: &Arc<Term>) {
     loop {
         match store::list(router).await {

@@ -1,7 +1,9 @@
-//! Decides what a coordinator changes: which members join and leave, and who takes or releases which shard.
+//! Decides what a coordinator changes: which members join and leave, and who takes or releases
+//! which shard.
 //!
-//! Pure. Invariants: a shard is taken only after its parents have ended or expired. The numbers of shards that two
-//! connected members keep differ by at most one, and as few shards move as that permits. Must not know the tables.
+//! Pure. Invariants: a shard is taken only after its parents have ended or expired. The numbers of
+//! shards that two connected members keep differ by at most one, and as few shards move as that
+//! permits. Must not know the tables.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +25,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// The next changes, given the members that have a session. During the grace period after an election, the other
-    /// members keep their shards.
+    /// The next changes, given the members that have a session. During the grace period after an
+    /// election, the other members keep their shards.
     pub(super) fn new(
         group: &Group,
         map: &ShardMap,
@@ -42,7 +44,8 @@ impl Plan {
                 .collect(),
             ..Plan::default()
         };
-        // A member that cannot get an item, because the tables are full, must not hold up the others.
+        // A member that cannot get an item, because the tables are full, must not hold up the
+        // others.
         let admitted = connected.iter().copied().filter(|it| group.members.contains(*it));
         plan.share(group, map, &admitted.collect());
         if !plan.removed.is_empty() {
@@ -140,7 +143,9 @@ mod tests {
     fn shares_are_even_and_only_a_join_recalls_shards() {
         let mut random = SmallRng::seed_from_u64(1);
         for count in 1..20 {
-            let (map, mut group, mut connected) = (map(count), Group::default(), BTreeSet::new());
+            let map = map(count);
+            let mut group = Group::default();
+            let mut connected = BTreeSet::new();
             for _ in 0..30 {
                 let member = ["a", "b", "c", "d", "e"][random.random_range(0..5)];
                 let has_joined = !connected.remove(member) && connected.insert(member);
@@ -160,7 +165,8 @@ mod tests {
 
     #[test]
     fn an_absent_member_keeps_its_shards_only_during_the_grace_period() {
-        let (map, mut group) = (map(4), Group::default());
+        let map = map(4);
+        let mut group = Group::default();
         settle(&mut group, &map, &["a", "b"].into());
         assert_eq!(Plan::new(&group, &map, &["a"].into(), true), Plan::default());
         assert_eq!(Plan::new(&group, &map, &["a"].into(), false).removed, [member_item("b")]);
@@ -168,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_member_without_an_item_does_not_hold_up_a_takeover() {
-        let (map, mut group) = (map(4), Group::default());
+        let map = map(4);
+        let mut group = Group::default();
         settle(&mut group, &map, &["a", "b"].into());
         group.members.remove("b");
         let Plan { joined, taken, .. } = Plan::new(&group, &map, &["a", "c"].into(), false);
@@ -178,10 +185,13 @@ mod tests {
 
     #[test]
     fn a_child_is_recalled_when_a_seek_reopens_its_parent() {
-        let (map, mut group, connected) = (map(1), Group::default(), ["a"].into());
+        let map = map(1);
+        let mut group = Group::default();
+        let connected = ["a"].into();
         for (has_ended, held) in [(false, 0), (true, 1), (false, 0)] {
             if let Some(parent) = group.leases.get_mut(&0.into()) {
-                (parent.ended, parent.holder) = (has_ended, None);
+                parent.ended = has_ended;
+                parent.holder = None;
             }
             settle(&mut group, &map, &connected);
             assert!([0, 1].iter().all(|id| group.owner((*id).into()).is_some() == (*id == held)));

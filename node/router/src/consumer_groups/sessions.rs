@@ -1,7 +1,8 @@
 //! The sessions of members with this node, during one term in which it leads the tables.
 //!
-//! Invariants: a group has one coordinator while it has a session. When the term ends, all sessions end and no member's
-//! item is removed, so the members keep their shards under the next leader. Must not know the items.
+//! Invariants: a group has one coordinator while it has a session. When the term ends, all sessions
+//! end and no member's item is removed, so the members keep their shards under the next leader.
+//! Must not know the items.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -199,7 +200,8 @@ impl Term {
         self.groups.lock().get(key).map(|roll| roll.seats.clone()).unwrap_or_default()
     }
 
-    /// Whether the group's coordinator may end, because the group has no session. If so, it must end.
+    /// Whether the group's coordinator may end, because the group has no session. If so, it must
+    /// end.
     pub(super) fn retire(&self, key: &Key) -> bool {
         let mut groups = self.groups.lock();
         let is_empty = groups.get(key).is_none_or(|roll| roll.seats.is_empty());

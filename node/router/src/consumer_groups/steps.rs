@@ -1,7 +1,9 @@
-//! The conditional writes of coordinators and members. The parent module's documentation lists them.
+//! The conditional writes of coordinators and members. The parent module's documentation lists
+//! them.
 //!
-//! Pure. Invariant: a write may be repeated, and may arrive late. The bounds of a shard never return to an earlier value
-//! within an epoch, so a step that accepts both its old and its new bounds takes effect at most once.
+//! Pure. Invariant: a write may be repeated, and may arrive late. The bounds of a shard never
+//! return to an earlier value within an epoch, so a step that accepts both its old and its new
+//! bounds takes effect at most once.
 
 use serde_json::{Value, json};
 use tristream_base::planted;
@@ -50,9 +52,11 @@ impl Step {
             Step::Advance { mut from, mut to } => {
                 check_advance(shard, from, to)?;
                 if planted!(EffectBeforeBounds) {
-                    (from.upto, to.upto) = (None, None);
+                    from.upto = None;
+                    to.upto = None;
                 }
-                let (from, has_new) = (from.test("from", &mut values), to.test("to", &mut values));
+                let from = from.test("from", &mut values);
+                let has_new = to.test("to", &mut values);
                 condition += &format!(" AND ({from} OR {has_new})");
                 match to.upto {
                     Some(_) => "SET #position = :to, #upto = :to_upto, #count = :to_count",

@@ -1,6 +1,7 @@
 //! Runs the calls on the items of consumer groups, from any node.
 //!
-//! Invariant: no call creates the tables' Raft group merely to read. Must not know what the writes mean.
+//! Invariant: no call creates the tables' Raft group merely to read. Must not know what the writes
+//! mean.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,8 @@ pub async fn load(router: &Router, key: &Key) -> Result<Group, Error> {
     Ok(group)
 }
 
-/// The groups of all accounts and regions that have any item. Some may be deleted, or belong to deleted streams.
+/// The groups of all accounts and regions that have any item. Some may be deleted, or belong to
+/// deleted streams.
 #[boxed]
 pub async fn list(router: &Router) -> Result<BTreeSet<Key>, Error> {
     let mut keys = BTreeSet::new();
@@ -54,7 +56,8 @@ pub(super) async fn count(router: &Router, key: &Key) -> Result<usize, Error> {
     Ok(count)
 }
 
-/// Runs writes in order. Returns `false`, and omits the rest, if the condition of one does not hold.
+/// Runs writes in order. Returns `false`, and omits the rest, if the condition of one does not
+/// hold.
 #[boxed]
 pub async fn write(router: &Router, calls: Vec<Call>) -> Result<bool, Error> {
     for call in calls {

@@ -132,7 +132,8 @@ pub enum Error {
     /// The disk of a replica is nearly full. The request had no effect.
     #[error("not stored: {0}")]
     StorageFull(String),
-    /// KMS refuses the stream's key: see [`tristream_base::kms::KeyError::Refused`]. The request had no effect.
+    /// KMS refuses the stream's key: see [`tristream_base::kms::KeyError::Refused`]. The request
+    /// had no effect.
     #[error("{0}")]
     KeyRefused(String),
     /// No leader or no quorum could be reached within the deadline. The request had no effect.
@@ -202,9 +203,11 @@ struct Inner {
     /// Whether AWS's limits on control calls are enforced.
     limited: bool,
     keys: Arc<Keys>,
-    /// Whether a quorum has confirmed the view since this node started and the cluster got its secret.
+    /// Whether a quorum has confirmed the view since this node started and the cluster got its
+    /// secret.
     has_confirmed_keys: AtomicBool,
-    /// What other nodes have last reported of the encrypted shards that have no complete replica here.
+    /// What other nodes have last reported of the encrypted shards that have no complete replica
+    /// here.
     fences: Mutex<BTreeMap<GroupId, shard::Summary>>,
     is_starting: AtomicBool,
     last_point: LastPoint,
@@ -215,10 +218,10 @@ struct Inner {
 }
 
 impl Router {
-    /// A router over this node's replicas (`metadata`, `shards`, `tables`; `groups` gives their status) and the other
-    /// nodes (`peers`). `clock` timestamps new streams, `ages` tells how old entries are, `entropy` randomizes the
-    /// pauses between attempts; `limited` says whether AWS's limits on control calls are enforced; `tasks` runs the
-    /// tasks that forward puts.
+    /// A router over this node's replicas (`metadata`, `shards`, `tables`; `groups` gives their
+    /// status) and the other nodes (`peers`). `clock` timestamps new streams, `ages` tells how old
+    /// entries are, `entropy` randomizes the pauses between attempts; `limited` says whether AWS's
+    /// limits on control calls are enforced; `tasks` runs the tasks that forward puts.
     #[expect(clippy::too_many_arguments, reason = "one for each floor below")]
     pub fn new(
         metadata: metadata::Handle,
@@ -279,8 +282,8 @@ impl Router {
         self.inner.is_starting.store(false, Ordering::Release);
     }
 
-    /// Extends a deadline that assumes nearby zones by the measured round trips. A read barrier takes up to six,
-    /// because it can wait for an earlier one both here and at the leader.
+    /// Extends a deadline that assumes nearby zones by the measured round trips. A read barrier
+    /// takes up to six, because it can wait for an earlier one both here and at the leader.
     #[doc(hidden)]
     pub fn with_round_trips(&self, time: Duration) -> Duration {
         time + 6 * self.inner.groups.neighbours().round_trip()
@@ -301,7 +304,8 @@ impl Router {
         self.inner.metadata.watch()
     }
 
-    /// The group's leader, if a majority follows it as far as this node knows. Use this wherever a leader is displayed.
+    /// The group's leader, if a majority follows it as far as this node knows. Use this wherever a
+    /// leader is displayed.
     pub fn led_by(&self, group: GroupId) -> Option<NodeId> {
         self.inner.groups.led_by(group)
     }

@@ -1,6 +1,7 @@
 //! The files of the page, which are part of the program.
 //!
-//! Invariant: they are served as they are written, and load nothing from elsewhere. Must not know what they do.
+//! Invariant: they are served as they are written, and load nothing from elsewhere. Must not know
+//! what they do.
 
 use std::sync::LazyLock;
 

@@ -1,7 +1,8 @@
 //! Keeps other sites in the same browser away from the node.
 //!
-//! Invariant: a change in the console needs a trusted `Host`, an `Origin` that is this host, and the token of the cluster,
-//! which only pages of that origin can read. Must not know who the person is: this is no login.
+//! Invariant: a change in the console needs a trusted `Host`, an `Origin` that is this host, and
+//! the token of the cluster, which only pages of that origin can read. Must not know who the person
+//! is: this is no login.
 
 use std::time::Duration;
 
@@ -37,8 +38,8 @@ impl Guard {
         Guard { token, origins, warned: Mutex::default() }
     }
 
-    /// Refuses a request of a foreign page for anything but the console. Browsers hide the response from such a page, so
-    /// the reason is logged too.
+    /// Refuses a request of a foreign page for anything but the console. Browsers hide the response
+    /// from such a page, so the reason is logged too.
     pub(super) fn check_caller(&self, parts: &Parts, request_id: &str) -> Result<(), String> {
         self.origins.check_origin(parts).inspect_err(|reason| {
             let mut warned = self.warned.lock();
@@ -54,7 +55,8 @@ impl Guard {
         self.origins.check_reader(parts)
     }
 
-    /// The token, for a page under a trusted name. All nodes have the same, so a load balancer may choose any.
+    /// The token, for a page under a trusted name. All nodes have the same, so a load balancer may
+    /// choose any.
     pub(super) fn token(&self, head: Head<'_>) -> Result<String, String> {
         self.origins.check_host(head.parts)?;
         Ok(match &*head.server.api.borrow() {
@@ -65,7 +67,8 @@ impl Guard {
 
     /// Whether a request may change something, or why not.
     pub(super) fn check_change(&self, head: Head<'_>) -> Result<(), String> {
-        let (token, parts) = (self.token(head)?, head.parts);
+        let token = self.token(head)?;
+        let parts = head.parts;
         if !is_same_origin(parts) {
             return Err(STRANGE_ORIGIN.to_owned());
         }

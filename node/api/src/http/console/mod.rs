@@ -1,7 +1,8 @@
 //! `/console/`: the files of the page, and under `api/` what it asks and orders.
 //!
-//! Invariants: no answer here lets another site read or frame it; every question and change passes the `guard`, or on an
-//! enforced cluster needs a permission, and a change of faults also follows the rule of `/admin/v1/faults`. Must not know how an answer is gathered.
+//! Invariants: no answer here lets another site read or frame it; every question and change passes
+//! the `guard`, or on an enforced cluster needs a permission, and a change of faults also follows
+//! the rule of `/admin/v1/faults`. Must not know how an answer is gathered.
 
 mod files;
 mod guard;
@@ -117,6 +118,7 @@ impl Site {
             }
             _ => error(StatusCode::METHOD_NOT_ALLOWED, "the console does not support this request"),
         };
+
         for (name, value) in
             HEADERS.into_iter().chain([("content-security-policy", files::policy())])
         {
@@ -167,7 +169,7 @@ impl Site {
     }
 
     async fn order(&self, head: Head<'_>, is_fault: bool, body: &Bytes) -> Result<Answer, Answer> {
-        if let Some(control) = head.server.faults.as_ref().filter(|_| is_fault) {
+        if is_fault && let Some(control) = &head.server.faults {
             let call = control.admit(head, "ConsoleFault", body).await?;
             let right = fault_right(head, &call);
             let fault = async |console: &Arc<Console>| {

@@ -1,7 +1,8 @@
 //! `POST /console/api/probe`: a put at one node, which may be cut off first.
 //!
-//! Invariant: the first node checks the caller's own rights to observe, put and inject. It then signs for the caller,
-//! so that no session crosses the plain port between nodes. Must not know what a probe does.
+//! Invariant: the first node checks the caller's own rights to observe, put and inject. It then
+//! signs for the caller, so that no session crosses the plain port between nodes. Must not know
+//! what a probe does.
 
 use std::sync::Arc;
 

@@ -24,9 +24,11 @@ pub(super) async fn answer(
     question: &str,
     query: &str,
 ) -> Result<Answer, Error> {
-    let (query, call) = (Query(query), observer.call);
+    let query = Query(query);
+    let call = observer.call;
     let number = |name| query.optional(name).map(Option::unwrap_or_default);
     let stream = || query.required("stream");
+
     Ok(match question {
         "cluster" => observer.cluster().await,
         "hour" => observer.hour(number("edition")?, number("seen")?).await,
@@ -62,7 +64,8 @@ pub(super) async fn answer(
 /// Hides the error of a group's job from a caller who may not read its records.
 fn redact(call: &Call, group: &mut Value) {
     let text = |path| group.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let (stream, code) = (text("/stream"), text("/job/report/last_error/code"));
+    let stream = text("/stream");
+    let code = text("/job/report/last_error/code");
     if let Some(Value::String(message)) = group.pointer_mut("/job/report/last_error/message") {
         call.redact(&stream, &code, message);
     }

@@ -1,7 +1,7 @@
 //! The console as far as a caller may see it. Questions have no other way to the console.
 //!
-//! Invariant: keys and records come only from a [`Reader`], which only the check of its stream returns. Must not know
-//! queries.
+//! Invariant: keys and records come only from a [`Reader`], which only the check of its stream
+//! returns. Must not know queries.
 
 use std::sync::Arc;
 
@@ -33,7 +33,8 @@ impl<'a> Observer<'a> {
         Observer { console, call }
     }
 
-    /// Gives `handler` the stream if the caller may read it, and otherwise responds with the refusal.
+    /// Gives `handler` the stream if the caller may read it, and otherwise responds with the
+    /// refusal.
     pub(super) async fn reading<F: Future<Output = Result<Answer, Error>>>(
         &self,
         stream: StreamName,

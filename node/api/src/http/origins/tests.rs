@@ -23,7 +23,8 @@ fn passes(origins: &Origins, origin: &str) -> bool {
 
 #[test]
 fn by_default_only_local_pages_pass() {
-    let (default, any) = (origins(&[]).unwrap(), origins(&["*"]).unwrap());
+    let default = origins(&[]).unwrap();
+    let any = origins(&["*"]).unwrap();
     for local in [
         "http://localhost:3000",
         "https://App.LOCALHOST",
@@ -56,7 +57,8 @@ fn by_default_only_local_pages_pass() {
         "chrome-extension://abcdef",
         "https://bücher.example",
     ] {
-        assert!(!passes(&default, foreign) && passes(&any, foreign), "{foreign}");
+        assert!(!passes(&default, foreign), "{foreign}");
+        assert!(passes(&any, foreign), "{foreign}");
     }
     let both = request(&[("origin", "http://localhost"), ("origin", "https://other.example")]);
     assert!(default.check_origin(&both).is_err());
@@ -82,7 +84,8 @@ fn an_origin_allows_itself_and_a_host_name_allows_every_scheme_and_port() {
 
 #[test]
 fn only_hosts_that_no_stranger_owns_are_trusted() {
-    let (named, any) = (origins(&["https://app.example"]).unwrap(), origins(&["*"]).unwrap());
+    let named = origins(&["https://app.example"]).unwrap();
+    let any = origins(&["*"]).unwrap();
     for host in ["127.0.0.1:4567", "[::1]", "203.0.113.9", "localhost:9", "node-a", "app.example:1"]
     {
         let request = request(&[("host", host)]);
@@ -92,7 +95,8 @@ fn only_hosts_that_no_stranger_owns_are_trusted() {
     {
         let request = request(&[("host", host)]);
         assert!(named.check_reader(&request).is_err(), "{host}");
-        assert!(any.check_reader(&request).is_ok() && any.check_host(&request).is_err(), "{host}");
+        assert!(any.check_reader(&request).is_ok(), "{host}");
+        assert!(any.check_host(&request).is_err(), "{host}");
     }
     let own = request(&[("host", "203.0.113.9:80"), ("origin", "http://203.0.113.9")]);
     assert_eq!(named.check_reader(&own), Ok(()), "a page of the console at a public address");

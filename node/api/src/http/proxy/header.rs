@@ -19,7 +19,8 @@ pub(super) async fn read(input: &mut (impl AsyncBufRead + Unpin)) -> io::Result<
     let mut start = [0; V2_SIGNATURE.len()];
     input.read_exact(&mut start).await?;
     let client = if start == *V2_SIGNATURE {
-        let (command, family) = (input.read_u8().await?, input.read_u8().await?);
+        let command = input.read_u8().await?;
+        let family = input.read_u8().await?;
         let mut rest = vec![0; input.read_u16().await?.into()];
         input.read_exact(&mut rest).await?;
         binary(command, family, &rest)

@@ -24,7 +24,8 @@ async fn metrics_are_open_metrics() {
         Some("application/openmetrics-text; version=1.0.0; charset=utf-8")
     );
     let text = String::from_utf8(got.body.to_vec()).unwrap();
-    assert!(text.contains("tristream_fsyncs_total 0") && text.ends_with("# EOF\n"), "{text}");
+    assert!(text.contains("tristream_fsyncs_total 0"), "{text}");
+    assert!(text.ends_with("# EOF\n"), "{text}");
 }
 
 #[tokio::test]
@@ -71,7 +72,8 @@ mod faults {
 
     impl TestServer {
         async fn with_faults(token: Option<&str>) -> TestServer {
-            let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
+            let tasks = Tasks::new();
+            let metrics = Arc::new(Metrics::new());
             let peers = ["az-b", "az-c"].map(|zone| (format!("{zone}:1"), zone.to_owned()));
             let faults = Faults::new(peers, Arc::new(OsEntropy), metrics, tasks);
             TestServer::prepared(|server| server.with_faults(faults, token.map(str::to_owned)))
@@ -169,10 +171,8 @@ mod faults {
                 .refusal(from.parse::<IpAddr>().ok(), &headers)
                 .map(|(status, _)| status.as_u16())
         };
-        let (shut, open) = (
-            FaultControl::new(faults(), None),
-            FaultControl::new(faults(), Some(TOKEN.to_owned())),
-        );
+        let shut = FaultControl::new(faults(), None);
+        let open = FaultControl::new(faults(), Some(TOKEN.to_owned()));
         for control in [&shut, &open] {
             for near in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
                 assert_eq!(refused(control, near, None), None);

@@ -1,4 +1,5 @@
-//! Whatever a request says, in JSON or in CBOR, gets an answer in the words of the model, and the same one in both.
+//! Whatever a request says, in JSON or in CBOR, gets an answer in the words of the model, and the
+//! same one in both.
 
 use std::sync::LazyLock;
 
@@ -14,7 +15,8 @@ use crate::services::{Context, Destination, SERVICES};
 static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::new);
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
-/// Operations that read, or that store records. Others would leave a stream that the next case does not expect.
+/// Operations that read, or that store records. Others would leave a stream that the next case does
+/// not expect.
 const OPERATIONS: [&str; 16] = [
     "PutRecord",
     "PutRecords",

@@ -49,8 +49,8 @@ impl TestServer {
 
 #[tokio::test]
 async fn attempts_of_one_call_are_recognised_on_every_node() {
-    let (server, other) =
-        (TestServer::with_stream("s", 3).await, TestServer::with_stream("s", 3).await);
+    let server = TestServer::with_stream("s", 3).await;
+    let other = TestServer::with_stream("s", 3).await;
     let caller = signed("AKID");
     let headers = [(INVOCATION, ID), ("authorization", caller.as_str())];
     // What differs between attempts: their number, and when they were signed.
@@ -115,7 +115,8 @@ async fn attempts_with_renewed_credentials_are_one_call() {
 #[tokio::test]
 async fn whatever_makes_it_another_call_gives_it_another_id() {
     let server = TestServer::with_stream("s", 1).await;
-    let (caller, another) = (signed("AKID"), signed("BKID"));
+    let caller = signed("AKID");
+    let another = signed("BKID");
     let headers = [(INVOCATION, ID), ("authorization", caller.as_str())];
     let mut ids = vec![
         server.call_of(&one(""), &headers).await,
@@ -164,7 +165,8 @@ async fn the_caller_of_a_presigned_request_counts_too() {
 #[tokio::test]
 async fn calls_that_cannot_be_told_apart_are_never_taken_for_one() {
     let server = TestServer::with_stream("s", 1).await;
-    let (longest, too_long) = ("x".repeat(256), "x".repeat(257));
+    let longest = "x".repeat(256);
+    let too_long = "x".repeat(257);
     let signature = signed("AKID");
     let with = |id: &'static str| [(INVOCATION, id), ("authorization", signature.as_str())];
     for headers in [&[][..], &with("")[..], &[(INVOCATION, too_long.as_str())][..]] {

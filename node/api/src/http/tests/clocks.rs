@@ -1,5 +1,5 @@
-//! Clocks that were set, or that differ between nodes: what the stream gave out is not refused as coming from the
-//! future, and no shard leaves the lists because of a clock.
+//! Clocks that were set, or that differ between nodes: what the stream gave out is not refused as
+//! coming from the future, and no shard leaves the lists because of a clock.
 
 use std::time::Duration;
 

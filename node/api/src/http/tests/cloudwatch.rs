@@ -47,7 +47,8 @@ async fn each_protocol_is_answered_and_all_add_up() {
     let got = send(&server, query(), form).await;
     let id = got.header("x-amzn-requestid").unwrap();
     let text = String::from_utf8_lossy(&got.body);
-    assert!(got.status == 200 && text.contains(&format!("<RequestId>{id}</RequestId>")), "{text}");
+    assert_eq!(got.status, 200, "{text}");
+    assert!(text.contains(&format!("<RequestId>{id}</RequestId>")), "{text}");
     assert_eq!(got.header("content-type"), Some("text/xml"));
 
     let input = json!({"Namespace": "KPL", "MetricData": [{
@@ -59,7 +60,8 @@ async fn each_protocol_is_answered_and_all_add_up() {
         send(&server, json().header("content-encoding", "gzip"), &packed(input.as_bytes())).await;
     assert_eq!((got.status, &got.body[..]), (200, &b"{}"[..]));
 
-    // {"Namespace": "KPL", "MetricData": [_ {"MetricName": "Records", "Unit": "Count", "Value": 7.5,
+    // {"Namespace": "KPL", "MetricData": [_ {"MetricName": "Records", "Unit": "Count", "Value":
+    // 7.5,
     //   "Dimensions": [{"Name": "StreamName", "Value": "orders"}], "Timestamp": 1(0)}]}
     let input = b"\xa2\x69Namespace\x63KPL\x6aMetricData\x9f\xa5\x6aMetricName\x67Records\x64Unit\x65Count\
                   \x65Value\xf9\x47\x80\x6aDimensions\x81\xa2\x64Name\x6aStreamName\x65Value\x66orders\
@@ -83,7 +85,8 @@ async fn errors_have_the_form_of_their_protocol() {
     let got = send(&server, query(), b"Action=PutMetricData").await;
     let body = String::from_utf8_lossy(&got.body);
     assert_eq!(got.status, 400);
-    assert!(body.contains("<Code>MissingParameter</Code>") && body.contains(text), "{body}");
+    assert!(body.contains("<Code>MissingParameter</Code>"), "{body}");
+    assert!(body.contains(text), "{body}");
 
     let got = send(&server, json(), b"{}").await;
     let name = "MissingRequiredParameterException";
@@ -137,7 +140,8 @@ async fn what_is_not_for_cloudwatch_is_answered_by_kinesis() {
 async fn an_empty_list_is_the_same_as_an_absent_one() {
     let server = TestServer::new().await;
     let datum = |at: &str, rest: &str| format!("{at}.MetricName=m&{at}.{rest}");
-    let (own, entity) = ("MetricData.member.1", "EntityMetricData.member.1.MetricData.member.1");
+    let own = "MetricData.member.1";
+    let entity = "EntityMetricData.member.1.MetricData.member.1";
     for fields in [
         format!("{}&{own}.Dimensions=", datum(own, "Value=1")),
         format!("{}&{own}.Values=&{own}.Counts=", datum(own, "Value=1")),

@@ -15,10 +15,13 @@ use super::*;
 use crate::http::Standing;
 use crate::http::service::serve;
 
-/// A server behind a port in memory. It passes its health check, because it would otherwise close its connections.
+/// A server behind a port in memory. It passes its health check, because it would otherwise close
+/// its connections.
 fn open(limits: Limits) -> (MemoryPort, Arc<Metrics>) {
-    let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
-    let (api, ready) = (watch::channel(None).1, watch::channel(Ok(())).1);
+    let (port, listener) = MemoryPort::open();
+    let metrics = Arc::new(Metrics::new());
+    let api = watch::channel(None).1;
+    let ready = watch::channel(Ok(())).1;
     let ports = Ports { kinesis: 4567, tls: None, peer: 5567 };
     let acceptor = acceptor(listener, &limits, &metrics).beside(ports);
     let server = Server::new(api, ready, metrics.clone(), Arc::new(OsEntropy), limits);
@@ -93,11 +96,13 @@ async fn cancelled_calls_leave_an_http2_connection_open() {
 #[tokio::test(start_paused = true)]
 async fn tls_and_grpc_clients_learn_the_right_port() {
     let (port, _) = open(Limits::default());
-    let (mut client, mut response) = (port.connect().await, String::new());
+    let mut client = port.connect().await;
+    let mut response = String::new();
     client.write_all(&[22, 3, 1, 2, 0, 1]).await.unwrap();
     client.read_to_string(&mut response).await.unwrap();
     let advice = "http:// with port 4567 (https:// requires the setting tls_listen)";
-    assert!(response.starts_with("HTTP/1.1 400 ") && response.contains(advice), "{response}");
+    assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
+    assert!(response.contains(advice), "{response}");
 
     let io = TokioIo::new(port.connect().await);
     let (mut sender, connection) =
@@ -144,7 +149,8 @@ impl Body for Sent {
 /// The status of a request with 9 kB, of which the server takes one, and how many of them it reads.
 async fn early(head: http::request::Builder, stalls: bool) -> (u16, usize) {
     let limits = Limits { body_bytes_max: 1_000, discarded_bytes_max: 7_000, ..Limits::default() };
-    let (api, ready) = (watch::channel(None).1, watch::channel(Ok(())).1);
+    let api = watch::channel(None).1;
+    let ready = watch::channel(Ok(())).1;
     let server = Server::new(api, ready, Arc::new(Metrics::new()), Arc::new(OsEntropy), limits);
     let taken = Arc::new(AtomicUsize::new(0));
     let body = Sent { chunks: 9, taken: taken.clone(), stalls };

@@ -69,7 +69,8 @@ async fn twenty_consumers_are_listed_in_pages() {
     }
     assert_eq!(register(&server, "one-more").await.json()["__type"], "LimitExceededException");
 
-    let (mut names, mut token) = (Vec::new(), None);
+    let mut names = Vec::new();
+    let mut token = None;
     loop {
         let mut input = json!({"StreamARN": ARN, "MaxResults": 7});
         if let Some(token) = token {

@@ -1,4 +1,5 @@
-//! Which service gets a request, and in which format the errors that no operation produces are returned.
+//! Which service gets a request, and in which format the errors that no operation produces are
+//! returned.
 
 use http::StatusCode;
 use tristream_aws::rest::Route;
@@ -32,7 +33,9 @@ const OPERATIONS: &[Operation] = &[
 static SERVICES: &[&Service] = &[&kinesis::SERVICE, &cloudwatch::SERVICE, &sts::SERVICE, &THINGS];
 
 async fn update(caller: Caller<'_>, mut input: Members) -> Outcome {
-    let (id, size, color) = (input.text("Id")?, input.integer("Size")?, input.text("Color")?);
+    let id = input.text("Id")?;
+    let size = input.integer("Size")?;
+    let color = input.text("Color")?;
     let mut checks = Checks::new();
     checks.text("id", id.as_deref(), Text::new(1, 5));
     checks.finish()?;
@@ -146,7 +149,8 @@ async fn an_unknown_operation_is_reported_by_the_service_that_was_called() {
 
 #[tokio::test]
 async fn overload_is_reported_in_the_format_of_the_service() {
-    let (code, name) = ("<Code>ServiceUnavailable</Code>", "ServiceUnavailableException");
+    let code = "<Code>ServiceUnavailable</Code>";
+    let name = "ServiceUnavailableException";
     let without_budget = Limits::default();
     let _unsent = without_budget.responses.charge(without_budget.responses.budget_bytes());
     let without_permits = Limits { requests_max: 0, ..Limits::default() };

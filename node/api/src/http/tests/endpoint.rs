@@ -1,4 +1,5 @@
-//! What a node does for clients behind a load balancer: its health check, and the errors after which an SDK retries.
+//! What a node does for clients behind a load balancer: its health check, and the errors after
+//! which an SDK retries.
 
 use futures::future::join_all;
 use tristream_router::router::Error;
@@ -63,7 +64,8 @@ async fn the_check_of_the_node_ignores_its_shards() {
     for state in [Standing::Starting, Standing::Isolated, Standing::Stopping] {
         standing.send_replace(state);
         let got = server.get("/readyz?node").await;
-        assert!(got.status == 503 && got.text().contains(&format!("{state:?}").to_lowercase()));
+        assert_eq!(got.status, 503);
+        assert!(got.text().contains(&format!("{state:?}").to_lowercase()));
     }
 }
 
@@ -79,7 +81,8 @@ async fn an_isolated_node_gives_up_only_calls_that_will_be_retried_elsewhere() {
         }
         let limit = std::time::Duration::from_secs(30);
         let got = tokio::time::timeout(limit, put(&server, &[ID, PROXY])).await.unwrap();
-        assert!(got.status == 500 && got.text().contains("isolated"), "{got:?}");
+        assert_eq!(got.status, 500, "{got:?}");
+        assert!(got.text().contains("isolated"), "{got:?}");
         held.add_permits(100);
     };
     for got in tokio::join!(kept, given_up).0 {

@@ -1,10 +1,12 @@
-//! The errors of the API: those that AWS was seen to answer, byte by byte. Left out: authentication; members of the type
-//! Long, which no input has; and what AWS has since replaced (XML errors for unknown targets, the limit of 5 MB).
+//! The errors of the API: those that AWS was seen to answer, byte by byte. Left out:
+//! authentication; members of the type Long, which no input has; and what AWS has since replaced
+//! (XML errors for unknown targets, the limit of 5 MB).
 //!
-//! The tables in `errors/` have a paragraph for each: the operation with its input, and the answer, indented. Requests in
-//! one paragraph have the same answer. `<WORDS>` stand for what is long or differs each time. Each request is sent in
-//! JSON and in CBOR, and changes nothing. `requests.rs` has the errors of requests that reach no operation, and
-//! `subscribing.rs` the exceptions within a subscription.
+//! The tables in `errors/` have a paragraph for each: the operation with its input, and the answer,
+//! indented. Requests in one paragraph have the same answer. `<WORDS>` stand for what is long or
+//! differs each time. Each request is sent in JSON and in CBOR, and changes nothing. `requests.rs`
+//! has the errors of requests that reach no operation, and `subscribing.rs` the exceptions within a
+//! subscription.
 
 mod requests;
 
@@ -80,8 +82,8 @@ struct World {
     words: Words,
 }
 
-/// Streams in every state that an error depends on. Their names tell it. The one called `rich` has all that a stream may
-/// have.
+/// Streams in every state that an error depends on. Their names tell it. The one called `rich` has
+/// all that a stream may have.
 async fn usual() -> World {
     let server = TestServer::with_stream("s", 3).await;
     for name in ["creating", "updating", "deleting", "deleted", "smaller", "again", "split", "rich"]
@@ -195,7 +197,8 @@ impl World {
         let mut wrong = vec![];
         for (asked, answer) in rows(table) {
             let (operation, input) = asked.split_once(' ').expect(asked);
-            let (input, answer) = (self.filled(input), Expected::read(&self.filled(&answer)));
+            let input = self.filled(input);
+            let answer = Expected::read(&self.filled(&answer));
             let in_cbor = cbor::written(&serde_json::from_str(&input).expect(asked));
             let answer_in_cbor = match operation {
                 // Its clients speak JSON, and AWS fails otherwise.
@@ -229,7 +232,8 @@ impl World {
             request.headers_mut().insert("content-type", content_type.parse().unwrap());
             let (mut head, sent) = request.into_parts();
             if let Some(secrets) = self.server.trust.now().secrets() {
-                let (payload, key) = (sigv4::payload_hash(&body), secrets.newest().root_key());
+                let payload = sigv4::payload_hash(&body);
+                let key = secrets.newest().root_key();
                 sigv4::sign(&mut head, &payload, &key, ("us-east-1", "kinesis"), SystemClock.now())
                     .unwrap();
             }

@@ -1,4 +1,5 @@
-//! Fuzz targets: a function over bytes each for JSON, CBOR, iterators and the event stream (docs/internals/testing.md).
+//! Fuzz targets: a function over bytes each for JSON, CBOR, iterators and the event stream
+//! (docs/internals/testing.md).
 //!
 //! A target keeps nothing between inputs, so the input that a failure tells is enough to repeat it.
 
@@ -86,9 +87,11 @@ fn in_json() -> [Vec<u8>; 5] {
     inputs().map(|input| input.to_string().into_bytes())
 }
 
-/// Reads a body with the general parser and with the quick one of puts, and carries out what they make of it.
+/// Reads a body with the general parser and with the quick one of puts, and carries out what they
+/// make of it.
 async fn body_target(encoding: Protocol, input: &[u8]) {
-    let (body, members) = (Bytes::copy_from_slice(input), decode(encoding, input));
+    let body = Bytes::copy_from_slice(input);
+    let members = decode(encoding, input);
     if let Some(members) = &members {
         assert!(size(&members.clone().into()) <= input.len(), "{members:?}");
     }
@@ -119,14 +122,16 @@ fn size(value: &aws::Value) -> usize {
 }
 
 async fn with_stream() -> Arc<Fake> {
-    let (fake, create) = (Fake::new(), Operation::named("CreateStream").unwrap());
+    let fake = Fake::new();
+    let create = Operation::named("CreateStream").unwrap();
     let input = Members::new().with("StreamName", "s").with("ShardCount", aws::Value::Integer(1));
     create.run(&fake.api(), input, Call::default()).await.unwrap();
     fake.set_status("s", StreamStatus::Active);
     fake
 }
 
-/// Checks that an error is modelled, and that the bytes sent explain those that were answered and stored.
+/// Checks that an error is modelled, and that the bytes sent explain those that were answered and
+/// stored.
 async fn judge(
     name: &str,
     fake: &Fake,
@@ -147,7 +152,8 @@ async fn judge(
     // An error may repeat a value, with escapes, for each constraint that it breaks.
     assert!(answer.len() <= 4_096 + 32 * sent, "{name} answers with {} bytes", answer.len());
     assert!(decode(encoding, &answer).is_some(), "{name}: {output:?}");
-    let (stream, oldest) = (fake.stream_now("s"), RecordPosition::default());
+    let stream = fake.stream_now("s");
+    let oldest = RecordPosition::default();
     let read = Streams::read(fake, &stream.map.shards()[0], oldest, usize::MAX, usize::MAX);
     let records = read.await.unwrap().0.records;
     let stored: usize =

@@ -1,6 +1,7 @@
 //! Every request member of the Kinesis model is read, or is listed as ignored.
 //!
-//! `members.py` generates `members.txt` from botocore. A member is read if a value of the wrong type is refused.
+//! `members.py` generates `members.txt` from botocore. A member is read if a value of the wrong
+//! type is refused.
 
 use super::*;
 
@@ -9,7 +10,9 @@ const IGNORED: [&str; 2] = ["StreamId", "S3TablesDestinationConfiguration"];
 
 #[tokio::test]
 async fn every_member_is_read_or_listed_as_ignored() {
-    let (server, mut wrong, mut count) = (TestServer::new().await, Vec::new(), 0);
+    let server = TestServer::new().await;
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for line in include_str!("members.txt").lines().skip(1) {
         let (operation, inputs) = line.split_once(' ').unwrap();
         for input in inputs.split(' ') {
@@ -24,5 +27,6 @@ async fn every_member_is_read_or_listed_as_ignored() {
             count += 1;
         }
     }
-    assert!(wrong.is_empty() && count > 150, "of {count}: {wrong:?}");
+    assert!(wrong.is_empty(), "of {count}: {wrong:?}");
+    assert!(count > 150, "of {count}: {wrong:?}");
 }

@@ -148,7 +148,8 @@ impl Expected {
         let body = if content_type == JSON { &self.in_json } else { &self.in_cbor };
         let head = head(self.status, Some(content_type), body.len());
         let shown = |head: &str, body: &[u8]| format!("{head}\n{}", String::from_utf8_lossy(body));
-        let (wanted, came) = (shown(&head, body), shown(&got.head(), &got.body));
+        let wanted = shown(&head, body);
+        let came = shown(&got.head(), &got.body);
         (got.head() != head || got.body != body).then(|| format!("wanted {wanted}\ngot {came}"))
     }
 }
@@ -176,12 +177,16 @@ impl TestServer {
     }
 
     async fn made(limits: Limits, change: impl FnOnce(Server) -> Server) -> TestServer {
-        let (fake, tasks, metrics) = (Fake::new(), Tasks::new(), Arc::new(Metrics::new()));
-        let (api, ready) = (watch::Sender::new(Some(fake.api())), watch::Sender::new(Ok(())));
+        let fake = Fake::new();
+        let tasks = Tasks::new();
+        let metrics = Arc::new(Metrics::new());
+        let api = watch::Sender::new(Some(fake.api()));
+        let ready = watch::Sender::new(Ok(()));
         let listener = TcpNet.bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let acceptor = acceptor(listener, &limits, &metrics);
-        let (api_seen, ready_seen) = (api.subscribe(), ready.subscribe());
+        let api_seen = api.subscribe();
+        let ready_seen = ready.subscribe();
         let server =
             Server::new(api_seen, ready_seen, metrics.clone(), Arc::new(OsEntropy), limits);
         let server = change(server);
@@ -203,7 +208,8 @@ impl TestServer {
         self.fake.set_status(name, StreamStatus::Active);
     }
 
-    /// An operation as an AWS client asks for it. What is refused has no effect, so it is asked for again in CBOR.
+    /// An operation as an AWS client asks for it. What is refused has no effect, so it is asked for
+    /// again in CBOR.
     async fn call(&self, operation: &str, input: Value) -> Got {
         let mut got = self.send(post(operation, input.to_string())).await;
         if got.status != 200 && operation != "SubscribeToShard" {

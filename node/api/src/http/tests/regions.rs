@@ -53,8 +53,8 @@ async fn an_access_key_of_another_form_means_the_nodes_own_account() {
 
 const ACCOUNT: &str = "123456789012";
 
-/// A caller outside the node's own account and region, with an ACTIVE stream `r`. It checks every response for the
-/// stream's internal name.
+/// A caller outside the node's own account and region, with an ACTIVE stream `r`. It checks every
+/// response for the stream's internal name.
 struct Foreigner {
     server: TestServer,
     region: &'static str,
@@ -126,7 +126,8 @@ async fn a_node_without_a_quorum_names_an_unknown_stream_as_its_owner_does() {
 async fn arns_have_the_partition_of_their_region_and_are_accepted_with_aws_too() {
     for (region, partition) in [("cn-northwest-1", "aws-cn"), ("us-gov-east-1", "aws-us-gov")] {
         let caller = Foreigner::of(region).await;
-        let (arn, old) = (caller.arn(partition), caller.arn("aws"));
+        let arn = caller.arn(partition);
+        let old = caller.arn("aws");
         for sent in [&arn, &old] {
             let got = caller.call("DescribeStream", json!({"StreamARN": sent})).await.ok();
             assert_eq!(got["StreamDescription"]["StreamARN"], arn);

@@ -1,4 +1,5 @@
-//! What users set on a stream and on their account: retention, sizes, metrics, encryption, throughput.
+//! What users set on a stream and on their account: retention, sizes, metrics, encryption,
+//! throughput.
 
 use super::*;
 
@@ -161,7 +162,8 @@ async fn a_commitment_ends_after_a_day_at_the_earliest() {
     let settings = |of: Value| json!({"MinimumThroughputBillingCommitment": of});
     assert_eq!(described().await, settings(json!({"Status": "DISABLED"})));
 
-    let (started, earliest) = (1_790_000_000.25, 1_790_086_400.25);
+    let started = 1_790_000_000.25;
+    let earliest = 1_790_086_400.25;
     let begun =
         json!({"Status": "ENABLED", "StartedAt": started, "EarliestAllowedEndAt": earliest});
     assert_eq!(commit(&server, "ENABLED").await, settings(begun.clone()));

@@ -1,5 +1,5 @@
-//! Clients that send or read next to nothing, on a clock that the tests set forward: they are cut off in time, and others
-//! are served as before.
+//! Clients that send or read next to nothing, on a clock that the tests set forward: they are cut
+//! off in time, and others are served as before.
 
 use std::time::Duration;
 
@@ -15,9 +15,11 @@ const HEALTH: &[u8] = b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n";
 const SECOND: Duration = Duration::from_secs(1);
 
 fn open(limits: Limits) -> MemoryPort {
-    let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
+    let (port, listener) = MemoryPort::open();
+    let metrics = Arc::new(Metrics::new());
     let fake = Fake::new();
-    let (api, ready) = (watch::channel(Some(fake.api())).1, watch::channel(Ok(())).1);
+    let api = watch::channel(Some(fake.api())).1;
+    let ready = watch::channel(Ok(())).1;
     let acceptor = acceptor(listener, &limits, &metrics);
     let server = Server::new(api, ready, metrics, Arc::new(OsEntropy), limits);
     server.open([(acceptor, None)], &Tasks::new());
@@ -150,7 +152,8 @@ async fn a_client_that_vanished_leaves_its_place() {
         gone.write_all(protocol).await.unwrap();
         let mut said = Vec::new();
         gone.read_to_end(&mut said).await.unwrap();
-        assert!(!said.is_empty() && begin.elapsed() <= limits.idle_wait, "{:?}", begin.elapsed());
+        assert!(!said.is_empty(), "{:?}", begin.elapsed());
+        assert!(begin.elapsed() <= limits.idle_wait, "{:?}", begin.elapsed());
         let mut next = port.connect().await;
         next.write_all(HEALTH).await.unwrap();
         assert!(next.read(&mut [0]).await.unwrap() > 0, "answered");
@@ -160,7 +163,8 @@ async fn a_client_that_vanished_leaves_its_place() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_does_not_read_loses_its_connection_early_when_others_need_the_memory() {
     let limits = Limits::default();
-    let (budget, write_wait) = (limits.responses.clone(), limits.write_wait);
+    let budget = limits.responses.clone();
+    let write_wait = limits.write_wait;
     let port = open(limits);
     let mut client = port.connect().await;
     client.write_all(&b"GET /metrics HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100)).await.unwrap();

@@ -92,7 +92,8 @@ impl Subscription {
 
     /// The data of the records up to a number of them, and the last event.
     async fn records(&mut self, count: usize) -> (Vec<String>, Value) {
-        let (mut found, mut last) = (vec![], Value::Null);
+        let mut found = vec![];
+        let mut last = Value::Null;
         while found.len() < count {
             last = self.event().await;
             let records = last["Records"].as_array().unwrap().iter();
@@ -112,7 +113,8 @@ impl Subscription {
             header(":content-type", JSON),
             header(":message-type", "exception"),
         ];
-        let (headers, payload) = (headers.concat(), json!({"message": text}).to_string());
+        let headers = headers.concat();
+        let payload = json!({"message": text}).to_string();
         let checked =
             |bytes: Vec<u8>| [&bytes[..], &crc32fast::hash(&bytes).to_be_bytes()].concat();
         let lengths = [16 + headers.len() + payload.len(), headers.len()];
@@ -135,7 +137,8 @@ fn read(message: &[u8]) -> Message {
     let headers = String::from_utf8_lossy(headers);
     let name = [":event-type\u{7}", ":exception-type\u{7}"].iter().find_map(|header| {
         let (_, rest) = headers.split_once(header)?;
-        // Behind the length; the next header begins with the length of its name, which is no printable character.
+        // Behind the length; the next header begins with the length of its name, which is no
+        // printable character.
         Some(rest[2..].split(|c: char| c.is_control()).next().unwrap().to_owned())
     });
     (name.unwrap(), serde_json::from_slice(payload).unwrap())

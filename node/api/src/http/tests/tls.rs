@@ -25,7 +25,8 @@ struct TwoPorts {
 impl TwoPorts {
     async fn open(limits: Limits) -> TwoPorts {
         let dir = tempfile::tempdir().unwrap();
-        let (certificate, key) = (dir.path().join("node.pem"), dir.path().join("node.key"));
+        let certificate = dir.path().join("node.pem");
+        let key = dir.path().join("node.key");
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         std::fs::write(&certificate, made.cert.pem()).unwrap();
         std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
@@ -33,16 +34,21 @@ impl TwoPorts {
         let mut roots = RootCertStore::empty();
         roots.add(made.cert.der().clone()).unwrap();
 
-        let (fake, tasks, metrics) = (Fake::new(), Tasks::new(), Arc::new(Metrics::new()));
-        let (api, ready) = (watch::channel(Some(fake.api())).1, watch::channel(Ok(())).1);
-        let (admission, most) = (Admission::new(usize::MAX), limits.connections_max);
+        let fake = Fake::new();
+        let tasks = Tasks::new();
+        let metrics = Arc::new(Metrics::new());
+        let api = watch::channel(Some(fake.api())).1;
+        let ready = watch::channel(Ok(())).1;
+        let admission = Admission::new(usize::MAX);
+        let most = limits.connections_max;
         let server = Server::new(api, ready, metrics.clone(), Arc::new(OsEntropy), limits);
         let acceptor = || {
             let (port, listener) = MemoryPort::open();
             let ports = Ports { kinesis: 4567, tls: Some(6567), peer: 5567 };
             (port, Acceptor::new(listener, Port::Kinesis, most, &admission, &metrics).beside(ports))
         };
-        let ((plain, first), (secure, second)) = (acceptor(), acceptor());
+        let (plain, first) = acceptor();
+        let (secure, second) = acceptor();
         server.open([(first, None), (second, Some(tls))], &tasks);
         TwoPorts { fake, plain, secure, roots, tasks }
     }
@@ -113,7 +119,8 @@ async fn a_client_without_tls_learns_the_right_port() {
     let _ = plain.read_to_end(&mut answer).await;
     let answer = String::from_utf8_lossy(&answer);
     let advice = "use http:// with port 4567 or https:// with port 6567";
-    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains(advice), "{answer:?}");
+    assert!(answer.starts_with("HTTP/1.1 400 "), "{answer:?}");
+    assert!(answer.contains(advice), "{answer:?}");
     assert_eq!(begin.elapsed(), Duration::ZERO);
 }
 

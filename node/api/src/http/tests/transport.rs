@@ -59,7 +59,8 @@ async fn pages_of_other_origins_may_ask() {
     assert_eq!(got.header("access-control-max-age"), Some("172800"));
     assert_eq!(got.header("access-control-allow-headers"), Some("x-amz-target"));
     assert_eq!(got.header("access-control-allow-methods"), Some("POST"));
-    assert!(got.header("x-amz-id-2").is_none() && got.header("content-type").is_none());
+    assert!(got.header("x-amz-id-2").is_none());
+    assert!(got.header("content-type").is_none());
     assert!(got.header("x-amzn-requestid").is_some());
 
     let mut lists = post("ListStreams", "{}");
@@ -80,7 +81,8 @@ async fn a_body_too_large_is_refused_before_anything_else() {
     let server = TestServer::with(limits).await;
     for method in ["POST", "PUT"] {
         let got = server.send(server.request(method, "/", vec![b'x'; 1_001])).await;
-        assert!(got.status == 413 && got.text().contains("more than 1000 bytes"), "{got:?}");
+        assert_eq!(got.status, 413, "{got:?}");
+        assert!(got.text().contains("more than 1000 bytes"), "{got:?}");
     }
     assert_eq!(server.send(server.request("POST", "/", vec![b'x'; 1_000])).await.status, 403);
 }
@@ -100,7 +102,8 @@ async fn a_handler_that_panics_is_answered_for() {
     server.fake.panic();
     let got = server.call("ListStreams", json!({})).await;
     assert_eq!((got.status, got.json()), (500, json!({"__type": "InternalFailure"})));
-    assert!(got.header("x-amzn-requestid").is_some() && got.header("x-amz-id-2").is_some());
+    assert!(got.header("x-amzn-requestid").is_some());
+    assert!(got.header("x-amz-id-2").is_some());
 }
 
 #[tokio::test]

@@ -91,7 +91,8 @@ async fn the_console_shows_nothing_under_a_foreign_host_name() {
 async fn a_proxy_that_changes_the_host_is_told_to_pass_it_with_its_port() {
     let server = server(&["streams.example"]).await;
     let got = server.get("/console/api/token").await.ok();
-    let (token, origin) = (got["token"].as_str().unwrap(), "http://streams.example:8080");
+    let token = got["token"].as_str().unwrap();
+    let origin = "http://streams.example:8080";
     // nginx's default with an address and with a named upstream, then `$host`, then `$http_host`.
     for (host, status) in [
         ("127.0.0.1:4567", 403),

@@ -1,4 +1,5 @@
-//! GetMetricData: one statistic each of several metrics. A `NextToken` names the query and the time of the next value.
+//! GetMetricData: one statistic each of several metrics. A `NextToken` names the query and the time
+//! of the next value.
 
 use tristream_aws::{Exception, Members, Value};
 
@@ -42,7 +43,8 @@ pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Me
     series::read(context, caller, &mut input, &mut all).await?;
 
     let is_mixed = queries.iter().any(|it| it.statistic.0 != queries[0].statistic.0);
-    let (mut results, mut next) = (Vec::new(), None);
+    let mut results = Vec::new();
+    let mut next = None;
     for (at, (query, one)) in queries.into_iter().zip(&all).enumerate().skip(from.0) {
         if !query.is_returned || next.is_some() {
             continue;

@@ -1,4 +1,5 @@
-//! ListMetrics: the metrics of the caller's streams, whether they have values or not. A `NextToken` is the next metric.
+//! ListMetrics: the metrics of the caller's streams, whether they have values or not. A `NextToken`
+//! is the next metric.
 
 use tristream_aws::{Exception, Members, Value};
 use tristream_base::metrics::traffic::Metric;
@@ -13,7 +14,8 @@ const PAGE: usize = 500;
 type Listed = (Vec<(String, String)>, String);
 
 pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Members) -> Outcome {
-    let (name, filters) = (input.text("MetricName")?, series::dimensions(&mut input)?);
+    let name = input.text("MetricName")?;
+    let filters = series::dimensions(&mut input)?;
     let is_ours = input.text("Namespace")?.is_none_or(|it| it == NAMESPACE)
         && input.text("OwningAccount")?.is_none_or(|it| it == caller.account);
     let from: Listed = match input.text("NextToken")? {

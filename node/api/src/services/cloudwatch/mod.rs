@@ -1,5 +1,6 @@
-//! CloudWatch's PutMetricData, which the KPL and the KCL call beside Kinesis, so that one endpoint is enough for them.
-//! `/metrics` shows what they report. The other operations read the metrics of streams (docs/guides/cloudwatch.md).
+//! CloudWatch's PutMetricData, which the KPL and the KCL call beside Kinesis, so that one endpoint
+//! is enough for them. `/metrics` shows what they report. The other operations read the metrics of
+//! streams (docs/guides/cloudwatch.md).
 
 mod get_metric_data;
 mod get_metric_statistics;

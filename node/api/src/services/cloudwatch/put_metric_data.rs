@@ -1,4 +1,5 @@
-//! PutMetricData: converts and checks the data as CloudWatch does, and adds them to the node's metrics.
+//! PutMetricData: converts and checks the data as CloudWatch does, and adds them to the node's
+//! metrics.
 //!
 //! Invariant: either all data of a request are valid, or none is recorded.
 
@@ -81,7 +82,8 @@ pub(super) async fn run(metrics: &Metrics, input: Members) -> Outcome {
     Ok(None)
 }
 
-/// A list member without nulls. An absent list is the same as an empty one, which some SDKs send instead.
+/// A list member without nulls. An absent list is the same as an empty one, which some SDKs send
+/// instead.
 pub(super) fn list<T>(
     input: &mut Members,
     name: &str,
@@ -150,6 +152,7 @@ impl Datum {
         if !UNITS.contains(&unit.as_str()) {
             return Err(invalid(&format!("{at}.Unit"), "must be one of CloudWatch's units"));
         }
+
         let mut dimensions = Vec::new();
         for (number, (name, value)) in (1..).zip(self.dimensions) {
             let at = format!("{at}.Dimensions.member.{number}");
@@ -159,6 +162,7 @@ impl Datum {
             let name = text(&format!("{at}.Name"), name, NAME_MAX)?;
             dimensions.push((name, text(&format!("{at}.Value"), value, VALUE_MAX)?));
         }
+
         let sample = match (self.value, &self.values[..], self.statistic_values) {
             (Some(value), [], None) => Sample { count: 1.0, sum: value, maximum: value },
             (None, [], Some(statistics)) => statistics.check(at)?,
@@ -174,6 +178,7 @@ impl Datum {
                     .with_message(text));
             }
         };
+
         let is_good = |number: f64| number.abs() <= 2_f64.powi(360);
         if !(is_good(sample.sum) && is_good(sample.maximum) && is_good(sample.count)) {
             return Err(invalid(&format!("{at}.Value"), "must be between -2^360 and 2^360"));
@@ -181,6 +186,7 @@ impl Datum {
         if sample.count < 0.0 {
             return Err(invalid(&format!("{at}.Counts"), "must not be negative"));
         }
+
         let metric = text(&format!("{at}.MetricName"), self.metric_name, NAME_MAX)?;
         Ok(Report { namespace: namespace.to_owned(), metric, unit, dimensions, sample })
     }

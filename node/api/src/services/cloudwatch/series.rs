@@ -1,6 +1,7 @@
 //! What the reads share: which metrics exist, and how the minutes of all nodes add up to periods.
 //!
-//! Invariant: a period from which a node's counts are missing is never returned, and the result then says so.
+//! Invariant: a period from which a node's counts are missing is never returned, and the result
+//! then says so.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -123,7 +124,8 @@ impl Series {
         Value::Float(of(samples) / if is_in_micros { 1e3 } else { 1.0 })
     }
 
-    /// What the nodes call it, and when its stream was created. As at AWS, an unknown metric has no values.
+    /// What the nodes call it, and when its stream was created. As at AWS, an unknown metric has no
+    /// values.
     fn find(&self, streams: &Streams) -> Option<(wire::TrafficSeries, Timestamp)> {
         let dimension = |name: &str| self.dimensions.get(name)?.as_deref();
         let stream = streams.get(dimension("StreamName")?)?;
@@ -139,7 +141,8 @@ impl Series {
             }
             _ => return None,
         };
-        let (incarnation, metric) = (stream.incarnation.0, metric.name().to_owned());
+        let incarnation = stream.incarnation.0;
+        let metric = metric.name().to_owned();
         let series = wire::TrafficSeries { incarnation, shard_index, consumer, metric };
         self.unit.as_ref().is_none_or(|it| it == self.unit()).then_some((series, stream.created))
     }
@@ -157,15 +160,19 @@ pub(super) async fn read(
     if start >= end {
         return Err(invalid("StartTime", "must be less than the parameter EndTime"));
     }
-    let (start_minute, end_minute) = (start.0 / MINUTE_MS, end.0.div_ceil(MINUTE_MS));
+    let start_minute = start.0 / MINUTE_MS;
+    let end_minute = end.0.div_ceil(MINUTE_MS);
+
     let streams = streams(context, caller).await?;
-    let (mut series, mut found) = (Vec::new(), Vec::new());
+    let mut series = Vec::new();
+    let mut found = Vec::new();
     for one in all {
         if let Some((named, created)) = one.find(&streams) {
             series.push(named);
             found.push((one, created));
         }
     }
+
     let router = context.cluster()?.streams.router().ok_or_else(Exception::unavailable)?;
     let request = wire::GetTrafficRequest { series, start_minute, end_minute };
     let traffic = router.cluster_traffic(&request).await.map_err(unavailable)?;
@@ -175,6 +182,7 @@ pub(super) async fn read(
         let samples = Samples::new(point.count, point.sum, point.minimum, point.maximum);
         one.periods.entry(Timestamp(minute * MINUTE_MS)).or_default().merge(samples);
     }
+
     let since = Timestamp(traffic.complete_since_ms);
     for (one, created) in found {
         if created.max(Timestamp(start_minute * MINUTE_MS)) < since {

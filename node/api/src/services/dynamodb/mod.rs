@@ -1,6 +1,8 @@
-//! DynamoDB, as far as consumers of Kinesis use it for their leases. `tristream_tables` has the operations.
+//! DynamoDB, as far as consumers of Kinesis use it for their leases. `tristream_tables` has the
+//! operations.
 //!
-//! Invariant: every response carries the CRC32 of its body, which some SDKs require. Must not know where the tables are.
+//! Invariant: every response carries the CRC32 of its body, which some SDKs require. Must not know
+//! where the tables are.
 
 use http::StatusCode;
 use serde_json::json;
@@ -28,7 +30,8 @@ async fn serve(request: Request<'_>) -> Done {
         .await
         .unwrap_or_else(Response::from);
     let status = StatusCode::from_u16(result.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let (code, checksum) = (result.code(), crc32fast::hash(&result.body));
+    let code = result.code();
+    let checksum = crc32fast::hash(&result.body);
     let mut response = Protocol::Json10.response(status, result.body.into());
     response.headers_mut().insert("x-amz-crc32", checksum.into());
     Done::new(response, known.unwrap_or(&NO_OPERATION), code)
@@ -44,6 +47,7 @@ async fn admit_and_call(request: Request<'_>, name: &'static str) -> Result<Resp
         body: request.body.clone(),
         is_internal: false,
     };
+
     let mut arn = None;
     if name != NO_OPERATION && (admitted.is_checked() || admitted.is_audited()) {
         match permissions(&call) {
@@ -63,6 +67,7 @@ async fn admit_and_call(request: Request<'_>, name: &'static str) -> Result<Resp
             Err(_) => {}
         }
     }
+
     let running = admitted.begin(|| json!({"tableArn": arn}));
     let response = run(request.context, call, caller.call_id).await.unwrap_or_else(Response::from);
     running.finish(Some(response.code()).filter(|code| *code != "ok"));

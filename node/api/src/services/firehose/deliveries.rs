@@ -1,4 +1,5 @@
-//! The operations on the definitions of deliveries. A delivery is ACTIVE from its creation to its deletion.
+//! The operations on the definitions of deliveries. A delivery is ACTIVE from its creation to its
+//! deletion.
 
 use serde_json::{Value, json};
 use tristream_aws::Exception;
@@ -10,10 +11,12 @@ use crate::services::jobs::{Failure, JobCall, Output, add_tags, listed_tags};
 const TYPES: [&str; 4] = ["DirectPut", "KinesisStreamAsSource", "MSKAsSource", "DatabaseAsSource"];
 
 pub(super) async fn create(call: &JobCall<'_>) -> Output {
-    let (fields, name) = (Fields::new(&call.input), name(call)?);
-    let (arn, source) =
-        (arn(call.caller, name), call.input["KinesisStreamSourceConfiguration"].clone());
+    let fields = Fields::new(&call.input);
+    let name = name(call)?;
+    let arn = arn(call.caller, name);
+    let source = call.input["KinesisStreamSourceConfiguration"].clone();
     let output = json!({"DeliveryStreamARN": arn});
+
     match call.jobs.get(&arn).await? {
         Some(job) if call.has_written(&job) => {
             return Ok(call.jobs.confirm(&job).await.map(|()| output)?);
@@ -26,6 +29,7 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
         }
         None => {}
     }
+
     let encryption = call.input["DeliveryStreamEncryptionConfigurationInput"].clone();
     let stream = match fields.at("DeliveryStreamType").choice(&TYPES)? {
         "DirectPut" if source.is_null() => direct_put::stream_name(call.api, call.caller, name)?,
@@ -42,13 +46,16 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
         }
         other => return Err(Failure::Invalid(format!("Tristream does not support {other}."))),
     };
+
     let (destination, configuration) = description::destination(&call.input, "Configuration")?;
-    let (is_direct, key) = (source.is_null(), direct_put::key(&encryption)?);
+    let is_direct = source.is_null();
+    let key = direct_put::key(&encryption)?;
     let kind = Kind::Delivery { source, destination, configuration, encryption };
     let mut job = call.new_job(arn, name, stream, kind);
     add_tags(&mut job, listed_tags(&fields)?)?;
     call.check(&job).await?;
     job.pass_roles();
+
     if is_direct {
         let stream = direct_put::create_stream(call, &job.stream, key).await?;
         direct_put::save(call, &mut job, None).await?;
@@ -57,12 +64,14 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
     } else {
         call.put(&mut job, None).await?;
     }
+
     call.jobs.begin(&job, job.start()).await;
     Ok(output)
 }
 
 pub(super) async fn delete(call: &JobCall<'_>) -> Output {
-    let (name, job) = (name(call)?, call.jobs.get(&arn(call.caller, name(call)?)).await?);
+    let name = name(call)?;
+    let job = call.jobs.get(&arn(call.caller, name)).await?;
     if let Some(job) = &job {
         if job.is_direct_put() {
             direct_put::check_unused(call, &job.stream).await?;
@@ -117,7 +126,8 @@ pub(super) async fn list(call: &JobCall<'_>) -> Output {
 }
 
 pub(super) async fn update(call: &JobCall<'_>) -> Output {
-    let (fields, old) = (Fields::new(&call.input), named(call).await?);
+    let fields = Fields::new(&call.input);
+    let old = named(call).await?;
     if call.has_written(&old) {
         return Ok(Value::Null);
     }
@@ -132,7 +142,8 @@ pub(super) async fn update(call: &JobCall<'_>) -> Output {
     let mut kind = old.kind.clone();
     if let Kind::Delivery { destination, configuration, .. } = &mut kind {
         if *destination != new_destination {
-            (*destination, *configuration) = (new_destination, json!({}));
+            *destination = new_destination;
+            *configuration = json!({});
         }
         description::update(configuration, update);
     }
@@ -140,7 +151,8 @@ pub(super) async fn update(call: &JobCall<'_>) -> Output {
 }
 
 pub(super) async fn list_tags(call: &JobCall<'_>) -> Output {
-    let (fields, job) = (Fields::new(&call.input), named(call).await?);
+    let fields = Fields::new(&call.input);
+    let job = named(call).await?;
     let count = fields.at("Limit").number(1..=50, 50)? as usize;
     let after = fields.at("ExclusiveStartTagKey").text()?.unwrap_or_default();
     let mut rest = job.tags.iter().filter(|(key, _)| key.as_str() > after);

@@ -1,7 +1,7 @@
 //! The hidden stream of a DirectPut delivery: its creation, its encryption, and the puts.
 //!
-//! Invariant: all records of a call go to one shard, and the call fails as a whole. A client therefore repeats the same
-//! call, which the shard recognizes, and stores what is missing.
+//! Invariant: all records of a call go to one shard, and the call fails as a whole. A client
+//! therefore repeats the same call, which the shard recognizes, and stores what is missing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,8 +56,10 @@ async fn store(
     input: &Members,
     records: Vec<Value>,
 ) -> Result<(Vec<String>, bool), Failure> {
-    let (api, name) = (context.cluster()?, input.peek("DeliveryStreamName").unwrap_or_default());
+    let api = context.cluster()?;
+    let name = input.peek("DeliveryStreamName").unwrap_or_default();
     let data = data(records)?;
+
     let stream = api.streams.stream(&stream_name(api, caller, name)?).await?;
     let Some(stream) = stream.filter(|stream| is_own(stream)) else {
         let jobs = JobCall::new(context, caller, &Members::new())?.jobs;
@@ -71,6 +73,7 @@ async fn store(
             Some(_) => has_source(),
         });
     };
+
     let add =
         |hash: Sha256, data: &Bytes| hash.chain_update(data.len().to_be_bytes()).chain_update(data);
     let call = jobs::call_id(
@@ -84,6 +87,7 @@ async fn store(
         let origin = Some(Origin { call, ordinal });
         Record { partition_key: key.clone(), explicit_hash_key: None, data, origin }
     };
+
     let stored = api.streams.put(&stream, (0..).zip(data).map(record).collect(), api.put_deadline);
     let numbers =
         stored.await.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| match error {
@@ -95,6 +99,7 @@ async fn store(
                 Exception::unavailable().with_message(format!("Try again ({error}).")),
             ),
         })?;
+
     let is_encrypted =
         stream.settings.encryption_key.is_some() && api.streams.are_encrypted(&stream, &numbers);
     Ok((numbers.iter().map(ToString::to_string).collect(), is_encrypted))
@@ -136,8 +141,8 @@ async fn set_encryption(call: &JobCall<'_>, new: Json) -> Output {
     save(call, &mut job, Some(&old)).await.map(|()| Json::Null)
 }
 
-/// Stores a delivery whose stream the call has prepared. Concurrent calls prepare the same stream, so each one then makes
-/// it match the delivery that is stored, even if that is not its own.
+/// Stores a delivery whose stream the call has prepared. Concurrent calls prepare the same stream,
+/// so each one then makes it match the delivery that is stored, even if that is not its own.
 pub(super) async fn save(
     call: &JobCall<'_>,
     job: &mut Job,
@@ -161,7 +166,8 @@ pub(super) async fn save(
 
 /// Gives the stream the key that the stored delivery names. Both are read again after each change.
 async fn match_key(call: &JobCall<'_>, arn: &str) -> Result<(), Error> {
-    let (router, until) = (call.jobs.router(), Instant::now() + DEADLINE);
+    let router = call.jobs.router();
+    let until = Instant::now() + DEADLINE;
     while let Some(job) = call.jobs.get(arn).await?.filter(Job::is_direct_put)
         && let Kind::Delivery { encryption, .. } = &job.kind
         && let Ok(key) = key(encryption)
@@ -190,14 +196,15 @@ pub(super) fn key(encryption: &Json) -> Result<Option<String>, Failure> {
     })
 }
 
-/// Creates the stream unless an earlier attempt has, waits until it is active, and starts encryption if there is a
-/// key. Only [`save`] stops encryption, so a call that fails never does.
+/// Creates the stream unless an earlier attempt has, waits until it is active, and starts
+/// encryption if there is a key. Only [`save`] stops encryption, so a call that fails never does.
 pub(super) async fn create_stream(
     call: &JobCall<'_>,
     name: &StreamName,
     key: Option<String>,
 ) -> Result<Arc<Stream>, Failure> {
-    let (router, until) = (call.jobs.router(), Instant::now() + DEADLINE);
+    let router = call.jobs.router();
+    let until = Instant::now() + DEADLINE;
     while Instant::now() < until {
         match router.confirmed_view().await?.stream(name) {
             Some(stream) if stream.status == StreamStatus::Deleting => sleep(PAUSE).await,
@@ -236,6 +243,7 @@ pub(super) async fn create_stream(
             }
         }
     }
+
     let why =
         "The stream of the delivery is not active yet, so this attempt had no effect. Try again.";
     Err(Exception::unavailable().with_message(why).into())
@@ -266,7 +274,8 @@ pub(super) async fn delete_stream(call: &JobCall<'_>, name: &StreamName) -> Resu
     }
 }
 
-/// Whether a delivery may put to this stream and delete it. An ordinary stream can have the same name.
+/// Whether a delivery may put to this stream and delete it. An ordinary stream can have the same
+/// name.
 fn is_own(stream: &Stream) -> bool {
     stream.is_of_delivery() && stream.status != StreamStatus::Deleting
 }

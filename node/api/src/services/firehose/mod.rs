@@ -1,4 +1,5 @@
-//! Amazon Data Firehose. Nodes keep the definitions of deliveries, and workers run them (docs/guides/firehose.md).
+//! Amazon Data Firehose. Nodes keep the definitions of deliveries, and workers run them
+//! (docs/guides/firehose.md).
 //!
 //! A DirectPut delivery reads a hidden stream, which its puts write to.
 

@@ -1,8 +1,8 @@
 //! Which permissions a Kinesis request needs, and in whose account it runs.
 //!
-//! Invariants: this is decided before the operation looks anything up, from members that are read exactly as the
-//! operation reads them. Iterators and page tokens grant nothing: the stream inside them is checked like a named one.
-//! Must not know how policies are evaluated.
+//! Invariants: this is decided before the operation looks anything up, from members that are read
+//! exactly as the operation reads them. Iterators and page tokens grant nothing: the stream inside
+//! them is checked like a named one. Must not know how policies are evaluated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,8 +144,9 @@ impl Named {
         Json::Object(members.map(parameter).collect())
     }
 
-    /// Refuses the request unless its caller may make it. Returns the operations in the account that it addresses, and
-    /// the permissions that were checked. `own` is the caller's account, and `cluster` the cluster's.
+    /// Refuses the request unless its caller may make it. Returns the operations in the account
+    /// that it addresses, and the permissions that were checked. `own` is the caller's account, and
+    /// `cluster` the cluster's.
     pub(super) async fn permit(
         &self,
         operation: Operation,
@@ -186,8 +187,9 @@ impl Named {
             }
         };
         let may_be_consumer = matches!(operation.target, Target::Resource | Target::Consumer);
-        let (arn, consumer) = match arn.as_deref().filter(|_| may_be_consumer && consumer.is_none())
-        {
+        let consumer_arn =
+            if may_be_consumer && consumer.is_none() { arn.as_deref() } else { None };
+        let (arn, consumer) = match consumer_arn {
             Some(arn) if let Some(of) = ConsumerArn::split(arn) => (Some(of.stream), Some(of.name)),
             _ => (arn.as_deref(), consumer.as_deref()),
         };
@@ -210,7 +212,8 @@ impl Named {
             Some(Ok(stream)) => {
                 mentions.push(Mention { stream, part: Part::Whole, is_in_token: true })
             }
-            // The request names no stream. The operation cannot open the token either, and reports its errors in AWS's order.
+            // The request names no stream. The operation cannot open the token either, and reports
+            // its errors in AWS's order.
             Some(Err(_)) if call.is_enforced() && mentions.is_empty() => {
                 return call.permit(&[]).await.map(|()| (own, Vec::new()));
             }
@@ -257,6 +260,7 @@ fn needs(operation: Operation, mut resources: Vec<Resource>, input: &mut Members
     if resources.is_empty() {
         resources.push(Resource::Account);
     }
+
     let mut need = Need::new(format!("kinesis:{}", operation.name), Resource::Account);
     match operation.name {
         "CreateStream"
@@ -274,8 +278,10 @@ fn needs(operation: Operation, mut resources: Vec<Resource>, input: &mut Members
         }
         _ => {}
     }
+
     let mut needs: Vec<Need> =
         resources.into_iter().map(|resource| Need { resource, ..need.clone() }).collect();
+
     let consumer = input.text("ConsumerName").ok().flatten();
     for need in needs.clone().into_iter().filter(|need| !need.tags.is_empty()) {
         match (operation.name, &need.resource, consumer.clone()) {

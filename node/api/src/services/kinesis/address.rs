@@ -1,8 +1,8 @@
-//! How a request names its stream: by `StreamName`, `StreamARN` or both (docs/reference/kinesis-api.md,
-//! "Addressing streams").
+//! How a request names its stream: by `StreamName`, `StreamARN` or both
+//! (docs/reference/kinesis-api.md, "Addressing streams").
 //!
-//! Invariant: `Address::resolve` gives a legal name of the caller's account and region. Must not know
-//! whether the stream exists.
+//! Invariant: `Address::resolve` gives a legal name of the caller's account and region. Must not
+//! know whether the stream exists.
 
 use super::access::{Named, plain_in};
 use super::validate::{Checks, NAME, STREAM_ARN};
@@ -27,7 +27,8 @@ impl Address {
 
     /// An address that keeps the constraints of the model, if it does.
     pub(super) fn checked(name: Option<String>, arn: Option<String>) -> Option<Address> {
-        let (address, mut checks) = (Address { name, arn }, Checks::new());
+        let address = Address { name, arn };
+        let mut checks = Checks::new();
         address.check(&mut checks);
         checks.finish().is_ok().then_some(address)
     }
@@ -98,8 +99,8 @@ pub(super) fn name_in(api: &Api, arn: &str) -> Result<String, Error> {
     Ok(stream)
 }
 
-/// An ARN from its service on. The region determines the partition, and earlier releases wrote `aws` for all regions, so
-/// the partition of a request is ignored.
+/// An ARN from its service on. The region determines the partition, and earlier releases wrote
+/// `aws` for all regions, so the partition of a request is ignored.
 pub(super) fn without_partition(arn: &str) -> &str {
     arn.splitn(3, ':').last().unwrap_or(arn)
 }

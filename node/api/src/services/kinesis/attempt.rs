@@ -1,7 +1,7 @@
 //! One attempt of a call on its way to the shards.
 //!
-//! Invariant: a retried put is told that nothing was stored only by shards that have looked for its earlier attempts.
-//! Must not know how they look.
+//! Invariant: a retried put is told that nothing was stored only by shards that have looked for its
+//! earlier attempts. Must not know how they look.
 
 use tristream_aws::Exception;
 use tristream_proto::domain::{Record, SequenceNumber};
@@ -53,8 +53,8 @@ impl Attempt {
         records: Vec<Record>,
     ) -> Outcomes {
         self.has_reached_shards = true;
-        match api.streams.router().filter(|_| self.others.is_retry) {
-            Some(router) => {
+        match api.streams.router() {
+            Some(router) if self.others.is_retry => {
                 router.put_again(stream, records, api.put_deadline, self.is_throttled).await
             }
             None if self.is_throttled => {
@@ -63,7 +63,7 @@ impl Attempt {
                     records.len()
                 ]
             }
-            None => api.streams.put(stream, records, api.put_deadline).await,
+            _ => api.streams.put(stream, records, api.put_deadline).await,
         }
     }
 

@@ -14,7 +14,8 @@ use crate::services::Caller;
 /// A longer invocation id counts as none. SDKs send a UUID: 36 characters.
 const INVOCATION_BYTES_MAX: usize = 256;
 /// A larger body is hashed off the runtime's threads: SHA-256 takes 0.6 ms per MiB with the
-/// processor's own instructions and 3 ms without (measured), up to 8 or 40 ms for a full PutRecords.
+/// processor's own instructions and 3 ms without (measured), up to 8 or 40 ms for a full
+/// PutRecords.
 const HASH_HERE_BYTES_MAX: usize = 1 << 20;
 
 /// What distinguishes the calls of clients.
@@ -44,8 +45,9 @@ impl Call {
         let is_deduplicated = self.is_deduplicated(api);
         let Call { caller, invocation, body } = self;
         let mint = || CallId::minted(api.entropy.u64(), api.entropy.u64());
-        let Some(invocation) = invocation.filter(|_| is_deduplicated) else {
-            return mint();
+        let invocation = match invocation {
+            Some(invocation) if is_deduplicated => invocation,
+            _ => return mint(),
         };
         // No operation's name has a slash, so no other pair gives the same text.
         let invocation = format!("{operation}/{invocation}");

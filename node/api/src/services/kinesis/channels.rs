@@ -1,6 +1,8 @@
-//! The operations on channels and on their tags. A channel is a job, so workers run it (docs/guides/channels.md).
+//! The operations on channels and on their tags. A channel is a job, so workers run it
+//! (docs/guides/channels.md).
 //!
-//! Invariant: permissions and operations read the same converted input, and name a resource in the same way.
+//! Invariant: permissions and operations read the same converted input, and name a resource in the
+//! same way.
 
 mod model;
 
@@ -47,10 +49,13 @@ pub(super) async fn serve(
     operation: Operation,
     members: Members,
 ) -> Outcome {
-    let (name, context, mut input) = (operation.name, request.context, Input::default());
+    let name = operation.name;
+    let context = request.context;
+    let mut input = Input::default();
     let mut admitted = request.admit(&MODEL, name, operation.class()).await?;
     admitted.set_fact(Fact::PassedToService, Some("kinesis.amazonaws.com"));
-    let (cluster, caller) = (context.cluster()?, request.caller.of_call(&admitted));
+    let cluster = context.cluster()?;
+    let caller = request.caller.of_call(&admitted);
     let api = cluster.within(caller.account, caller.region);
     let checked = input.read(name, members);
     context.permit(&admitted, &input.needs(name, &api, caller)).await?;
@@ -72,7 +77,8 @@ pub(super) async fn serve(
 impl Input {
     /// Keeps what it has read before an error, because permissions are checked first.
     fn read(&mut self, operation: &str, mut members: Members) -> Result<(), Error> {
-        let (mut checks, mut sent) = (Checks::new(), None);
+        let mut checks = Checks::new();
+        let mut sent = None;
         self.json = shape::read(&mut members, model::members(operation), "", &mut checks)?;
         if let "CreateChannel" | "TagResource" = operation {
             sent = members.map("Tags")?.inspect(|it| tags::check(&mut checks, it));
@@ -97,7 +103,8 @@ impl Input {
         self.json["ChannelARN"].as_str().or(self.json["ResourceARN"].as_str()).unwrap_or_default()
     }
 
-    /// [`JobCall::check`] adds `iam:PassRole`. A request that names nothing of the caller's needs the whole account.
+    /// [`JobCall::check`] adds `iam:PassRole`. A request that names nothing of the caller's needs
+    /// the whole account.
     fn needs(&self, operation: &str, api: &Api, caller: Caller<'_>) -> Vec<Need> {
         let need = |action: &str, resource: Option<Resource>| Need {
             tags: self.tags.clone(),
@@ -127,7 +134,8 @@ impl Input {
     /// CloudTrail's `requestParameters`.
     fn parameters(&self) -> Json {
         let shown = |path: &&str| {
-            let (name, value) = (path.rsplit('/').next()?, self.json.pointer(path)?);
+            let name = path.rsplit('/').next()?;
+            let value = self.json.pointer(path)?;
             Some((name[..1].to_lowercase() + &name[1..], value.clone()))
         };
         model::AUDITED.iter().filter_map(shown).collect()
@@ -144,6 +152,7 @@ async fn run(operation: &str, call: &JobCall<'_>, api: &Api, input: &Input) -> O
     };
     let job = job.ok_or_else(|| not_found(api, "Channel", input.channel()))?;
     let status = channel_status(&*api.streams.confirmed_view().await?, &job);
+
     match operation {
         "DescribeChannel" => Ok(describe(&job, status)),
         "DeleteChannel" => call.delete(&job).await.map(|()| Json::Null),
@@ -151,7 +160,8 @@ async fn run(operation: &str, call: &JobCall<'_>, api: &Api, input: &Input) -> O
             Err(Failure::Exists(format!("Channel {} is FAILED. It can only be deleted.", job.name)))
         }
         "UpdateChannel" => {
-            let (kind, updated) = (channel::updated(&job, &input.json)?, api.clock.now());
+            let kind = channel::updated(&job, &input.json)?;
+            let updated = api.clock.now();
             let mut new = Job { kind, updated, version: job.version + 1, ..job.clone() };
             call.check_source(&job).await?;
             call.put(&mut new, Some(&job)).await.map(|()| describe(&new, "UPDATING"))
@@ -179,6 +189,7 @@ async fn create(call: &JobCall<'_>, api: &Api, input: &Input) -> Result<Job, Fai
             format!("A channel requires an ordinary on-demand stream, which {source} is not.");
         return Err(Failure::Invalid(why));
     }
+
     let name = input.json["ChannelName"].as_str().unwrap_or_default();
     let id = format!("{:016x}", api.entropy.u64());
     let kind =
@@ -187,11 +198,13 @@ async fn create(call: &JobCall<'_>, api: &Api, input: &Input) -> Result<Job, Fai
         call.new_job(arn(call.caller, "channel", &id), name, (*stream).name.clone(), kind);
     job.tags.clone_from(&input.tags);
     call.check(&job).await?;
+
     if call.jobs.put(&job, None).await? {
         call.jobs.confirm(&job).await?;
         call.jobs.begin(&job, None).await;
         return Ok(job);
     }
+
     match call.list("kinesis").await?.into_iter().find(|it| it.name == name) {
         Some(job) if call.has_written(&job) => Ok(call.jobs.confirm(&job).await.map(|()| job)?),
         Some(job) => Err(Failure::Exists(format!("Channel {name} already exists: {}", job.arn))),
@@ -244,7 +257,8 @@ pub(super) async fn check_none(api: &Api, stream: &Stream) -> Result<(), Error> 
     })
 }
 
-/// The error for a refused change, which is that of [`check_none`] if the stream has just got a channel.
+/// The error for a refused change, which is that of [`check_none`] if the stream has just got a
+/// channel.
 pub(super) async fn refused(api: &Api, stream: &Stream, error: router::Error) -> Error {
     if let router::Error::Invalid(_) = error
         && let Ok(now) = api.newest(&stream.name).await

@@ -1,4 +1,5 @@
-//! How a request names a registered consumer: by `ConsumerARN`, or by `StreamARN` and `ConsumerName`, or by all three.
+//! How a request names a registered consumer: by `ConsumerARN`, or by `StreamARN` and
+//! `ConsumerName`, or by all three.
 //!
 //! Invariant: names that disagree find nothing.
 
@@ -82,12 +83,15 @@ pub(super) fn status(api: &Api, consumer: &Consumer) -> &'static str {
     if is_creating(api, consumer) { "CREATING" } else { "ACTIVE" }
 }
 
-/// Refuses a consumer that is not ACTIVE. `under` names its stream, which each operation does in its own way.
+/// Refuses a consumer that is not ACTIVE. `under` names its stream, which each operation does in
+/// its own way.
 pub(super) fn check_active(api: &Api, consumer: &Consumer, under: &str) -> Result<(), Error> {
     if !is_creating(api, consumer) {
         return Ok(());
     }
-    let (name, created, account) = (&consumer.name, consumer.created.seconds(), &api.account);
+    let name = &consumer.name;
+    let created = consumer.created.seconds();
+    let account = &api.account;
     Err(Error::InUse(format!(
         "Consumer {name} with creation timestamp {created} under {under} account {account} is not in ACTIVE status."
     )))

@@ -46,7 +46,8 @@ impl Changeable {
     }
 }
 
-/// Reads a shard's id (docs/reference/kinesis-api.md, "Shard ids"), as AWS before it looks for the stream.
+/// Reads a shard's id (docs/reference/kinesis-api.md, "Shard ids"), as AWS before it looks for the
+/// stream.
 pub(super) fn shard_id(api: &Api, stream: &Name, text: &str) -> Result<ShardId, Error> {
     ShardId::parse_lenient(text).ok_or_else(|| no_shard(api, stream, text.to_owned()))
 }
@@ -96,13 +97,15 @@ impl Api {
 
     /// The stream is not ACTIVE, and the operation needs it so.
     pub(super) fn not_active(&self, stream: &Name, status: StreamStatus) -> Error {
-        let (stream, account) = (stream.clone(), self.account.clone());
+        let stream = stream.clone();
+        let account = self.account.clone();
         Error::StreamNotActive { stream, account, state: shapes::status(status) }
     }
 
     /// `more` shards would exceed the limit.
     pub(super) fn shard_limit(&self, open: usize, limit: usize, more: u32) -> Error {
-        let (account, region) = (self.account.clone(), self.region.clone());
+        let account = self.account.clone();
+        let region = self.region.clone();
         Error::ShardLimit { account, region, open, limit, more }
     }
 

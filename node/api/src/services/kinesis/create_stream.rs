@@ -86,10 +86,11 @@ pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
     let (mode, shard_count) = input.shape()?;
     let settings = settings(api, &input, mode).await?;
     let plain = input.name.unwrap_or_default();
-    let name = match settings.regional {
-        true => api.stream_name(&plain),
+    let name = if settings.regional {
+        api.stream_name(&plain)
+    } else {
         // Nodes of older programs know no names with regions.
-        false => Name::at_home(&plain),
+        Name::at_home(&plain)
     };
     let invalid = || Error::InvalidArgument(InvalidName(plain.clone()).to_string());
     let name = name.ok_or_else(invalid)?;

@@ -1,4 +1,5 @@
-//! DeleteStream: the stream is DELETING until every node has removed its shards. Its consumers go with it.
+//! DeleteStream: the stream is DELETING until every node has removed its shards. Its consumers go
+//! with it.
 
 use tristream_router::router;
 use tristream_state::metadata::StreamStatus;
@@ -32,9 +33,11 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
             name
         )));
     }
-    let deleted = match api.streams.router().filter(|_| !with_consumers) {
-        Some(router) => router.delete_stream_without_consumers(&stream, CONTROL_DEADLINE).await,
-        None => api.streams.delete_stream(&stream, CONTROL_DEADLINE).await,
+    let deleted = match api.streams.router() {
+        Some(router) if !with_consumers => {
+            router.delete_stream_without_consumers(&stream, CONTROL_DEADLINE).await
+        }
+        _ => api.streams.delete_stream(&stream, CONTROL_DEADLINE).await,
     };
     match deleted {
         Ok(()) => Ok(Reply::default()),

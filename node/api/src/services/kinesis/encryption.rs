@@ -29,8 +29,8 @@ pub(super) async fn take(api: &Api, mut input: Members) -> Result<(Stream, Strin
     Ok((stream, key.unwrap_or_default()))
 }
 
-/// Whether a cluster without a secret reports the stream's records as encrypted, so that clients under test see what
-/// they would see on AWS.
+/// Whether a cluster without a secret reports the stream's records as encrypted, so that clients
+/// under test see what they would see on AWS.
 pub(super) fn is_pretended(api: &Api, stream: &Stream) -> bool {
     stream.settings.encryption_key.is_some()
         && api.streams.watch_view().borrow().security.lineage.is_none()

@@ -155,7 +155,8 @@ pub enum Error {
         /// The account.
         account: String,
     },
-    /// KMS refuses the stream's key: see [`tristream_base::kms::KeyError::Refused`]. Did not happen.
+    /// KMS refuses the stream's key: see [`tristream_base::kms::KeyError::Refused`]. Did not
+    /// happen.
     #[error("{0}")]
     KeyRefused(String),
     /// No leader or no quorum within the deadline, or a disk is nearly full. Did not happen.
@@ -203,7 +204,8 @@ impl From<ValidationError> for Error {
     }
 }
 
-/// The router's errors that no operation translates itself. This is the only way from their messages into a response.
+/// The router's errors that no operation translates itself. This is the only way from their
+/// messages into a response.
 impl From<router::Error> for Error {
     fn from(error: router::Error) -> Error {
         match error {

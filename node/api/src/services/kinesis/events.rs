@@ -1,4 +1,5 @@
-//! The events of SubscribeToShard as the messages of an event stream (docs/reference/kinesis-api.md, "Subscriptions").
+//! The events of SubscribeToShard as the messages of an event stream
+//! (docs/reference/kinesis-api.md, "Subscriptions").
 
 use std::future::ready;
 

@@ -1,8 +1,9 @@
-//! The one table from errors to AWS's exceptions: name, text and HTTP status (docs/reference/kinesis-api.md,
-//! "Errors").
+//! The one table from errors to AWS's exceptions: name, text and HTTP status
+//! (docs/reference/kinesis-api.md, "Errors").
 //!
-//! Invariant: no other file names an exception that only Kinesis has. Each row considers what SDKs do: they retry a
-//! request after a 500, a 503 and the throttling exceptions, and after nothing else.
+//! Invariant: no other file names an exception that only Kinesis has. Each row considers what SDKs
+//! do: they retry a request after a 500, a 503 and the throttling exceptions, and after nothing
+//! else.
 
 use tristream_aws::Exception;
 
@@ -56,6 +57,7 @@ impl From<&Error> for Exception {
             Error::PageTokenExpired { .. } => Exception::new("ExpiredNextTokenException"),
             Error::Throttled { .. } | Error::ReadThrottled { .. } => Exception::new(THROTTLED),
         };
+
         exception.with_message(error)
     }
 }
@@ -76,7 +78,8 @@ impl Operation {
     }
 }
 
-/// The code and the message of a failed record in a response of PutRecords, where AWS has only two codes.
+/// The code and the message of a failed record in a response of PutRecords, where AWS has only two
+/// codes.
 pub(super) fn entry(error: &Error) -> (&'static str, String) {
     let internal = Exception::internal().name;
     match error {
@@ -89,7 +92,8 @@ pub(super) fn entry(error: &Error) -> (&'static str, String) {
     }
 }
 
-/// The name of an exception among those that the model has for an event stream, if it is one of them.
+/// The name of an exception among those that the model has for an event stream, if it is one of
+/// them.
 pub(super) fn name_in_stream(exception: &Exception) -> Option<&'static str> {
     match exception.name {
         "ResourceNotFoundException" | "ResourceInUseException" => Some(exception.name),

@@ -313,8 +313,8 @@ impl State {
         let none = Vec::new();
         let log = self.records.get(&shard.group).unwrap_or(&none);
         let rest = log.iter().filter(|record| record.sequence_number.position() >= from);
-        let (all, records): (usize, Vec<_>) =
-            (rest.clone().count(), rest.take(count_max).cloned().collect());
+        let all: usize = rest.clone().count();
+        let records: Vec<_> = rest.take(count_max).cloned().collect();
         Page {
             next: records.last().map_or(from, |last| last.sequence_number.position().next()),
             at_tip: records.len() == all,
@@ -351,16 +351,17 @@ impl Streams for Fake {
     fn fresh_view(&self) -> BoxFuture<'_, Fresh> {
         let state = self.state.lock();
         assert!(!state.panics, "asked to panic");
-        let lagging = state.lagging.as_ref().filter(|_| state.cut_off);
+        let lagging = if state.cut_off { state.lagging.as_ref() } else { None };
         let view = Arc::new(lagging.unwrap_or(&state.view).clone());
         soon(Fresh { view, is_confirmed: !state.cut_off, no_majority: None })
     }
 
     fn confirmed_view(&self) -> BoxFuture<'_, Result<Arc<View>, Error>> {
         let state = self.state.lock();
-        soon(match state.cut_off {
-            true => Err(Error::Unavailable("no quorum".to_owned())),
-            false => Ok(Arc::new(state.view.clone())),
+        soon(if state.cut_off {
+            Err(Error::Unavailable("no quorum".to_owned()))
+        } else {
+            Ok(Arc::new(state.view.clone()))
         })
     }
 

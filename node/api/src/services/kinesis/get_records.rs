@@ -104,10 +104,7 @@ fn read_error(api: &Api, stream: &Name, shard: &Shard, error: router::Error) -> 
 /// The children of a closed shard. A shard that is sealed and not closed yet has none: its children
 /// are not in the map, and nobody could read from them.
 fn children(stream: &Stream, shard: &Shard) -> Vec<Value> {
-    match shard.is_open() {
-        true => vec![],
-        false => shapes::children(stream.children_of(shard.id)),
-    }
+    if shard.is_open() { vec![] } else { shapes::children(stream.children_of(shard.id)) }
 }
 
 /// Decodes a token, and checks its expiry.
@@ -131,7 +128,8 @@ pub(super) fn millis_behind(page: &Page, is_stale: bool, now: Timestamp) -> u64 
     millis_since(last_arrival.or(page.newest_arrival).unwrap_or(now), now)
 }
 
-/// The lag of a reader for whom more records follow. It is never 0, even within the millisecond or when clocks differ.
+/// The lag of a reader for whom more records follow. It is never 0, even within the millisecond or
+/// when clocks differ.
 pub(super) fn millis_since(reached: Timestamp, now: Timestamp) -> u64 {
     (now.since(reached).as_millis() as u64).max(1)
 }

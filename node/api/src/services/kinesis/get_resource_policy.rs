@@ -1,4 +1,5 @@
-//! GetResourcePolicy: the policy of a stream or consumer as it was put, and `{}` when there is none.
+//! GetResourcePolicy: the policy of a stream or consumer as it was put, and `{}` when there is
+//! none.
 
 use super::resource::ResourceArn;
 use super::validate::Checks;

@@ -67,7 +67,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     Ok(Members::new().with("ShardIterator", token).into())
 }
 
-/// Finds the stream and parses the shard's ID. AWS refuses a malformed ID before it looks for the stream.
+/// Finds the stream and parses the shard's ID. AWS refuses a malformed ID before it looks for the
+/// stream.
 async fn find(api: &Api, name: &Name, shard: &str) -> Result<(Stream, ShardId), Error> {
     let id = ShardId::parse_lenient(shard).ok_or_else(|| Error::NoShardId {
         shard: shard.to_owned(),

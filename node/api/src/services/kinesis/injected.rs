@@ -1,7 +1,9 @@
-//! The injected faults that an application sees: errors, a PutRecords that fails in part, and lost responses.
+//! The injected faults that an application sees: errors, a PutRecords that fails in part, and lost
+//! responses.
 //!
-//! Invariants: only calls that are permitted meet a fault; a call or record that gets an injected error was not carried
-//! out by that attempt, and a throttled record by no attempt. Must not know who injects faults.
+//! Invariants: only calls that are permitted meet a fault; a call or record that gets an injected
+//! error was not carried out by that attempt, and a throttled record by no attempt. Must not know
+//! who injects faults.
 
 use std::time::Duration;
 
@@ -76,7 +78,8 @@ impl<'a> Injected<'a> {
         } else if self.meets(LocalKind::InternalError) {
             Some(Error::Unknown(REASON.to_owned()))
         } else if self.meets(LocalKind::Throttle) {
-            let (stream, account) = (self.stream.name.clone(), self.api.account.clone());
+            let stream = self.stream.name.clone();
+            let account = self.api.account.clone();
             let shard = self.stream.map.open().next()?.id;
             Some(match self.operation {
                 "GetRecords" => Error::ReadThrottled { shard, stream, account },
@@ -88,7 +91,8 @@ impl<'a> Injected<'a> {
                 )),
             })
         } else if self.operation == "GetRecords" && self.meets(LocalKind::ExpiredIterator) {
-            let (now, life) = (self.api.clock.now(), self.api.iterator_life);
+            let now = self.api.clock.now();
+            let life = self.api.iterator_life;
             let age = (life + Duration::from_secs(1)).as_millis() as u64;
             Some(Error::IteratorExpired { issued: Timestamp(now.0.saturating_sub(age)), now, life })
         } else {
@@ -97,7 +101,8 @@ impl<'a> Injected<'a> {
     }
 }
 
-/// Whether a fault makes a PutRecords fail in part. The call's ID decides, so that its attempts agree.
+/// Whether a fault makes a PutRecords fail in part. The call's ID decides, so that its attempts
+/// agree.
 pub(super) fn fails_in_part(stream: &Stream, records: &[Record]) -> bool {
     let meets = |faults: &Faults| {
         let draw = HashKey::spread(records.get(1)?.origin?).0 as u32;

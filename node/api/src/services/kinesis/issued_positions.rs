@@ -1,9 +1,9 @@
 //! Times and numbers that lie ahead of this node's clock, although the cluster gave them out.
 //!
 //! Another node's clock may be ahead of this one, and all clocks may have been set back since. So a
-//! clock alone refuses nothing: a time is in the future only if the stream has reached none like it.
-//! Invariant: whoever hands back a stamp or number of the stream is never told that it is of the
-//! future. Must not know what the time is for.
+//! clock alone refuses nothing: a time is in the future only if the stream has reached none like
+//! it. Invariant: whoever hands back a stamp or number of the stream is never told that it is of
+//! the future. Must not know what the time is for.
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -53,7 +53,8 @@ impl Api {
         near: ShardId,
         time: Timestamp,
     ) -> Result<bool, Error> {
-        // A shard is created after the last stamp of its parents, so closed shards need no question.
+        // A shard is created after the last stamp of its parents, so closed shards need no
+        // question.
         let created = stream.map.shards().iter().map(|shard| shard.creation_second).max();
         if time <= stream.created || time.seconds() <= created.unwrap_or_default() {
             return Ok(true);

@@ -105,6 +105,7 @@ impl Input {
             if !self.address.has_name() && !self.address.has_arn() {
                 return invalid("Either NextToken or StreamName should be provided.");
             }
+
             let filter = self.filter.map_or(Ok(Filter::FromTrimHorizon), FilterInput::filter)?;
             let stream = api.described(&self.address.resolve(api)?).await?;
             // Another creation time means another stream of that name. Clients may know whole
@@ -112,9 +113,11 @@ impl Input {
             if self.created.is_some_and(|at| at.seconds() != stream.created.seconds()) {
                 return Err(api.no_such_stream(&stream.name));
             }
-            let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+            let name = stream.name.clone();
+            let incarnation = stream.incarnation;
             return Ok((Place { stream: name, incarnation, filter, after: self.after }, stream));
         };
+
         for (name, given) in [
             ("StreamName", self.address.has_name()),
             ("StreamARN", self.address.has_arn()),
@@ -126,6 +129,7 @@ impl Input {
                 return invalid(&format!("NextToken and {name} cannot be provided together."));
             }
         }
+
         let place: Place = page_token::open(api, OPERATION, &token)?;
         let stream = api.described(&place.stream).await?;
         if stream.incarnation != place.incarnation {
@@ -184,9 +188,10 @@ impl Filter {
     fn onward(self, last: ShardId, rest: &[&Shard]) -> (Filter, Option<String>) {
         let is_point =
             !matches!(self, Filter::After(_) | Filter::FromTrimHorizon | Filter::FromTime(_));
-        match is_point {
-            true => (Filter::These(rest.iter().map(|shard| shard.id).collect()), None),
-            false => (self, Some(last.to_string())),
+        if is_point {
+            (Filter::These(rest.iter().map(|shard| shard.id).collect()), None)
+        } else {
+            (self, Some(last.to_string()))
         }
     }
 }

@@ -54,7 +54,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let page: Vec<_> = rest.by_ref().take(count).collect();
     let token = match page.last() {
         Some(last) if rest.next().is_some() => {
-            let (stream, incarnation) = (stream.name.clone(), stream.incarnation);
+            let incarnation = stream.incarnation;
+            let stream = stream.name.clone();
             let place = Place { stream, incarnation, after: last.name.clone() };
             Some(page_token::seal(api, OPERATION, &place)?)
         }

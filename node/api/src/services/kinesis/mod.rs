@@ -1,30 +1,33 @@
 //! Kinesis Data Streams: one file for each operation, which works on values without an encoding.
 //!
-//! An operation converts its members, checks the model's constraints, and then its own rules, in AWS's order
-//! (docs/reference/kinesis-api.md, "Order of checks"). Invariant: an operation looks nothing up, let alone changes it,
-//! before the whole request is well formed. Only `request.rs`, `put_body.rs` and `events.rs` know HTTP and encodings, and
-//! only `exception.rs` knows the names of exceptions. Must not know where a shard is stored.
+//! An operation converts its members, checks the model's constraints, and then its own rules, in
+//! AWS's order (docs/reference/kinesis-api.md, "Order of checks"). Invariant: an operation looks
+//! nothing up, let alone changes it, before the whole request is well formed. Only `request.rs`,
+//! `put_body.rs` and `events.rs` know HTTP and encodings, and only `exception.rs` knows the names
+//! of exceptions. Must not know where a shard is stored.
 //!
 //! # To add an operation
 //!
 //! `UpdateStreamMode` is an example for all of these steps.
 //!
-//! 1. Write `OPERATION.rs`, whose `run` takes the members, checks them, and calls `Api::streams`. A new kind of error is
-//!    a variant in `error.rs` with a row in `exception.rs`.
-//! 2. Declare the module in this file, and complete its row in `OPERATIONS`, whose `Target` says what policies see.
-//! 3. Add it to `MODEL` in `tests.rs`, raise the number of operations in `docs/reference/kinesis-api.md`, and update
-//!    `docs/reference/limits.md`.
-//! 4. Test it over a socket in `http/tests/`, with the streams of `fake.rs`, and with an AWS SDK and a cluster in
-//!    `cluster-tests/blackbox/tests/processes/operations.rs`.
+//! 1. Write `OPERATION.rs`, whose `run` takes the members, checks them, and calls `Api::streams`. A
+//!    new kind of error is a variant in `error.rs` with a row in `exception.rs`.
+//! 2. Declare the module in this file, and complete its row in `OPERATIONS`, whose `Target` says
+//!    what policies see.
+//! 3. Add it to `MODEL` in `tests.rs`, raise the number of operations in
+//!    `docs/reference/kinesis-api.md`, and update `docs/reference/limits.md`.
+//! 4. Test it over a socket in `http/tests/`, with the streams of `fake.rs`, and with an AWS SDK
+//!    and a cluster in `cluster-tests/blackbox/tests/processes/operations.rs`.
 //!
 //! If it needs something from a stream that no operation has needed yet:
 //!
-//! 5. Add a method to `Streams` in `streams.rs`. `Router` implements it in `router/streams/mod.rs` or `router/reads/records.rs`,
-//!    and the fake in `fake.rs`.
-//! 6. If it changes the metadata, add a variant to `metadata/command.rs`, its effect to `metadata/apply/`, and its state
-//!    to `metadata/view.rs`. Commands and views are stored, so fields are only added, with a default. An older binary
-//!    does not know a new command, so `Command::since` names the cluster version that has it. A new `Outcome` also needs
-//!    an error in `router/mod.rs`, which `control.rs` and `rpc/status.rs` translate.
+//! 5. Add a method to `Streams` in `streams.rs`. `Router` implements it in `router/streams/mod.rs`
+//!    or `router/reads/records.rs`, and the fake in `fake.rs`.
+//! 6. If it changes the metadata, add a variant to `metadata/command.rs`, its effect to
+//!    `metadata/apply/`, and its state to `metadata/view.rs`. Commands and views are stored, so
+//!    fields are only added, with a default. An older binary does not know a new command, so
+//!    `Command::since` names the cluster version that has it. A new `Outcome` also needs an error
+//!    in `router/mod.rs`, which `control.rs` and `rpc/status.rs` translate.
 //!
 //! To offer it in the native client too, change `proto/v1/client.proto`, `rpc/client_service.rs`,
 //! `client/src/client/control.rs` and the `stream` command.
@@ -338,7 +341,8 @@ impl Api {
         if account == self.account && region == self.region {
             return self.clone();
         }
-        let (account, region) = (account.to_owned(), region.to_owned());
+        let account = account.to_owned();
+        let region = region.to_owned();
         Arc::new(Api { account, region, is_home: false, ..Api::clone(self) })
     }
 

@@ -11,7 +11,8 @@ use super::{Api, Error, Members, Reply, Value};
 /// Stands for every metric.
 const ALL: &str = "ALL";
 
-/// Changes which metrics of a stream's shards are told, by the change that `change` makes of those named.
+/// Changes which metrics of a stream's shards are told, by the change that `change` makes of those
+/// named.
 pub(super) async fn run(
     api: &Api,
     mut input: Members,

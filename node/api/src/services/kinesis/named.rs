@@ -1,9 +1,10 @@
 //! Streams and their names as the operations see them.
 //!
-//! The layers below call a stream of another account or region `ACCOUNT/REGION/NAME`; its owner knows only `NAME`.
-//! Invariant: the internal name reaches no response. Operations hold a [`Name`], which has no method that yields it as
-//! text, and a [`Stream`], whose `name` is such a `Name`. Only this file and `streams.rs` may mention the types that
-//! they wrap (`tests.rs` checks that). Must not know what an operation does with a stream.
+//! The layers below call a stream of another account or region `ACCOUNT/REGION/NAME`; its owner
+//! knows only `NAME`. Invariant: the internal name reaches no response. Operations hold a [`Name`],
+//! which has no method that yields it as text, and a [`Stream`], whose `name` is such a `Name`.
+//! Only this file and `streams.rs` may mention the types that they wrap (`tests.rs` checks that).
+//! Must not know what an operation does with a stream.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +22,8 @@ use tristream_state::metadata::{self, Settings, StreamMode, View};
 
 use super::{Api, Value};
 
-/// The name of a stream. It identifies the stream in the whole cluster, and prints as its owner wrote it.
+/// The name of a stream. It identifies the stream in the whole cluster, and prints as its owner
+/// wrote it.
 ///
 /// It is serialized only into pagination tokens, which are opaque to clients.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +53,8 @@ impl Name {
         view.stream(&self.0).cloned().map(Stream::from)
     }
 
-    /// The stream of this name, if it satisfies `wanted`. An error if an unconfirmed view has no such stream.
+    /// The stream of this name, if it satisfies `wanted`. An error if an unconfirmed view has no
+    /// such stream.
     pub(super) fn find_fresh(
         &self,
         fresh: &Fresh,
@@ -81,7 +84,8 @@ impl Name {
         view.queues_of(&self.0)
     }
 
-    /// Whether callers of `account` find the stream by its name. `home` is the cluster's own account.
+    /// Whether callers of `account` find the stream by its name. `home` is the cluster's own
+    /// account.
     pub(super) fn is_within(&self, view: &View, account: &str, home: &str) -> bool {
         self.0.scope().map_or(home, |(owner, _)| owner) == account
             || view.stream(&self.0).is_some_and(|stream| !stream.settings.regional)
@@ -148,7 +152,8 @@ impl Stream {
         position: RecordPosition,
         issued: Timestamp,
     ) -> ShardIterator {
-        let (stream, incarnation) = (self.name.0.clone(), self.incarnation);
+        let stream = self.name.0.clone();
+        let incarnation = self.incarnation;
         ShardIterator { stream, incarnation, shard, position, issued }
     }
 }
@@ -171,10 +176,7 @@ impl Api {
     /// The stream that the caller means by this name. `None` if no stream can have it.
     pub(super) fn stream_name(&self, plain: &str) -> Option<Name> {
         let name = Name::at_home(plain)?;
-        match self.is_home {
-            true => Some(name),
-            false => name.0.within(&self.account, &self.region).map(Name),
-        }
+        if self.is_home { Some(name) } else { name.0.within(&self.account, &self.region).map(Name) }
     }
 
     /// The streams of an account and region by their plain names, for other services.
@@ -197,8 +199,8 @@ impl Api {
     }
 }
 
-/// Removes `ACCOUNT/REGION/` from the stream names in an error message of a lower layer. Such a message is plain text,
-/// which may come from a node of another version, so no type can protect it.
+/// Removes `ACCOUNT/REGION/` from the stream names in an error message of a lower layer. Such a
+/// message is plain text, which may come from a node of another version, so no type can protect it.
 pub(super) fn without_scopes(message: &str) -> String {
     let plain = |word| {
         let mut parts = str::splitn(word, 3, '/');

@@ -1,9 +1,9 @@
 //! What PutRecord and PutRecords share: they validate records, find their stream, and translate the
 //! router's refusals.
 //!
-//! A put arrives as a tree of members, or as a `Put`, which `put_body.rs` decodes without that tree.
-//! Invariant: a `Put` meets all constraints of the model. Any other request arrives as members, so
-//! that the operation can report what is wrong.
+//! A put arrives as a tree of members, or as a `Put`, which `put_body.rs` decodes without that
+//! tree. Invariant: a `Put` meets all constraints of the model. Any other request arrives as
+//! members, so that the operation can report what is wrong.
 
 use bytes::Bytes;
 use tristream_proto::domain::limits::{PUT_RECORDS_COUNT_MAX, RECORD_DATA_BYTES_CEILING};
@@ -201,7 +201,8 @@ fn hash_key(text: &str) -> Result<HashKey, Error> {
     })
 }
 
-/// Refuses a record that is larger, with its key, than its stream allows. `path` ends in a dot, or is empty.
+/// Refuses a record that is larger, with its key, than its stream allows. `path` ends in a dot, or
+/// is empty.
 pub(super) fn check_size(
     stream: &Stream,
     record: &Record,
@@ -215,9 +216,10 @@ pub(super) fn check_size(
     // The message shows the value only if the data alone is too large.
     let path = path();
     let length = record.data.len();
-    let shown = match length > max {
-        true => format!(" 'java.nio.HeapByteBuffer[pos=0 lim={length} cap={length}]'"),
-        false => String::new(),
+    let shown = if length > max {
+        format!(" 'java.nio.HeapByteBuffer[pos=0 lim={length} cap={length}]'")
+    } else {
+        String::new()
     };
     Err(Error::Validation(format!(
         "1 validation error detected: Value{shown} at '{path}data' failed to satisfy constraint: Member \
@@ -229,7 +231,8 @@ pub(super) fn check_size(
 pub(super) fn refusal(api: &Api, stream: &Stream, shard: ShardId, error: router::Error) -> Error {
     match error {
         router::Error::Throttled(_) => {
-            let (stream, account) = (stream.name.clone(), api.account.clone());
+            let stream = stream.name.clone();
+            let account = api.account.clone();
             Error::Throttled { shard, stream, account }
         }
         router::Error::StreamNotFound(_) => api.no_such_stream(&stream.name),

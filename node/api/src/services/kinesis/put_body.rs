@@ -161,8 +161,8 @@ impl Data<'_> {
     }
 }
 
-/// Reads a JSON string as bytes, which is twenty times as fast as reading it as text. It skips the checks for control
-/// characters and invalid UTF-8, and base64 refuses both.
+/// Reads a JSON string as bytes, which is twenty times as fast as reading it as text. It skips the
+/// checks for control characters and invalid UTF-8, and base64 refuses both.
 struct Base64Visitor;
 
 impl<'de> Visitor<'de> for Base64Visitor {
@@ -281,7 +281,8 @@ mod tests {
     use tristream_aws::{Members, Value};
 
     fn many(protocol: Protocol, body: impl Into<Bytes>) -> Option<Vec<Record>> {
-        let (body, operation) = (body.into(), Operation::named("PutRecords").unwrap());
+        let body = body.into();
+        let operation = Operation::named("PutRecords").unwrap();
         // The usual name is legal, so whether there is a put depends on the records alone.
         read(operation, protocol, &body)?;
         let PutRecordsBody { records: Entries(entries), .. } = parse(protocol, &body)?;
@@ -356,7 +357,8 @@ mod tests {
             ("[{", "[null,{"),
         ] {
             let bad = good.replace(from, to);
-            assert!(bad != good && many(Protocol::Json11, bad.clone()).is_none(), "{bad}");
+            assert!(bad != good, "{bad}");
+            assert!(many(Protocol::Json11, bad.clone()).is_none(), "{bad}");
         }
         let of = |count| vec![("k".to_owned(), None, vec![]); count];
         for protocol in BOTH {

@@ -51,7 +51,8 @@ pub(super) async fn store(
     record: Record,
     attempt: &mut Attempt,
 ) -> Result<Reply, Error> {
-    let (begun, bytes) = (Instant::now(), record.bytes());
+    let begun = Instant::now();
+    let bytes = record.bytes();
     let mut records = vec![record];
     attempt.mark(api, "PutRecord", stream, &mut records).await;
     let shard = stream.map.owner(records[0].hash_key()).id;

@@ -70,10 +70,12 @@ pub(super) async fn store(
 ) -> Result<Reply, Error> {
     attempt.mark(api, "PutRecords", stream, &mut records).await;
     // Copies share the memory of keys and data.
-    let (sent, begun) = (records.clone(), Instant::now());
-    let outcomes = match !attempt.is_throttled && injected::fails_in_part(stream, &records) {
-        true => Box::pin(injected::put_half(api, stream, records, attempt)).await,
-        false => attempt.put(api, stream, records).await,
+    let sent = records.clone();
+    let begun = Instant::now();
+    let outcomes = if !attempt.is_throttled && injected::fails_in_part(stream, &records) {
+        Box::pin(injected::put_half(api, stream, records, attempt)).await
+    } else {
+        attempt.put(api, stream, records).await
     };
     api.count_batch(stream, begun, &sent, &outcomes);
     if let Some(error) = outage(&outcomes, attempt.others.will_repeat) {
@@ -108,8 +110,9 @@ fn check_records(checks: &mut Checks, records: &[Option<RecordInput>]) {
     }
 }
 
-/// The error of the whole call, if a shard was unavailable or its outcome is unknown. A call that has stored records
-/// fails only if the client `will_repeat` it under its ID, because a new call would store those again.
+/// The error of the whole call, if a shard was unavailable or its outcome is unknown. A call that
+/// has stored records fails only if the client `will_repeat` it under its ID, because a new call
+/// would store those again.
 fn outage(outcomes: &[Result<SequenceNumber, router::Error>], will_repeat: bool) -> Option<Error> {
     let errors = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
     let unknown = errors().find(|it| matches!(it, router::Error::Unknown(_)));
@@ -126,8 +129,8 @@ fn outage(outcomes: &[Result<SequenceNumber, router::Error>], will_repeat: bool)
     })
 }
 
-/// A result for each record. The call fails only if its stream was deleted meanwhile, or if KMS or an injected fault
-/// (`is_throttled`) has refused all records.
+/// A result for each record. The call fails only if its stream was deleted meanwhile, or if KMS or
+/// an injected fault (`is_throttled`) has refused all records.
 fn answer(
     api: &Api,
     stream: &Stream,
@@ -142,7 +145,9 @@ fn answer(
         Err(Error::Throttled { .. }) => is_throttled,
         other => matches!(other, Err(Error::KeyRefused(_))),
     };
-    if let Some(Err(error)) = outcomes.first().filter(|_| outcomes.iter().all(is_refused)) {
+    if let Some(Err(error)) = outcomes.first()
+        && outcomes.iter().all(is_refused)
+    {
         return Err(error.clone());
     }
     let encryption = encryption::of_put(api, stream, outcomes.iter().flatten().copied());

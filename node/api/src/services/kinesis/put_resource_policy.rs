@@ -1,6 +1,7 @@
 //! PutResourcePolicy: keeps a policy for a stream, consumer or queue, word by word.
 //!
-//! A secured cluster refuses a policy that it cannot evaluate. An open one accepts it, and it admits nobody.
+//! A secured cluster refuses a policy that it cannot evaluate. An open one accepts it, and it
+//! admits nobody.
 
 use serde_json::Value as Json;
 use tristream_base::trust::Stage;

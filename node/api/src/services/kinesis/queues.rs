@@ -1,7 +1,7 @@
 //! The twelve operations on queues, and how a request names a queue (docs/reference/queues.md).
 //!
-//! Invariant: a queue is found only under the account and region in its ARN, and only by a call that runs in them. Must not
-//! know how records are tracked, or what a receipt handle contains.
+//! Invariant: a queue is found only under the account and region in its ARN, and only by a call
+//! that runs in them. Must not know how records are tracked, or what a receipt handle contains.
 
 mod access;
 mod control;
@@ -44,7 +44,8 @@ pub(super) fn check_none(view: &View, stream: &Stream, change: &str) -> Result<(
     if names.is_empty() {
         return Ok(());
     }
-    let (stream, names) = (&stream.name, names.join(", "));
+    let stream = &stream.name;
+    let names = names.join(", ");
     Err(Error::InUse(format!(
         "Stream {stream} cannot be {change} while it has queues. Delete them first with DeleteQueue: {names}."
     )))
@@ -85,7 +86,8 @@ impl Api {
         self.queue_in(&*self.streams.confirmed_view().await?, arn)
     }
 
-    /// The queue, to work with its records. A quorum is asked only if this node does not know it as active.
+    /// The queue, to work with its records. A quorum is asked only if this node does not know it as
+    /// active.
     async fn active_queue(&self, arn: &str) -> Result<Arc<Queue>, Error> {
         let id = self.queue_id(arn).ok_or_else(|| self.no_such_queue(arn))?;
         let queue = match self.queues()?.queue(id).await?.filter(|it| self.owns(it)) {
@@ -107,7 +109,8 @@ impl Api {
     }
 
     fn no_such_queue(&self, queue: &str) -> Error {
-        let (queue, Api { account, region, .. }) = (echo(queue), self);
+        let queue = echo(queue);
+        let Api { account, region, .. } = self;
         Error::NotFound(format!("Queue {queue} under account {account} in {region} not found."))
     }
 

@@ -1,7 +1,7 @@
 //! How often an operation may be called (docs/reference/limits.md, "Per second").
 //!
-//! Each node counts the calls that it gets. Invariant: a call counts before its members are checked, because a client
-//! that sends nonsense costs as much. Must not know the figures.
+//! Each node counts the calls that it gets. Invariant: a call counts before its members are
+//! checked, because a client that sends nonsense costs as much. Must not know the figures.
 
 use tokio::time::Instant;
 use tristream_aws::echo;
@@ -14,7 +14,8 @@ use super::{Api, Error, Members, Name};
 /// Counts a call, or refuses it.
 pub(super) fn check(api: &Api, operation: &str, input: &Members) -> Result<(), Error> {
     let Some(per) = api.calls.counts(operation) else { return Ok(()) };
-    let (stream, shard) = (stream(input), input.peek("ShardId").and_then(ShardId::parse_lenient));
+    let stream = stream(input);
+    let shard = input.peek("ShardId").and_then(ShardId::parse_lenient);
     let of_whom = match per {
         Per::Account => (None, None, None),
         Per::Stream => (stream, None, None),
@@ -25,7 +26,8 @@ pub(super) fn check(api: &Api, operation: &str, input: &Members) -> Result<(), E
         return Ok(());
     }
     let account = api.account.clone();
-    // GetShardIterator, the only operation that counts for each shard, has no LimitExceededException.
+    // GetShardIterator, the only operation that counts for each shard, has no
+    // LimitExceededException.
     if per == Per::Shard
         && let Some(shard) = shard
         && let Some(stream) = stream.and_then(Name::at_home)

@@ -1,5 +1,5 @@
-//! The long lists in responses, which are written without a tree of values: records that were read, and the results of
-//! PutRecords.
+//! The long lists in responses, which are written without a tree of values: records that were read,
+//! and the results of PutRecords.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,8 @@ use super::{Error, exception};
 const RECORD_BYTES: usize = 180;
 const END_BYTES: usize = 512;
 
-/// Records that were read, and for the first of them whether they are encrypted. The others are not.
+/// Records that were read, and for the first of them whether they are encrypted. The others are
+/// not.
 #[derive(Debug)]
 pub struct Records(pub Vec<StoredRecord>, pub Vec<bool>);
 
@@ -22,7 +23,8 @@ pub(super) struct Outcomes(pub(super) Vec<Result<SequenceNumber, Error>>);
 
 impl Output for Records {
     fn write(&self, out: &mut impl Write) {
-        let (mut text, mut encrypted) = (String::new(), self.1.iter());
+        let mut text = String::new();
+        let mut encrypted = self.1.iter();
         let bytes = |it: &StoredRecord| {
             it.data.len() * 4 / 3 + it.partition_key.as_str().len() + RECORD_BYTES
         };

@@ -1,7 +1,7 @@
 //! RegisterStreamConsumer: a consumer may subscribe to the shards of its stream.
 //!
-//! The answer says CREATING, as AWS's does. The consumer is ACTIVE by the time that the caller reads it, unless
-//! `aws_quirks` is set.
+//! The answer says CREATING, as AWS's does. The consumer is ACTIVE by the time that the caller
+//! reads it, unless `aws_quirks` is set.
 
 use tristream_router::router;
 use tristream_state::metadata::{Change, StreamStatus};
@@ -25,7 +25,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     checks.text("streamARN", arn.as_deref(), STREAM_ARN);
     checks.finish()?;
 
-    let (arn, consumer) = (arn.unwrap_or_default(), consumer.unwrap_or_default());
+    let arn = arn.unwrap_or_default();
+    let consumer = consumer.unwrap_or_default();
     let name = api.stream_in(&arn)?;
     let stream = api.newest(&name).await?.stream;
     if !matches!(stream.status, StreamStatus::Active | StreamStatus::Updating) {

@@ -1,4 +1,5 @@
-//! RemoveTagsFromStream: removes tags of a stream by their keys. Keys that it does not have make no difference.
+//! RemoveTagsFromStream: removes tags of a stream by their keys. Keys that it does not have make no
+//! difference.
 
 use std::collections::BTreeMap;
 

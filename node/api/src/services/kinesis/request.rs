@@ -1,8 +1,8 @@
 //! One Kinesis request, from its head and body to the response, in AWS's order of checks
 //! (docs/reference/kinesis-api.md, "Order of checks").
 //!
-//! Kinesis reads its bodies itself, because puts have a fast path, and because AWS has its own errors for requests that
-//! indicate no service.
+//! Kinesis reads its bodies itself, because puts have a fast path, and because AWS has its own
+//! errors for requests that indicate no service.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -24,7 +24,8 @@ const REVOKED: &str = "The permissions of this call have changed. Try again.";
 const UNKNOWN_XML: &str = "<UnknownOperationException/>\n";
 /// Not a protocol of Kinesis. AWS responds to it in the envelope of an older protocol.
 const PLAIN_JSON: &str = "application/json";
-/// Its response is a stream of events, whose clients speak JSON. AWS fails when it is asked for in CBOR.
+/// Its response is a stream of events, whose clients speak JSON. AWS fails when it is asked for in
+/// CBOR.
 const ONLY_IN_JSON: &str = "SubscribeToShard";
 
 /// Serves a POST.
@@ -35,6 +36,7 @@ pub async fn serve(request: Request<'_>) -> Done {
         Ok(parsed) => parsed,
         Err(refused) => return refused.done(name),
     };
+
     let input = match input {
         Input::Members(members) if channels::serves(operation, &members) => {
             return match Box::pin(channels::serve(&request, operation, members)).await {
@@ -47,13 +49,15 @@ pub async fn serve(request: Request<'_>) -> Done {
         }
         other => other,
     };
+
     let named = match &input {
         Input::Members(members) => Named::of(operation, members),
         Input::Put(put) => put.named(),
     };
     let permit = async {
         let admitted = request.admit(&MODEL, name, operation.class()).await?;
-        let (cluster, caller) = (request.context.cluster()?, request.caller.of_call(&admitted));
+        let cluster = request.context.cluster()?;
+        let caller = request.caller.of_call(&admitted);
         let own = cluster.within(caller.account, caller.region);
         let (api, needs) = named.permit(operation, &admitted, cluster, own).await?;
         Ok((admitted, api, needs))
@@ -63,6 +67,7 @@ pub async fn serve(request: Request<'_>) -> Done {
         Ok(permitted) => permitted,
         Err(refused) => return Refused::Exception(others.refusal(refused), protocol).done(name),
     };
+
     let injected = Injected::of(&request, &api, operation, &named);
     let running = admitted.begin(|| named.parameters());
     let mut attempt = Attempt::new(&api, Call::new(request.caller, request.body), others);
@@ -86,6 +91,7 @@ pub async fn serve(request: Request<'_>) -> Done {
             Some(injected) => injected.run(Box::pin(work)).await,
         }
     };
+
     let exception = |error: &Error| attempt.failure(operation.exception(error));
     // The caller may have lost its key or its permission while it waited.
     if super::is_receive(name)
@@ -95,10 +101,12 @@ pub async fn serve(request: Request<'_>) -> Done {
         running.finish(Some(denied.name));
         return Refused::Exception(denied, protocol).done(name);
     }
+
     running.finish(reply.as_ref().err().map(|it| exception(it).name));
     if reply.is_ok() && request.parts.extensions.get::<settled::WaitsForStreams>().is_some() {
         settled::wait(&api, operation, &named).await;
     }
+
     match reply {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
@@ -137,7 +145,8 @@ pub async fn serve(request: Request<'_>) -> Done {
     }
 }
 
-/// AWS's response to a request that indicates no service, or has a method that the service does not use.
+/// AWS's response to a request that indicates no service, or has a method that the service does not
+/// use.
 pub fn denied() -> Response<Bytes> {
     response(StatusCode::FORBIDDEN, None, DENIED.into())
 }

@@ -1,7 +1,8 @@
-//! Streams, consumers and queues as ARNs name them: `ResourceARN` and `ConsumerARN` (docs/reference/kinesis-api.md, "Addressing
-//! streams").
+//! Streams, consumers and queues as ARNs name them: `ResourceARN` and `ConsumerARN`
+//! (docs/reference/kinesis-api.md, "Addressing streams").
 //!
-//! Invariant: what is found is of the caller's account and region. Must not know what is done with it.
+//! Invariant: what is found is of the caller's account and region. Must not know what is done with
+//! it.
 
 use std::sync::Arc;
 

@@ -35,7 +35,8 @@ pub(super) async fn run(
         )));
     }
     // Within the bounds above.
-    let (hours, change) = (hours as u32, change(hours as u32));
+    let hours = hours as u32;
+    let change = change(hours);
     change.check_direction(&stream).map_err(Error::InvalidArgument)?;
     // Terraform sets the period that is set already, which must succeed in any status.
     if stream.retention_hours == hours && stream.status != StreamStatus::Deleting {

@@ -1,4 +1,5 @@
-//! `--wait-for-streams`: holds the response to CreateStream or DeleteStream until the change has finished.
+//! `--wait-for-streams`: holds the response to CreateStream or DeleteStream until the change has
+//! finished.
 
 use tokio::time::timeout;
 use tristream_boxed::boxed;
@@ -11,7 +12,8 @@ use super::{Api, CONTROL_DEADLINE, Operation};
 #[derive(Clone)]
 pub(crate) struct WaitsForStreams;
 
-/// Waits after a successful call. At the deadline the call still succeeds, because its change is committed.
+/// Waits after a successful call. At the deadline the call still succeeds, because its change is
+/// committed.
 #[boxed]
 pub(super) async fn wait(api: &Api, operation: Operation, named: &Named) {
     let unfinished = match operation.name() {

@@ -99,7 +99,8 @@ impl Api {
         if self.is_home { "" } else { &self.account }
     }
 
-    /// The warm throughput that was asked for, if AWS would allow it: to accounts with a commitment, for streams on demand.
+    /// The warm throughput that was asked for, if AWS would allow it: to accounts with a
+    /// commitment, for streams on demand.
     pub(super) fn warm_throughput(
         &self,
         view: &View,
@@ -159,8 +160,9 @@ pub(super) fn shard(shard: &Shard) -> Members {
         .with("SequenceNumberRange", numbers)
 }
 
-/// `ChildShards` of one shard. The KCL takes an only child for the result of a merge, and never finishes the shard unless
-/// that child names two parents. So the only child that a restore creates names its parent twice.
+/// `ChildShards` of one shard. The KCL takes an only child for the result of a merge, and never
+/// finishes the shard unless that child names two parents. So the only child that a restore creates
+/// names its parent twice.
 pub(super) fn children<'a>(children: impl IntoIterator<Item = &'a Shard>) -> Vec<Value> {
     let children: Vec<&Shard> = children.into_iter().collect();
     match children[..] {

@@ -42,7 +42,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
 /// The key, if a shard may be split there. The model's pattern allows numbers of 2^128 and above,
 /// which are no hash keys.
 fn inside(shard: &Shard, key: &str) -> Option<HashKey> {
-    let (first, last) = (shard.range.first.0, shard.range.last.0);
+    let first = shard.range.first.0;
+    let last = shard.range.last.0;
     let key: HashKey = key.parse().ok()?;
     let fits = first.checked_add(1).is_some_and(|above| key.0 > above) && key.0 < last;
     fits.then_some(key)

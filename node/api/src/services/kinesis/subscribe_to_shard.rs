@@ -1,8 +1,8 @@
-//! SubscribeToShard: a registered consumer gets the records of a shard as they are committed (docs/reference/kinesis-api.md,
-//! "Subscriptions").
+//! SubscribeToShard: a registered consumer gets the records of a shard as they are committed
+//! (docs/reference/kinesis-api.md, "Subscriptions").
 //!
-//! Invariant: what is wrong with the request is told before the first event. Everything later is an event
-//! (`subscription.rs`).
+//! Invariant: what is wrong with the request is told before the first event. Everything later is an
+//! event (`subscription.rs`).
 
 use tristream_proto::domain::ShardId;
 
@@ -38,7 +38,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     checks.text("consumerARN", arn.as_deref(), CONSUMER_ARN);
     checks.finish()?;
 
-    let (arn, shard) = (arn.unwrap_or_default(), shard.unwrap_or_default());
+    let arn = arn.unwrap_or_default();
+    let shard = shard.unwrap_or_default();
     let consumer = ConsumerArn::split(&arn).ok_or_else(|| api.no_such_consumer(&arn))?;
     let (stream, id) = find(api, &arn, &consumer, &shard).await?;
     let consumer = consumer.find(&stream).ok_or_else(|| api.no_such_consumer(&arn))?.clone();
@@ -55,7 +56,8 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     Ok(Reply { events: Some(events(api, subscriber, position)), ..Reply::default() })
 }
 
-/// The stream, which has the consumer and the shard. This node's view is enough to find them, but not to deny them.
+/// The stream, which has the consumer and the shard. This node's view is enough to find them, but
+/// not to deny them.
 async fn find(
     api: &Api,
     arn: &str,
@@ -77,7 +79,8 @@ async fn find(
     Err(match id {
         Some(id) => api.no_such_shard(&name, id),
         None => {
-            let (shard, account) = (shard.to_owned(), api.account.clone());
+            let shard = shard.to_owned();
+            let account = api.account.clone();
             Error::NoShardId { shard, stream: name, account }
         }
     })

@@ -1,9 +1,10 @@
-//! A subscription under way: the events that SubscribeToShard answers with (docs/reference/kinesis-api.md, "Subscriptions").
+//! A subscription under way: the events that SubscribeToShard answers with
+//! (docs/reference/kinesis-api.md, "Subscriptions").
 //!
-//! Invariants: an event has `ContinuationSequenceNumber` or `ChildShards`, never both: KCL refuses both and neither. The
-//! number names the place behind the event, also when nothing was sent. Nothing is made before the client has taken the
-//! event before it, so a slow client holds back nobody, and costs the memory of one event. Must not know how events are
-//! encoded.
+//! Invariants: an event has `ContinuationSequenceNumber` or `ChildShards`, never both: KCL refuses
+//! both and neither. The number names the place behind the event, also when nothing was sent.
+//! Nothing is made before the client has taken the event before it, so a slow client holds back
+//! nobody, and costs the memory of one event. Must not know how events are encoded.
 
 mod pace;
 
@@ -29,11 +30,11 @@ use super::{Api, Error, Members, Stream, Value, shapes};
 const LIFE: Duration = Duration::from_secs(5 * 60);
 /// Longest time between two events: one without records is sent if there are none.
 const HEARTBEAT: Duration = Duration::from_secs(4);
-/// An event has about this many bytes of records at most. One record may be larger. This bounds the memory of a client
-/// that does not read.
+/// An event has about this many bytes of records at most. One record may be larger. This bounds the
+/// memory of a client that does not read.
 const EVENT_BYTES: usize = 128 << 10;
-/// How long the first event waits until the shard's leader has decided between subscriptions. Without a leader the
-/// records of this node are sent all the same.
+/// How long the first event waits until the shard's leader has decided between subscriptions.
+/// Without a leader the records of this node are sent all the same.
 const DECISION_TIME: Duration = Duration::from_secs(2);
 /// How long a heartbeat looks for unsent records and a confirmed tip before it reports a lag.
 const PEEK_TIME: Duration = Duration::from_millis(800);
@@ -93,7 +94,8 @@ enum Progress {
 
 /// The events of a new subscription from `position` on.
 pub(super) fn events(api: &Api, subscriber: Subscriber, position: RecordPosition) -> Events {
-    let (streams, shard) = (&api.streams, &subscriber.shard);
+    let streams = &api.streams;
+    let shard = &subscriber.shard;
     let now = Instant::now();
     let subscription = Subscription {
         views: streams.watch_view(),
@@ -142,8 +144,10 @@ impl Subscription {
                 }
             }
         }
+
         loop {
-            let (feed, pace) = (&mut self.feed, &self.pace);
+            let feed = &mut self.feed;
+            let pace = &self.pace;
             let portion = async {
                 pace.wait().await;
                 feed.next().await
@@ -178,13 +182,14 @@ impl Subscription {
         }
     }
 
-    /// The arrival time of the oldest record that is not sent yet. It is `None` only at a tip that a quorum confirms now,
-    /// which takes a new feed.
+    /// The arrival time of the oldest record that is not sent yet. It is `None` only at a tip that
+    /// a quorum confirms now, which takes a new feed.
     async fn oldest_unsent(&mut self) -> Option<Timestamp> {
         let Subscriber { stream, shard, .. } = &self.subscriber;
         let mut feed = self.api.streams.feed(Arc::clone(stream), shard.clone(), self.position, 1);
         let time = self.api.streams.router().map_or(PEEK_TIME, |it| it.with_round_trips(PEEK_TIME));
-        let (peeked, now) = (timeout(time, feed.next()).await, self.api.clock.now());
+        let peeked = timeout(time, feed.next()).await;
+        let now = self.api.clock.now();
         let unknown = self.reached.or(Some(now));
         let Ok(Some(Ok(Portion { page, is_stale, .. }))) = peeked else { return unknown };
         let first = page.records.first().map(|record| record.arrival);

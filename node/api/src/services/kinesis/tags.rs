@@ -1,4 +1,5 @@
-//! What the operations on tags share: the constraints of the model, and AWS's rules on the text of tags.
+//! What the operations on tags share: the constraints of the model, and AWS's rules on the text of
+//! tags.
 //!
 //! Must not know whose tags they are.
 
@@ -70,7 +71,8 @@ fn key_rule() -> String {
     format!("[{LENGTH} less than or equal to {KEY_CHARS_MAX}, {LENGTH} greater than or equal to 1]")
 }
 
-/// The tags of a member `Tags`, if their texts are legal. `failed` begins the refusal: "Failed to add tags to stream ...".
+/// The tags of a member `Tags`, if their texts are legal. `failed` begins the refusal: "Failed to
+/// add tags to stream ...".
 pub(super) fn legal(tags: TextMap, failed: &str) -> Result<BTreeMap<String, String>, Error> {
     let tags: BTreeMap<String, String> =
         tags.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect();
@@ -80,10 +82,7 @@ pub(super) fn legal(tags: TextMap, failed: &str) -> Result<BTreeMap<String, Stri
             "{failed} because the tag key {key} begins with {RESERVED}, which is reserved."
         )));
     }
-    match tags.len() > TAGS_MAX {
-        true => Err(too_many(failed, TAGS_MAX)),
-        false => Ok(tags),
-    }
+    if tags.len() > TAGS_MAX { Err(too_many(failed, TAGS_MAX)) } else { Ok(tags) }
 }
 
 /// Refuses texts with characters that no tag may have.

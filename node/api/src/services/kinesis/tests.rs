@@ -1,5 +1,5 @@
-//! The operations of the model and of the code are the same, docs/reference/kinesis-api.md states their number, and none
-//! of them sees the internal name of a stream.
+//! The operations of the model and of the code are the same, docs/reference/kinesis-api.md states
+//! their number, and none of them sees the internal name of a stream.
 
 use std::collections::BTreeSet;
 use std::path::Path;

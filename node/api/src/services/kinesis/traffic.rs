@@ -1,4 +1,5 @@
-//! Counts calls for CloudWatch's metrics, on the node that serves them. Shard leaders count what is stored.
+//! Counts calls for CloudWatch's metrics, on the node that serves them. Shard leaders count what is
+//! stored.
 
 use tokio::time::Instant;
 use tristream_base::metrics::traffic::{Metric, Samples, Source};
@@ -37,7 +38,10 @@ impl Api {
         records: &[Record],
         outcomes: &[Result<SequenceNumber, router::Error>],
     ) {
-        let (mut stored, mut bytes, mut throttled, mut failed) = (0, 0, 0, 0);
+        let mut stored = 0;
+        let mut bytes = 0;
+        let mut throttled = 0;
+        let mut failed = 0;
         for (record, outcome) in records.iter().zip(outcomes) {
             match outcome {
                 Ok(_) => (stored, bytes) = (stored + 1, bytes + record.bytes() as u64),

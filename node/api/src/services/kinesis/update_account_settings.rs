@@ -1,5 +1,5 @@
-//! UpdateAccountSettings: commits the caller's account to a minimum throughput, or ends that as soon as it may end. On AWS
-//! this costs money; here it unlocks what AWS makes depend on it.
+//! UpdateAccountSettings: commits the caller's account to a minimum throughput, or ends that as
+//! soon as it may end. On AWS this costs money; here it unlocks what AWS makes depend on it.
 
 use super::validate::Checks;
 use super::{Api, CONTROL_DEADLINE, Error, Members, Reply, shapes};

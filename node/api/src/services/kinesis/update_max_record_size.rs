@@ -1,4 +1,5 @@
-//! UpdateMaxRecordSize: how large a record of a stream may be, from now on. Larger ones that are there already stay.
+//! UpdateMaxRecordSize: how large a record of a stream may be, from now on. Larger ones that are
+//! there already stay.
 
 use tristream_state::metadata::Change;
 

@@ -1,5 +1,5 @@
-//! UpdateShardCount: splits and merges bring the stream to a number of shards (docs/reference/kinesis-api.md,
-//! "Changing shards").
+//! UpdateShardCount: splits and merges bring the stream to a number of shards
+//! (docs/reference/kinesis-api.md, "Changing shards").
 //!
 //! The metadata group checks AWS's limits (half, double, changes in 24 hours, shards of the
 //! account): only there can no other change come between the check and this one. AWS looks at the

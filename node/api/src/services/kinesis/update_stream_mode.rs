@@ -1,5 +1,5 @@
-//! UpdateStreamMode: whether a stream's shards follow the load (docs/guides/on-demand.md). The shards stay
-//! as they are.
+//! UpdateStreamMode: whether a stream's shards follow the load (docs/guides/on-demand.md). The
+//! shards stay as they are.
 
 use tristream_state::metadata::{Change, StreamMode, StreamStatus};
 

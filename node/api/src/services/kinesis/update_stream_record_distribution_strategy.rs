@@ -1,5 +1,5 @@
-//! UpdateStreamRecordDistributionStrategy: whether producers decide the shard of a record by its partition key, or the node
-//! that gets the record.
+//! UpdateStreamRecordDistributionStrategy: whether producers decide the shard of a record by its
+//! partition key, or the node that gets the record.
 
 use tristream_state::metadata::{Change, Distribution, StreamMode};
 

@@ -1,4 +1,5 @@
-//! UpdateStreamWarmThroughput: how many MiB per second a stream on demand takes at once, without having to grow first.
+//! UpdateStreamWarmThroughput: how many MiB per second a stream on demand takes at once, without
+//! having to grow first.
 
 use tristream_state::metadata::Change;
 

@@ -1,7 +1,8 @@
-//! The constraints of the Kinesis model that several operations share (docs/reference/kinesis-api.md, "Constraints").
+//! The constraints of the Kinesis model that several operations share
+//! (docs/reference/kinesis-api.md, "Constraints").
 //!
-//! Each operation checks its members in the order in which AWS was seen to list violations: the name of the stream mostly
-//! comes last. The patterns are spelled as AWS's errors quote them.
+//! Each operation checks its members in the order in which AWS was seen to list violations: the
+//! name of the stream mostly comes last. The patterns are spelled as AWS's errors quote them.
 
 use tristream_aws::validate::Pattern;
 pub(super) use tristream_aws::validate::{Checks, Text};

@@ -45,7 +45,8 @@ pub(super) async fn get(call: &JobCall<'_>) -> Output {
 pub(super) async fn list(call: &JobCall<'_>) -> Output {
     let fields = Fields::new(&call.input);
     let count = fields.at("MaxItems").number(1..=10_000, 100)?.min(100) as usize;
-    let (after, source) = (fields.at("Marker").text()?, fields.at("EventSourceArn").text()?);
+    let after = fields.at("Marker").text()?;
+    let source = fields.at("EventSourceArn").text()?;
     let function = Some(fields.at("FunctionName")).filter(Fields::is_set);
     let function = function.as_ref().map(function_name).transpose()?;
     let mut jobs = call.list("lambda").await?;
@@ -97,9 +98,11 @@ async fn named(call: &JobCall<'_>) -> Result<Job, Failure> {
 
 fn describe(call: &JobCall<'_>, job: &Job) -> Value {
     let status = call.jobs.status(job);
-    let (given, report) = (configuration(job), status.report.unwrap_or_default());
+    let given = configuration(job);
+    let report = status.report.unwrap_or_default();
     let function = given["FunctionName"].as_str().unwrap_or_default();
     let qualified = function.split_once("function:").map_or(function, |(_, name)| name);
+
     let mut description = json!({
         "BatchSize": 100,
         "MaximumBatchingWindowInSeconds": 0,
@@ -112,6 +115,7 @@ fn describe(call: &JobCall<'_>, job: &Job) -> Value {
         "FunctionResponseTypes": [],
     });
     description::update(&mut description, without(given, &["FunctionName", "Enabled"]));
+
     let result = match report.last_error {
         Some(mut error)
             if status.state == "failing"
@@ -126,6 +130,7 @@ fn describe(call: &JobCall<'_>, job: &Job) -> Value {
         _ if report.delivered > 0 => "OK".to_owned(),
         _ => "No records processed".to_owned(),
     };
+
     let own = json!({
         "UUID": job.name,
         "EventSourceMappingArn": job.arn,
@@ -136,6 +141,7 @@ fn describe(call: &JobCall<'_>, job: &Job) -> Value {
         "StateTransitionReason": "User action",
     });
     description::update(&mut description, own);
+
     // An empty structure is how an update removes the filters.
     let has_filters =
         given["FilterCriteria"]["Filters"].as_array().is_some_and(|it| !it.is_empty());

@@ -1,5 +1,5 @@
-//! AWS Lambda, as far as it maps streams to functions (docs/guides/lambda.md). Operators define the functions in
-//! `worker.toml`, so no call uploads code.
+//! AWS Lambda, as far as it maps streams to functions (docs/guides/lambda.md). Operators define the
+//! functions in `worker.toml`, so no call uploads code.
 
 mod mappings;
 

@@ -1,6 +1,8 @@
-//! AssumeRole: temporary credentials for a role (docs/reference/policies.md, "Temporary credentials").
+//! AssumeRole: temporary credentials for a role (docs/reference/policies.md, "Temporary
+//! credentials").
 //!
-//! On an open cluster, the access key is the role's account, which it thereby selects, and the token is the session's ARN.
+//! On an open cluster, the access key is the role's account, which it thereby selects, and the
+//! token is the session's ARN.
 
 use std::time::Duration;
 
@@ -43,8 +45,10 @@ pub(super) fn session_id(arn: &str) -> String {
 }
 
 pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Members) -> Outcome {
-    let (api, role_arn) = (context.cluster()?, resource(caller, &input));
-    let (given, name) = (input.text("RoleArn")?, input.text("RoleSessionName")?);
+    let api = context.cluster()?;
+    let role_arn = resource(caller, &input);
+    let given = input.text("RoleArn")?;
+    let name = input.text("RoleSessionName")?;
     let seconds = input.integer("DurationSeconds")?;
     let has_policy = input.text("Policy")?.is_some()
         || input.list("PolicyArns")?.is_some_and(|it| !it.is_empty());
@@ -62,23 +66,29 @@ pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Me
     checks.integer("durationSeconds", seconds, 900, if is_chained { HOUR } else { 12 * HOUR });
     checks.finish()?;
 
-    let ((account, role), name) = (role_in(&role_arn), name.unwrap_or_default());
+    let (account, role) = role_in(&role_arn);
+    let name = name.unwrap_or_default();
     let arn = assumed_role_arn(&role_arn, &name);
     let expires =
         api.clock.now().after(Duration::from_secs(seconds.unwrap_or(HOUR).unsigned_abs()));
     let mut key = (account.to_owned(), arn.clone(), "unchecked".to_owned());
     if let Some(call) = caller.call.filter(|it| it.is_checked()) {
-        let (id, mut session) = (format!("ASIA{:016X}", api.entropy.u64()), Session::default());
-        (session.id, session.name, session.role, session.expires) =
-            (id.clone(), name, role, expires);
-        let opened = match has_policy {
-true => Err(Exception::validation().with_message("Tristream does not support session policies (Policy, PolicyArns). Use a role with fewer permissions.")),
-false => call.open_session(account, session).await,
-};
+        let id = format!("ASIA{:016X}", api.entropy.u64());
+        let mut session = Session::default();
+        session.id = id.clone();
+        session.name = name;
+        session.role = role;
+        session.expires = expires;
+        let opened = if has_policy {
+            Err(Exception::validation().with_message("Tristream does not support session policies (Policy, PolicyArns). Use a role with fewer permissions."))
+        } else {
+            call.open_session(account, session).await
+        };
         match opened {
             Ok((token, secret)) => key = (id, token, secret),
             Err(refusal) if call.is_enforced() => return Err(refusal),
-            // A trial refuses nothing, and reports the calls with the credentials of an open cluster.
+            // A trial refuses nothing, and reports the calls with the credentials of an open
+            // cluster.
             Err(_) => {}
         }
     }

@@ -1,7 +1,8 @@
-//! GetCallerIdentity: the caller's account. Terraform's AWS provider calls it first, and builds ARNs from the result.
+//! GetCallerIdentity: the caller's account. Terraform's AWS provider calls it first, and builds
+//! ARNs from the result.
 //!
-//! Invariant: the account and the partition are those in the ARNs of the caller's streams. On an open
-//! cluster every caller is the root user of its account, unless it has assumed a role.
+//! Invariant: the account and the partition are those in the ARNs of the caller's streams. On an
+//! open cluster every caller is the root user of its account, unless it has assumed a role.
 
 use tristream_aws::{Members, partition, request};
 

@@ -1,7 +1,8 @@
-//! The claims of a channel on its name and on its stream, which are further items in the table of jobs.
+//! The claims of a channel on its name and on its stream, which are further items in the table of
+//! jobs.
 //!
-//! Invariant: one transaction creates or deletes a channel and both claims, so concurrent calls cannot give two channels
-//! the same name or stream.
+//! Invariant: one transaction creates or deletes a channel and both claims, so concurrent calls
+//! cannot give two channels the same name or stream.
 
 use serde_json::{Value, json};
 use tristream_jobs::Job;
@@ -10,7 +11,8 @@ use tristream_state::metadata::{StreamStatus, View};
 use super::text;
 use crate::router::tables::job_table::stream_claim;
 
-/// The `ChannelStatus`. A channel fails if its stream was deleted during a creation that was not confirmed.
+/// The `ChannelStatus`. A channel fails if its stream was deleted during a creation that was not
+/// confirmed.
 pub fn channel_status(view: &View, job: &Job) -> &'static str {
     match view.stream(&job.stream) {
         Some(it)

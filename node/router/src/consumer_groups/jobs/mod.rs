@@ -1,10 +1,12 @@
-//! Jobs: the deliveries, channels and mappings of all accounts. Each is an item in the tables, and a native group that workers join.
+//! Jobs: the deliveries, channels and mappings of all accounts. Each is an item in the tables, and
+//! a native group that workers join.
 //!
-//! The table belongs to an account that no caller can have. Invariant: the node runs no command and contacts no
-//! destination. Must not know the APIs through which jobs are defined.
+//! The table belongs to an account that no caller can have. Invariant: the node runs no command and
+//! contacts no destination. Must not know the APIs through which jobs are defined.
 //!
-//! Some rules concern all jobs together, such as their limits. A job is therefore stored in one transaction with the next
-//! revision of the table, on the condition that no other job was stored since those rules were checked.
+//! Some rules concern all jobs together, such as their limits. A job is therefore stored in one
+//! transaction with the next revision of the table, on the condition that no other job was stored
+//! since those rules were checked.
 
 mod channels;
 mod workers;
@@ -39,7 +41,8 @@ const WRITE_TIME: Duration = Duration::from_secs(10);
 pub const JOBS_MAX: usize = 1_000;
 const JOB_BYTES_MAX: usize = 64 << 10;
 const JOBS_BYTES_MAX: usize = 4 << 20;
-/// How long to wait for a worker to list an unknown name. A worker reads its file, and reports, once a second.
+/// How long to wait for a worker to list an unknown name. A worker reads its file, and reports,
+/// once a second.
 const CATALOG_WAIT: Duration = Duration::from_millis(2_500);
 const CATALOG_PAUSE: Duration = Duration::from_millis(100);
 
@@ -104,14 +107,17 @@ impl Jobs {
     }
 
     async fn put_at(&self, job: &Job, old: Option<&Job>, revision: u64) -> Result<bool, Error> {
-        // A new job must not inherit the members or the checkpoints of a group that has its name. The group is read
-        // before the jobs, so that one of a job that is created concurrently is not mistaken for such a leftover.
-        let leftover = match self.key(job).filter(|_| old.is_none()) {
-            Some(key) => key.delete(&store::load(self.router(), &key).await?),
-            None => Vec::new(),
+        // A new job must not inherit the members or the checkpoints of a group that has its name.
+        // The group is read before the jobs, so that one of a job that is created concurrently is
+        // not mistaken for such a leftover.
+        let leftover = match self.key(job) {
+            Some(key) if old.is_none() => key.delete(&store::load(self.router(), &key).await?),
+            _ => Vec::new(),
         };
+
         let stored = |job| serde_json::to_string(job).unwrap_or_default();
-        let (all, new) = (self.list().await?, stored(job));
+        let all = self.list().await?;
+        let new = stored(job);
         let others = all.iter().filter(|other| other.arn != job.arn).map(|it| stored(it).len());
         let (count, bytes) = others.fold((1, new.len()), |(count, sum), it| (count + 1, sum + it));
         if count > JOBS_MAX || bytes > JOBS_BYTES_MAX || new.len() > JOB_BYTES_MAX {
@@ -120,6 +126,7 @@ impl Jobs {
                  at most 64 KiB each, and 4 MiB together."
             )));
         }
+
         if all.is_empty() {
             let table = json!({
                 "AttributeDefinitions": [{"AttributeName": "arn", "AttributeType": "S"}],
@@ -128,12 +135,14 @@ impl Jobs {
             });
             store::run(self.router(), call("CreateTable", table)).await?;
         }
+
         let same_stream = || all.iter().filter(|it| it.stream == job.stream);
         if old.is_none() && same_stream().any(|it| is_same_mapping(it, job)) {
             return Ok(false);
         }
         let mut calls =
             if same_stream().any(|it| it.group() == job.group()) { vec![] } else { leftover };
+
         let item = json!({"arn": text(&job.arn), "writer": text(&job.call), "job": text(new)});
         let put = json!({"Item": item, "ConditionExpression": "attribute_not_exists(arn)"});
         let mut actions = match old {
@@ -148,12 +157,13 @@ impl Jobs {
                 "ExpressionAttributeValues": {":writes": number(revision)},
             }),
         ));
+
         calls.push(transaction(actions));
         store::write(self.router(), calls).await
     }
 
-    /// Completes the creation of a channel or a DirectPut delivery. If its stream was deleted or changed meanwhile, this
-    /// deletes the job again and fails. Repeating it is safe.
+    /// Completes the creation of a channel or a DirectPut delivery. If its stream was deleted or
+    /// changed meanwhile, this deletes the job again and fails. Repeating it is safe.
     #[doc(hidden)]
     #[boxed]
     pub async fn confirm(&self, job: &Job) -> Result<(), Error> {
@@ -174,7 +184,8 @@ impl Jobs {
             // If another call has changed or deleted the job by now, its creation has taken effect.
             Ok(!self.delete_with(job, if_written_by(job, own_key(job))).await?)
         };
-        let (name, stream) = (&job.name, job.stream.plain());
+        let name = &job.name;
+        let stream = job.stream.plain();
         match is_kept.await {
             Ok(true) => Ok(()),
             Ok(false) => Err(Error::Unavailable(format!(
@@ -186,7 +197,8 @@ impl Jobs {
         }
     }
 
-    /// Creates the group of a new job, at `start` or else at the newest records. If this fails, a worker creates it.
+    /// Creates the group of a new job, at `start` or else at the newest records. If this fails, a
+    /// worker creates it.
     #[boxed]
     pub async fn begin(&self, job: &Job, start: Option<Timestamp>) {
         let start = start.map_or(ReadFrom::Latest, ReadFrom::Time);
@@ -266,7 +278,8 @@ impl Jobs {
     }
 
     fn key(&self, job: &Job) -> Option<Key> {
-        let (view, (account, region)) = (self.router().view(), &self.groups.inner.home);
+        let view = self.router().view();
+        let (account, region) = &self.groups.inner.home;
         let stream = view.streams.get(&job.stream)?;
         let incarnation = job.incarnation().unwrap_or(stream.incarnation);
         Key::new(&stream.name, incarnation, &job.group(), view.home_or(account, region)).ok()

@@ -1,4 +1,5 @@
-//! What workers have last reported to this node: the names that they allow, and the progress of their jobs.
+//! What workers have last reported to this node: the names that they allow, and the progress of
+//! their jobs.
 //!
 //! Pure: time is an argument. Invariant: nothing here is stored, so idle workers cause no writes.
 
@@ -47,6 +48,7 @@ impl Workers {
         if self.by_name.len() >= WORKERS_MAX {
             return false;
         }
+
         let reports: BTreeMap<_, _> = reports.into_iter().map(|it| (it.arn.clone(), it)).collect();
         for (arn, new) in &reports {
             if self.totals.len() >= 2 * JOBS_MAX && !self.totals.contains_key(arn) {
@@ -61,6 +63,7 @@ impl Workers {
             add(&mut total.set_aside, new.set_aside, old.set_aside);
             add(&mut total.filtered, new.filtered, old.filtered);
             add(&mut total.discarded, new.discarded, old.discarded);
+
             if new.set_aside > old.set_aside || new.discarded > old.discarded {
                 self.given_up.insert(arn.clone());
             } else if new.delivered > old.delivered {
@@ -71,6 +74,7 @@ impl Workers {
                 total.last_error.clone_from(&new.last_error);
             }
         }
+
         self.by_name.insert(name, Worker { heard: now, catalog, reports });
         true
     }
@@ -124,7 +128,8 @@ mod tests {
 
     #[test]
     fn counts_outlast_their_worker_and_are_added_once() {
-        let (mut workers, start) = (Workers::default(), Instant::now());
+        let mut workers = Workers::default();
+        let start = Instant::now();
         let mut hear = |name: &str, delivered, seconds| {
             let report = JobReport { arn: "a".to_owned(), delivered, ..JobReport::default() };
             let now = start + Duration::from_secs(seconds);

@@ -46,7 +46,8 @@ pub enum Destination {
 }
 
 impl Lag {
-    /// Moves the checkpoints of one shard or of all, and returns the group with the shards that were moved.
+    /// Moves the checkpoints of one shard or of all, and returns the group with the shards that
+    /// were moved.
     #[boxed]
     pub async fn seek(
         &self,
@@ -61,6 +62,7 @@ impl Lag {
         prefer(&mut groups, |group| !group.streams.is_empty());
         let group = only(&groups)?;
         let stream = group.stream().ok_or_else(|| no_stream(group))?;
+
         let Plan { moves, crossed } = self.plan(group, stream, shard, to).await?;
         let calls = match &group.source {
             Source::Native { key, items } => {
@@ -70,14 +72,19 @@ impl Lag {
             Source::Kcl { table, stream_id } => {
                 let now = self.parts.clock.now();
                 let owner_removed = |id: ShardId| {
-                    let lease = group.leases.get(&id).filter(|_| crossed.is_none())?;
-                    lease.owner.as_ref().map(|_| now).or(lease.owner_removed)
+                    if crossed.is_some() {
+                        return None;
+                    }
+                    let lease = group.leases.get(&id)?;
+                    if lease.owner.is_some() { Some(now) } else { lease.owner_removed }
                 };
                 table.seek(stream_id.as_deref(), &moves, stream.map.shards(), owner_removed)
             }
         };
+
         // The members of a native group follow any seek that is atomic.
-        if let Some(closed) = crossed.filter(|_| group.is_kcl() || calls.len() > 1)
+        if let Some(closed) = crossed
+            && (group.is_kcl() || calls.len() > 1)
             && let Some(worker) = self.active_worker(&groups).await?
         {
             return Err(Error::Invalid(format!(
@@ -86,10 +93,12 @@ impl Lag {
                 group.name
             )));
         }
+
         self.write(calls).await?;
         if shard.is_none() && !matches!(to, Destination::At(_) | Destination::After(_)) {
             gaps::forget(&self.parts.router, gaps::keys(group).collect()).await?;
         }
+
         let mut moved = group.clone();
         for (shard, target) in &moves {
             let checkpoint = Checkpoint::of_target(shard, *target);
@@ -101,8 +110,9 @@ impl Lag {
         Ok(lag)
     }
 
-    /// Deletes a group, and returns the names of the tables that were deleted. If the selector names one stream of a
-    /// multi-stream KCL application, only the leases of that stream are deleted.
+    /// Deletes a group, and returns the names of the tables that were deleted. If the selector
+    /// names one stream of a multi-stream KCL application, only the leases of that stream are
+    /// deleted.
     #[boxed]
     pub async fn delete(
         &self,
@@ -209,8 +219,8 @@ impl Lag {
         Ok(Place { position, is_end })
     }
 
-    /// A worker of these groups, which share a table, that is alive. A KCL lease keeps the name of a dead worker, so this
-    /// watches for a renewal.
+    /// A worker of these groups, which share a table, that is alive. A KCL lease keeps the name of
+    /// a dead worker, so this watches for a renewal.
     async fn active_worker(&self, groups: &[Group]) -> Result<Option<String>, Error> {
         let table = match &groups[0].source {
             Source::Native { items, .. } => return Ok(items.members.first().cloned()),
@@ -272,7 +282,8 @@ fn only(groups: &[Group]) -> Result<&Group, Error> {
         [group] => Ok(group),
         _ => {
             let choices: Vec<String> = groups.iter().take(8).map(describe).collect();
-            let (count, choices) = (groups.len(), choices.join("`, `"));
+            let count = groups.len();
+            let choices = choices.join("`, `");
             Err(Error::Invalid(format!(
                 "{count} groups have this name: specify one of `{choices}`"
             )))

@@ -1,7 +1,8 @@
-//! Moves back the checkpoints that lie beyond the records of their shards, after a restore or a recovery has lost records.
+//! Moves back the checkpoints that lie beyond the records of their shards, after a restore or a
+//! recovery has lost records.
 //!
-//! Pure. Invariants: no checkpoint moves forward, and one within its shard's records stays. Jobs and cursors are native
-//! groups. Must not know why records were lost.
+//! Pure. Invariants: no checkpoint moves forward, and one within its shard's records stays. Jobs
+//! and cursors are native groups. Must not know why records were lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,8 +32,8 @@ pub struct Clamp {
     pub groups: BTreeSet<String>,
 }
 
-/// Clamps all tables in `rows`, which have the form of a backup. In `view`, the shards of `ends` are closed. Returns the
-/// new rows, and [`Clamp::groups`] of all tables.
+/// Clamps all tables in `rows`, which have the form of a backup. In `view`, the shards of `ends`
+/// are closed. Returns the new rows, and [`Clamp::groups`] of all tables.
 pub fn rows(rows: Bytes, view: &View, ends: &Ends) -> io::Result<(Bytes, BTreeSet<String>)> {
     table_group::offline::edit(rows, |rows| {
         let mut groups = BTreeSet::new();
@@ -44,7 +45,8 @@ pub fn rows(rows: Bytes, view: &View, ends: &Ends) -> io::Result<(Bytes, BTreeSe
             if name != items::TABLE && !keys.eq([kcl::KEY].map(Value::from).iter()) {
                 continue;
             }
-            let (mut scan, mut content) = (json!({ "TableName": name }), Vec::new());
+            let mut scan = json!({ "TableName": name });
+            let mut content = Vec::new();
             loop {
                 let page = run(rows, &items::call(account, region, "Scan", &scan))?;
                 content.extend(list(&page["Items"]).cloned());
@@ -68,7 +70,8 @@ fn run(rows: &mut Draft<'_>, call: &Call) -> io::Result<Value> {
     Ok(serde_json::from_slice(&response.body)?)
 }
 
-/// The changes to the table of native groups or to a KCL application's lease table, given its items in DynamoDB's JSON.
+/// The changes to the table of native groups or to a KCL application's lease table, given its items
+/// in DynamoDB's JSON.
 pub fn table(
     (account, region, name): (&str, &str, &str),
     content: &[Value],
@@ -101,7 +104,8 @@ impl Clamp {
     /// The group's coordinator removes the items of unknown shards and streams by itself.
     fn native(&mut self, key: &items::Key, group: &items::Group, view: &View, ends: &Ends) {
         let (Some(stream), Some(instance)) = (key.stream_in(view), group.instance) else { return };
-        let (mut moves, mut has_read) = (Vec::new(), false);
+        let mut moves = Vec::new();
+        let mut has_read = false;
         for (id, lease) in &group.leases {
             let furthest = lease.upto.map_or(lease.position, |(upto, _)| upto);
             if let Some((shard, end)) = end_of(stream, *id, ends)
@@ -127,11 +131,13 @@ impl Clamp {
         stream: &Stream,
         ends: &Ends,
     ) {
-        // The metadata may have lost a reshard. The KCL then has to finish its parents again, to find their new children.
+        // The metadata may have lost a reshard. The KCL then has to finish its parents again, to
+        // find their new children.
         let closed = stream.map.shards().iter().filter(|it| !it.is_open()).map(|it| it.id).max();
         let mut lost = leases.clone();
         lost.retain(|id, _| stream.map.get(*id).is_none() && closed.is_some_and(|it| it < *id));
-        let (mut moves, mut has_read) = (Vec::new(), !lost.is_empty());
+        let mut moves = Vec::new();
+        let mut has_read = !lost.is_empty();
         for (id, lease) in leases {
             let Some((shard, end)) = end_of(stream, *id, ends) else { continue };
             let is_unleased = |child: &Shard| child.is_open() && !leases.contains_key(&child.id);
@@ -153,9 +159,10 @@ impl Clamp {
     }
 }
 
-/// The stream whose ends apply to a KCL application. Single-stream leases can fit several streams that were created in
-/// the same second. One that has records up to the checkpoints is then preferred, and after it one that may have lost
-/// records, because repeating records does less harm than a checkpoint beyond them.
+/// The stream whose ends apply to a KCL application. Single-stream leases can fit several streams
+/// that were created in the same second. One that has records up to the checkpoints is then
+/// preferred, and after it one that may have lost records, because repeating records does less harm
+/// than a checkpoint beyond them.
 fn stream_of<'a>(
     table: &Table,
     stream_id: Option<&str>,
@@ -194,8 +201,8 @@ fn end_of<'a>(stream: &'a Stream, id: ShardId, ends: &Ends) -> Option<(&'a Shard
     Some((shard, ends.get(&shard.group)?.map(SequenceNumber::position_after).unwrap_or_default()))
 }
 
-/// Whether `number` belongs to a record. A seek stores the number of a position instead, which may follow the last
-/// record even if nothing was lost.
+/// Whether `number` belongs to a record. A seek stores the number of a position instead, which may
+/// follow the last record even if nothing was lost.
 fn is_record(number: SequenceNumber) -> bool {
     number.record_second > 0
 }

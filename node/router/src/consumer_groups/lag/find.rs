@@ -1,6 +1,7 @@
 //! Finds the groups in the tables of all accounts and regions, and the stream of each.
 //!
-//! Invariant: a search never creates the tables in a cluster that has none. Must not know what is done with a group.
+//! Invariant: a search never creates the tables in a cluster that has none. Must not know what is
+//! done with a group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use crate::router::Error;
 const PAGE_ITEMS: usize = 500;
 /// Checkpoints that are looked up in each stream, if the leases fit several.
 const PROBES_MAX: usize = 4;
-/// The ids under which one table may name a stream, by account and creation time. Each costs a row for every shard.
+/// The ids under which one table may name a stream, by account and creation time. Each costs a row
+/// for every shard.
 const IDS_PER_STREAM_MAX: usize = 8;
 
 /// Which groups to find. The default is all.
@@ -61,8 +63,8 @@ impl<'a> Filter<'a> {
 }
 
 impl Lag {
-    /// The groups that match an operator's selector: at least one, and those of the cluster's own account and region if
-    /// there are any.
+    /// The groups that match an operator's selector: at least one, and those of the cluster's own
+    /// account and region if there are any.
     pub(super) async fn select(&self, selector: &GroupSelector) -> Result<Vec<Group>, Error> {
         let filter = Filter::of(selector, self.home(&self.parts.router.view()))?;
         self.parts.router.fresh_view().await;
@@ -103,13 +105,17 @@ impl Lag {
         }
         let view = self.parts.router.view();
         let (account, region) = self.home(&view);
-        let (account, region, operation) = (account.into(), region.into(), "ListAllTables".into());
+        let account = account.into();
+        let region = region.into();
+        let operation = "ListAllTables".into();
         let call = Call { account, region, operation, body: "{}".into(), is_internal: true };
         let all = self.call(call, None).await?.unwrap_or_default();
         let table = |table: &Value| {
             let text = |name: &str| table[name].as_str().unwrap_or_default().to_owned();
             let keys = list(&table["KeySchema"]).filter_map(|key| key["AttributeName"].as_str());
-            let (account, region, name) = (text("Account"), text("Region"), text("TableName"));
+            let account = text("Account");
+            let region = text("Region");
+            let name = text("TableName");
             (Table { account, region, name }, keys.collect::<Vec<_>>().join(","))
         };
         Ok(list(&all["Tables"]).map(table).collect())
@@ -166,7 +172,9 @@ impl Lag {
         self.scan(table, add).await?;
         let view = self.parts.router.view();
         let group = |(key, items): (items::Key, items::Group)| {
-            key.stream_in(&view).filter(|_| items.is_ready)?;
+            if key.stream_in(&view).is_none() || !items.is_ready {
+                return None;
+            }
             Some(Group {
                 name: self.scoped(table, &key.name),
                 streams: vec![view.streams.get(&key.stream)?.clone()],
@@ -182,7 +190,8 @@ impl Lag {
         if streams.is_empty() {
             streams.entry(None).or_default();
         }
-        let (view, mut groups) = (self.parts.router.view(), Vec::new());
+        let view = self.parts.router.view();
+        let mut groups = Vec::new();
         let mut ids = BTreeMap::<String, usize>::new();
         for (stream_id, leases) in streams {
             // The leases of a deleted stream can still be selected by its name.
@@ -205,8 +214,8 @@ impl Lag {
         Ok(groups)
     }
 
-    /// Keeps the streams that have records at the group's checkpoints. Streams that were created in the same second cannot
-    /// be distinguished by their sequence numbers alone.
+    /// Keeps the streams that have records at the group's checkpoints. Streams that were created in
+    /// the same second cannot be distinguished by their sequence numbers alone.
     async fn narrow(&self, group: &mut Group, until: Instant) {
         let numbers = group.leases.iter().filter_map(|(id, lease)| match lease.checkpoint {
             Checkpoint::After(number) if number.record_second > 0 => Some((*id, number)),
@@ -235,15 +244,16 @@ impl Lag {
     }
 
     fn scoped(&self, Table { account, region, .. }: &Table, name: &str) -> String {
-        match (account.as_str(), region.as_str()) == self.home(&self.parts.router.view()) {
-            true => name.to_owned(),
-            false => format!("{account}/{region}/{name}"),
+        if (account.as_str(), region.as_str()) == self.home(&self.parts.router.view()) {
+            name.to_owned()
+        } else {
+            format!("{account}/{region}/{name}")
         }
     }
 }
 
-/// The streams that the leases of a KCL application fit. One of another account or region counts only if no other fits,
-/// and if a lease or the operator points to it.
+/// The streams that the leases of a KCL application fit. One of another account or region counts
+/// only if no other fits, and if a lease or the operator points to it.
 pub(super) fn candidates(
     group: &Group,
     view: &View,
@@ -268,8 +278,8 @@ pub(super) fn candidates(
     if !has_numbers && named.is_none() && filter.stream.is_none() {
         streams.retain(|stream| is_in_scope(stream) || !stream.settings.regional);
     }
-    // Prefer streams that still have a leased shard, because the leases also fit any older stream in which the shards
-    // with these indexes have expired.
+    // Prefer streams that still have a leased shard, because the leases also fit any older stream
+    // in which the shards with these indexes have expired.
     prefer(&mut streams, |stream| group.leases.keys().any(|id| stream.map.get(*id).is_some()));
     prefer(&mut streams, is_in_scope);
     streams

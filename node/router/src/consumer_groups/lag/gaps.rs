@@ -1,9 +1,10 @@
-//! Remembers that records expired before a group had processed them, because its checkpoints show that only until they
-//! move on.
+//! Remembers that records expired before a group had processed them, because its checkpoints show
+//! that only until they move on.
 //!
-//! Each group with a gap has one note, in a table that belongs to no account. The tables' leader writes it after a
-//! measurement, and a member of a native group with its next step. Invariants: a note is replaced only by that of a later
-//! record, and a cluster without gaps writes nothing. Must not know how a gap is shown.
+//! Each group with a gap has one note, in a table that belongs to no account. The tables' leader
+//! writes it after a measurement, and a member of a native group with its next step. Invariants: a
+//! note is replaced only by that of a later record, and a cluster without gaps writes nothing. Must
+//! not know how a gap is shown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,8 +49,8 @@ impl Sight {
         }
     }
 
-    /// The last expired record after the checkpoint. A group at the trim horizon may be younger than the last expiry, so
-    /// it has missed only what expired since it was seen there `before`.
+    /// The last expired record after the checkpoint. A group at the trim horizon may be younger
+    /// than the last expiry, so it has missed only what expired since it was seen there `before`.
     pub(super) fn missed(&self, before: Option<&Sight>) -> Option<SequenceNumber> {
         self.last_expired.filter(|last| match &self.checkpoint {
             Checkpoint::After(done) => done.position_after() <= last.position(),
@@ -61,7 +62,8 @@ impl Sight {
     }
 }
 
-/// The newest record that a group has missed, including those of shards that expired between two measurements.
+/// The newest record that a group has missed, including those of shards that expired between two
+/// measurements.
 pub(super) fn missed(group: &Group, before: &Sights, now: &Sights) -> Option<SequenceNumber> {
     let map = &group.stream()?.map;
     let gone = before.iter().filter(|(id, _)| map.get(**id).is_none()).filter_map(|(id, seen)| {
@@ -91,7 +93,8 @@ pub(super) fn with_note(mut lag: GroupLag, group: &Group, notes: &Notes) -> Grou
     if let Some((last, time_ms)) = keys(group).find_map(|key| notes.get(&key))
         && last.record_second >= found
     {
-        (lag.expired_unread, lag.expired_unread_ms) = (last.to_string(), *time_ms);
+        lag.expired_unread = last.to_string();
+        lag.expired_unread_ms = *time_ms;
     }
     lag
 }
@@ -107,7 +110,8 @@ pub(super) async fn load(router: &Router) -> Result<Notes, Error> {
     Ok(notes)
 }
 
-/// Writes a note. `is_told` means that a member knows of the gap. A failure must not stop the group, so it is only logged.
+/// Writes a note. `is_told` means that a member knows of the gap. A failure must not stop the
+/// group, so it is only logged.
 pub(super) async fn note(router: &Router, key: &str, last: SequenceNumber, is_told: bool) -> bool {
     let table = json!({
         "TableName": TABLE,
@@ -167,7 +171,8 @@ impl ConsumerGroups {
     /// Waits for a gap of which no member of the group has been told, and returns its last record.
     #[boxed]
     pub async fn untold_gap(&self, member: &Member) -> SequenceNumber {
-        let (router, key) = (&self.inner.router, key("native", member.incarnation, &member.group));
+        let router = &self.inner.router;
+        let key = key("native", member.incarnation, &member.group);
         loop {
             if let Ok(Some(found)) = call(router, "GetItem", &key, json!({})).await
                 && found["Item"]["told"]["BOOL"] == false

@@ -18,6 +18,7 @@ pub(super) fn encode(
     if groups.is_empty() {
         return Ok(());
     }
+
     let mut family = |name,
                       kind: MetricType,
                       help,
@@ -38,6 +39,7 @@ pub(super) fn encode(
         }
         Ok::<(), fmt::Error>(())
     };
+
     family("job_workers", Gauge, "Workers that run an enabled delivery or mapping", &|job, _| {
         Vec::from_iter((job.state != "disabled").then(|| (vec![], job.workers.into())))
     })?;
@@ -55,6 +57,7 @@ pub(super) fn encode(
             counts.map(|(name, count)| (vec![("outcome", name.to_owned())], count as f64)).into()
         },
     )?;
+
     family("job_blocked_seconds", Gauge, "For how long a record has been retried", &|_, it| {
         let blocked = it.blocking.clone().map(|record| {
             let labels = vec![("shard", record.shard), ("sequence_number", record.sequence_number)];
@@ -62,6 +65,7 @@ pub(super) fn encode(
         });
         vec![blocked.unwrap_or_default()]
     })?;
+
     family("job_last_error_timestamp_seconds", Gauge, "When a job last had an error", &|_, it| {
         let error = it.last_error.clone();
         Vec::from_iter(error.map(|it| (vec![("code", it.code)], it.time_ms as f64 / 1e3)))

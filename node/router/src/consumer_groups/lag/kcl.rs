@@ -1,4 +1,5 @@
-//! The lease table of a KCL application, from KCL 1 to 3.5: decodes its items, and makes the calls that change them.
+//! The lease table of a KCL application, from KCL 1 to 3.5: decodes its items, and makes the calls
+//! that change them.
 //!
 //! Pure. Items come from applications and may contain anything. Must not know who makes the calls.
 
@@ -33,14 +34,18 @@ pub(super) struct Table {
 /// The leases of a table, by the stream that they name.
 pub(super) type Streams = BTreeMap<Option<String>, Leases>;
 
-/// Adds an item, unless it is not the lease of a shard. KCL 3.5 keeps other entities in the same table.
+/// Adds an item, unless it is not the lease of a shard. KCL 3.5 keeps other entities in the same
+/// table.
 pub(super) fn add(streams: &mut Streams, item: &Value) {
     let text = |name: &str| item[name]["S"].as_str().filter(|text| !text.is_empty());
     let number = |name: &str| item[name]["N"].as_str()?.parse::<u64>().ok();
     let cut = |text: &str| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
-    let Some(key) = text(KEY).filter(|_| text("entityType").is_none_or(|it| it == "LEASE")) else {
+    let Some(key) = text(KEY) else { return };
+    let is_lease = text("entityType").is_none_or(|it| it == "LEASE");
+    if !is_lease {
         return;
-    };
+    }
+
     let (stream_id, shard) = key.rsplit_once(':').map_or((None, key), |(id, it)| (Some(id), it));
     let Some(id) = ShardId::parse_lenient(shard).filter(|id| id.to_string() == shard) else {
         return;
@@ -65,7 +70,8 @@ pub(super) fn named_stream(stream_id: &str) -> (&str, &str) {
     (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
 }
 
-/// Whether the leases can belong to the stream, by their shards' indexes, ranges and creation seconds.
+/// Whether the leases can belong to the stream, by their shards' indexes, ranges and creation
+/// seconds.
 pub(super) fn fit(leases: &Leases, stream: &Stream) -> bool {
     let free_index = std::cell::LazyCell::new(|| stream.free_index());
     leases.iter().all(|(id, lease)| {
@@ -98,8 +104,9 @@ impl Table {
         }
     }
 
-    /// The transactions that move checkpoints, to be run in order. Each lease loses its owners, and its counter rises, so
-    /// that the worker that held it can neither renew it nor write a checkpoint. Missing leases are created.
+    /// The transactions that move checkpoints, to be run in order. Each lease loses its owners, and
+    /// its counter rises, so that the worker that held it can neither renew it nor write a
+    /// checkpoint. Missing leases are created.
     pub(super) fn seek(
         &self,
         stream_id: Option<&str>,
@@ -112,7 +119,7 @@ impl Table {
             shard.parents.iter().for_each(|it| children.entry(*it).or_default().push(shard.id));
         }
         let update = |&(shard, target): &(&Shard, Target)| {
-            let children = children.get(&shard.id).filter(|_| target == Target::Ended);
+            let children = if target == Target::Ended { children.get(&shard.id) } else { None };
             let attributes = [
                 ("checkpoint", Some(text(Checkpoint::of_target(shard, target)))),
                 ("checkpointSubSequenceNumber", Some(number(0))),
@@ -148,8 +155,10 @@ impl Table {
         key: Value,
         attributes: impl IntoIterator<Item = (&'static str, Option<Value>)>,
     ) -> Value {
-        let (mut set, mut remove) = (Vec::new(), Vec::new());
-        let (mut names, mut values) = (json!({}), json!({ ":one": number(1) }));
+        let mut set = Vec::new();
+        let mut remove = Vec::new();
+        let mut names = json!({});
+        let mut values = json!({ ":one": number(1) });
         for (name, value) in attributes {
             names[format!("#{name}")] = name.into();
             match value {
@@ -160,7 +169,8 @@ impl Table {
                 None => remove.push(format!("#{name}")),
             }
         }
-        let (set, remove) = (set.join(", "), remove.join(", "));
+        let set = set.join(", ");
+        let remove = remove.join(", ");
         json!({
             "TableName": self.name,
             "Key": key,

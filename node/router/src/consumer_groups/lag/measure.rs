@@ -16,7 +16,8 @@ use super::gaps::{self, Sight, Sights};
 use super::progress::{Checkpoint, Group, Lease, State};
 use crate::router::Replica;
 
-/// A read that takes longer, for example because it waits for a repair, must not use the time of all other shards.
+/// A read that takes longer, for example because it waits for a repair, must not use the time of
+/// all other shards.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 /// Shards that are read at a time. Those without a replica on this node take a round trip each.
 const READS_MAX: usize = 8;
@@ -45,8 +46,9 @@ impl Arrivals {
 }
 
 impl Lag {
-    /// The group with every shard of its stream, or with its leases if the stream is not known. `seen` holds what
-    /// the previous measurement saw, if anything, and receives what this one sees.
+    /// The group with every shard of its stream, or with its leases if the stream is not known.
+    /// `seen` holds what the previous measurement saw, if anything, and receives what this one
+    /// sees.
     pub(super) async fn measure<'a>(
         &self,
         group: &'a Group,
@@ -58,11 +60,13 @@ impl Lag {
             lag.stream = stream.name.to_string();
             lag.retention_ms =
                 stream.kept(self.parts.router.view().day_or(self.parts.day)).as_millis() as u64;
+
             let states = group.states(&stream.map).into_values();
             let shards: Vec<&Shard> = stream.map.shards().iter().collect();
             let replicas =
                 timeout_at(until, self.parts.router.replicas(&shards)).await.unwrap_or_default();
             let replicas = &replicas;
+
             let measure = |(shard, state): (&'a Shard, State)| async move {
                 let lease = group.leases.get(&shard.id);
                 let lag_ms = match state {
@@ -77,6 +81,7 @@ impl Lag {
             };
             let rows: Vec<_> = shards.iter().copied().zip(states).map(measure).collect();
             lag.shards = stream::iter(rows).buffered(READS_MAX).collect().await;
+
             let before = std::mem::take(seen);
             for (shard, row) in
                 shards.iter().zip(&mut lag.shards).filter(|it| it.1.state != "finished")
@@ -91,8 +96,8 @@ impl Lag {
                 }
             }
             if let Some(last) = gaps::missed(group, &before, seen) {
-                (lag.expired_unread, lag.expired_unread_ms) =
-                    (last.to_string(), self.parts.clock.now().0);
+                lag.expired_unread = last.to_string();
+                lag.expired_unread_ms = self.parts.clock.now().0;
             }
         } else {
             let names = group.streams.iter().map(|stream| stream.name.to_string());
@@ -103,6 +108,7 @@ impl Lag {
                 lag.shards.push(row(*id, Some(lease), state, is_finished.then_some(0)));
             }
         }
+
         let unfinished = || lag.shards.iter().filter(|shard| shard.state != "finished");
         let owners = unfinished().map(|shard| &shard.owner).filter(|owner| !owner.is_empty());
         GroupLag {
@@ -134,12 +140,13 @@ impl Lag {
             Some(Checkpoint::Unknown(_)) => return None,
         };
         let Some(arrival) = self.arrival(replica?, from, until).await? else { return Some(0) };
-        // Report at least 1 ms, even if the clock of the shard's leader is ahead, because 0 means that no record is
-        // waiting.
+        // Report at least 1 ms, even if the clock of the shard's leader is ahead, because 0 means
+        // that no record is waiting.
         Some((self.parts.clock.now().since(arrival).as_millis() as u64).max(1))
     }
 
-    /// When the first record at or after `from` arrived, if there is one. `None` if this node cannot tell in time.
+    /// When the first record at or after `from` arrived, if there is one. `None` if this node
+    /// cannot tell in time.
     pub(super) async fn arrival(
         &self,
         replica: &Replica,
@@ -150,8 +157,8 @@ impl Lag {
             return Some(None);
         }
         let from = from.max(RecordPosition { index: replica.summary.0.kept_from, position: 0 });
-        let (known, now) =
-            (self.arrivals.lock().get((replica.summary.group(), from)), Instant::now());
+        let known = self.arrivals.lock().get((replica.summary.group(), from));
+        let now = Instant::now();
         if known.is_some() || now >= until {
             return known.map(Some);
         }

@@ -1,7 +1,7 @@
 //! Exports the lag of each group from the node that leads the tables.
 //!
-//! Invariants: a scrape only reads the result of the last measurement; a failed measurement exports nothing. Must not
-//! know how the lag is measured.
+//! Invariants: a scrape only reads the result of the last measurement; a failed measurement exports
+//! nothing. Must not know how the lag is measured.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,7 +37,8 @@ pub(super) struct Gauges {
 
 pub(super) async fn run(lag: Arc<Lag>, gauges: Gauges, tasks: Tasks) {
     let router = &lag.parts.router;
-    let (mut due, mut memory) = (Instant::now(), std::collections::BTreeMap::new());
+    let mut due = Instant::now();
+    let mut memory = std::collections::BTreeMap::new();
     loop {
         tasks.tick(TICK).await;
         let begun = Instant::now();
@@ -60,7 +61,8 @@ impl Gauges {
         self.jobs.lock().0 = groups.iter().filter(|group| group.job.is_some()).cloned().collect();
         groups.retain(|group| group.lag_ms.is_some());
         groups.sort_by(|one, other| share(other).total_cmp(&share(one)));
-        // A table can have leases of one stream under several ids, and Prometheus refuses duplicate series.
+        // A table can have leases of one stream under several ids, and Prometheus refuses duplicate
+        // series.
         let mut seen = std::collections::BTreeSet::new();
         groups.retain(|it| seen.insert((it.name.clone(), it.kind.clone(), it.stream.clone())));
         groups.truncate(GROUPS_MAX);
@@ -70,7 +72,8 @@ impl Gauges {
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (groups, jobs) = (self.lags.lock(), self.jobs.lock());
+        let groups = self.lags.lock();
+        let jobs = self.jobs.lock();
         job_metrics::encode(&mut encoder, &jobs.0, jobs.1)?;
         if groups.is_empty() {
             return Ok(());

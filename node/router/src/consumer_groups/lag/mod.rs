@@ -1,7 +1,8 @@
-//! The lag of consumer groups, and an operator's changes to them, for KCL applications and native groups alike.
+//! The lag of consumer groups, and an operator's changes to them, for KCL applications and native
+//! groups alike.
 //!
-//! Invariants: measuring writes only the notes of `gaps`, wakes no dormant shard, and reads one log entry at a time until a
-//! deadline. Must not know how the results are shown.
+//! Invariants: measuring writes only the notes of `gaps`, wakes no dormant shard, and reads one log
+//! entry at a time until a deadline. Must not know how the results are shown.
 //!
 //! ```text
 //!  tables --> find --> Group (progress) --> measure --> list, describe, overview, metrics
@@ -45,7 +46,8 @@ use crate::router::{Error, Router};
 pub use change::Destination;
 use gaps::Sights;
 
-/// The limit on concurrent requests, which applies separately to reads and to changes. Further requests wait.
+/// The limit on concurrent requests, which applies separately to reads and to changes. Further
+/// requests wait.
 const REQUESTS_MAX: usize = 4;
 /// How long a request reads shards. After that, their lag is reported as unknown.
 const MEASURE_TIME: Duration = Duration::from_secs(2);
@@ -108,7 +110,8 @@ impl Lag {
         &self.parts.jobs
     }
 
-    /// All groups, without their shards. With `only_jobs` it may leave out those that belong to no job.
+    /// All groups, without their shards. With `only_jobs` it may leave out those that belong to no
+    /// job.
     #[boxed]
     pub async fn list(&self, only_jobs: bool) -> Result<Vec<GroupLag>, Error> {
         let _turn = self.reads.acquire().await;
@@ -124,7 +127,8 @@ impl Lag {
     #[boxed]
     pub async fn describe(&self, selector: &GroupSelector) -> Result<Vec<GroupLag>, Error> {
         let _turn = self.reads.acquire().await;
-        let (groups, mut jobs) = (self.select(selector).await, self.jobs().list().await?);
+        let groups = self.select(selector).await;
+        let mut jobs = self.jobs().list().await?;
         let is_orphan = |job: &&Job| {
             self.name_of(job) == selector.name && self.jobs().missing_stream(job).is_some()
         };
@@ -133,7 +137,8 @@ impl Lag {
         }
         let groups = groups?;
         let notes = gaps::load(&self.parts.router).await?;
-        let (mut measured, until) = (Vec::new(), Instant::now() + MEASURE_TIME);
+        let mut measured = Vec::new();
+        let until = Instant::now() + MEASURE_TIME;
         for group in &groups {
             let lag = self.measure(group, &mut Sights::new(), until).await;
             measured.push(self.with_job(gaps::with_note(lag, group, &notes), &mut jobs));
@@ -141,8 +146,9 @@ impl Lag {
         Ok(measured)
     }
 
-    /// For the console: the groups that lag most, and one of them with the shards that lag most. `selected` is its kind,
-    /// name and stream, separated by spaces. All callers share one measurement.
+    /// For the console: the groups that lag most, and one of them with the shards that lag most.
+    /// `selected` is its kind, name and stream, separated by spaces. All callers share one
+    /// measurement.
     #[boxed]
     pub async fn overview(&self, selected: &str) -> Result<Value, Error> {
         let shown = async {
@@ -178,8 +184,8 @@ impl Lag {
         Ok(Overview { expires, group_count, groups })
     }
 
-    /// Measures all groups, reading shards for up to `time`, and keeps what `keep` makes of each. With the `memory` of its
-    /// previous call, it also keeps the notes of gaps up to date.
+    /// Measures all groups, reading shards for up to `time`, and keeps what `keep` makes of each.
+    /// With the `memory` of its previous call, it also keeps the notes of gaps up to date.
     async fn survey<T>(
         &self,
         time: Duration,
@@ -187,16 +193,21 @@ impl Lag {
         keep: fn(GroupLag) -> T,
     ) -> Result<Vec<T>, Error> {
         let router = &self.parts.router;
-        // The notes are read first, so that the note of a new group is not taken for that of a deleted one.
+        // The notes are read first, so that the note of a new group is not taken for that of a
+        // deleted one.
         let notes = gaps::load(router).await?;
         let groups = self.find(&find::Filter::default()).await?;
         let mut jobs = self.jobs().list().await?;
-        let (mut measured, until) = (Vec::new(), Instant::now() + time);
+
+        let mut measured = Vec::new();
+        let until = Instant::now() + time;
         for group in &groups {
             let key = gaps::keys(group).next().unwrap_or_default();
             let mut seen = memory.as_ref().and_then(|it| it.get(&key)).cloned().unwrap_or_default();
             let lag = gaps::with_note(self.measure(group, &mut seen, until).await, group, &notes);
-            if let Some(memory) = memory.as_mut().filter(|_| group.stream().is_some()) {
+            if let Some(memory) = memory.as_mut()
+                && group.stream().is_some()
+            {
                 let is_noted = match lag.expired_unread.parse() {
                     Ok(last) if notes.get(&key).is_none_or(|it| it.0 != last) => {
                         gaps::note(router, &key, last, false).await
@@ -207,6 +218,7 @@ impl Lag {
             }
             measured.push(keep(self.with_job(lag, &mut jobs)));
         }
+
         if let Some(memory) = memory {
             let keys: BTreeSet<String> = groups.iter().flat_map(gaps::keys).collect();
             memory.retain(|key, _| keys.contains(key));
@@ -215,13 +227,16 @@ impl Lag {
                 gaps::forget(router, notes.into_keys().filter(|it| !keys.contains(it)).collect())
                     .await;
         }
+
         measured.extend(jobs.iter().map(|job| keep(self.without_group(job))));
         Ok(measured)
     }
 
     /// A job that has no group, for example because its stream was deleted.
     fn without_group(&self, job: &Job) -> GroupLag {
-        let (name, stream, kind) = (self.name_of(job), job.stream.to_string(), "native".to_owned());
+        let name = self.name_of(job);
+        let stream = job.stream.to_string();
+        let kind = "native".to_owned();
         GroupLag { name, stream, kind, job: Some(self.jobs().status(job)), ..GroupLag::default() }
     }
 
@@ -229,7 +244,7 @@ impl Lag {
     fn with_job(&self, group: GroupLag, jobs: &mut Vec<Job>) -> GroupLag {
         let is_own =
             |job: &Job| job.stream.as_str() == group.stream && self.name_of(job) == group.name;
-        let at = jobs.iter().position(is_own).filter(|_| group.kind == "native");
+        let at = if group.kind == "native" { jobs.iter().position(is_own) } else { None };
         GroupLag { job: at.map(|at| self.jobs().status(&jobs.remove(at))), ..group }
     }
 

@@ -1,7 +1,7 @@
 //! Decides which checkpoints a seek writes.
 //!
-//! Pure. Invariant: after a seek, every descendant of an unfinished shard that was moved is unread, so each key is still
-//! processed in order. Must not know how checkpoints are stored.
+//! Pure. Invariant: after a seek, every descendant of an unfinished shard that was moved is unread,
+//! so each key is still processed in order. Must not know how checkpoints are stored.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,8 @@ pub(super) fn one<'a>(
             return Err(Error::Invalid(why));
         }
         Some(State::Finished) if place.is_end => {}
-        // Even at the end of the shard it stays unfinished: its worker then creates the leases of the children.
+        // Even at the end of the shard it stays unfinished: its worker then creates the leases of
+        // the children.
         Some(_) => drop(targets.insert(id, Target::At(place.position))),
     }
     for shard in map.shards() {
@@ -77,23 +78,28 @@ fn waits(shard: &Shard, targets: &BTreeMap<ShardId, Target>) -> bool {
 fn complete<'a>(group: &Group, map: &'a ShardMap, targets: &BTreeMap<ShardId, Target>) -> Plan<'a> {
     let states = group.states(map);
     let is_finished = |id: &ShardId| states.get(id) == Some(&State::Finished);
-    let (mut moves, mut crossed) = (BTreeMap::new(), None);
+    let mut moves = BTreeMap::new();
+    let mut crossed = None;
     for shard in map.shards() {
         let Some(&target) = targets.get(&shard.id) else { continue };
-        let (was_finished, is_ended) = (is_finished(&shard.id), target == Target::Ended);
+        let was_finished = is_finished(&shard.id);
+        let is_ended = target == Target::Ended;
         if was_finished != is_ended {
             crossed.get_or_insert(shard.id);
         }
-        // A member may begin a child before the seek is written, so a native group resets even those without an item.
+        // A member may begin a child before the seek is written, so a native group resets even
+        // those without an item.
         let is_untouched = group.is_kcl() && !was_finished && !group.leases.contains_key(&shard.id);
         let waits = waits(shard, targets);
         if !((was_finished && is_ended) || (is_untouched && waits)) {
             moves.insert(shard.id, target);
         }
         // The KCL cannot finish one parent of a merge while the other has no lease.
-        for parent in shard.parents.iter().filter(|_| waits && group.is_kcl()) {
-            if is_finished(parent) && !group.leases.contains_key(parent) {
-                moves.entry(*parent).or_insert(Target::Ended);
+        if waits && group.is_kcl() {
+            for parent in &shard.parents {
+                if is_finished(parent) && !group.leases.contains_key(parent) {
+                    moves.entry(*parent).or_insert(Target::Ended);
+                }
             }
         }
     }

@@ -26,7 +26,8 @@ pub(super) struct Group {
 /// Where a group is stored.
 #[derive(Clone, Debug)]
 pub(super) enum Source {
-    /// `stream_id` is `ACCOUNT:NAME:EPOCH` in multi-stream leases. Single-stream leases name no stream.
+    /// `stream_id` is `ACCOUNT:NAME:EPOCH` in multi-stream leases. Single-stream leases name no
+    /// stream.
     Kcl {
         table: Table,
         stream_id: Option<String>,
@@ -60,7 +61,8 @@ pub(super) enum Checkpoint {
     Latest,
     After(SequenceNumber),
     ShardEnd,
-    /// `AT_TIMESTAMP`, whose time is only in the application's settings, or text that this cluster did not issue.
+    /// `AT_TIMESTAMP`, whose time is only in the application's settings, or text that this cluster
+    /// did not issue.
     Unknown(String),
 }
 
@@ -75,7 +77,10 @@ pub(super) enum State {
 impl Group {
     /// The stream, if exactly one fits.
     pub(super) fn stream(&self) -> Option<&Stream> {
-        self.streams.first().filter(|_| self.streams.len() == 1).map(|stream| &**stream)
+        match &self.streams[..] {
+            [only] => Some(only),
+            _ => None,
+        }
     }
 
     pub(super) fn is_kcl(&self) -> bool {
@@ -86,15 +91,17 @@ impl Group {
         if self.is_kcl() { "kcl" } else { "native" }
     }
 
-    /// The state of every shard of the map. A shard without a lease is unread, with one exception: the KCL deletes the
-    /// leases of finished shards, and creates none for shards before its initial position, so there a shard is finished
-    /// if a descendant has a lease.
+    /// The state of every shard of the map. A shard without a lease is unread, with one exception:
+    /// the KCL deletes the leases of finished shards, and creates none for shards before its
+    /// initial position, so there a shard is finished if a descendant has a lease.
     pub(super) fn states(&self, map: &ShardMap) -> BTreeMap<ShardId, State> {
         // Children have higher ids than their parents.
         let mut passed = BTreeSet::<ShardId>::new();
-        for shard in map.shards().iter().rev().filter(|_| self.is_kcl()) {
-            if self.leases.contains_key(&shard.id) || passed.contains(&shard.id) {
-                passed.extend(&shard.parents);
+        if self.is_kcl() {
+            for shard in map.shards().iter().rev() {
+                if self.leases.contains_key(&shard.id) || passed.contains(&shard.id) {
+                    passed.extend(&shard.parents);
+                }
             }
         }
         let mut states = BTreeMap::new();
@@ -140,8 +147,9 @@ impl fmt::Display for Checkpoint {
 }
 
 impl Checkpoint {
-    /// The checkpoint that a seek writes. Its number lies between two records. With the number of the preceding record,
-    /// the KCL would repeat all but the first user record if that one is aggregated.
+    /// The checkpoint that a seek writes. Its number lies between two records. With the number of
+    /// the preceding record, the KCL would repeat all but the first user record if that one is
+    /// aggregated.
     pub(super) fn of_target(shard: &Shard, target: items::Target) -> Checkpoint {
         match target {
             items::Target::Ended => Checkpoint::ShardEnd,

@@ -35,7 +35,9 @@ fn map(created: u64) -> ShardMap {
         replicas: vec![],
         closed_second: (index < 3).then_some(created + 3),
     };
-    let (all, low, high) = ((0, u128::MAX), (0, 9), (10, u128::MAX));
+    let all = (0, u128::MAX);
+    let low = (0, 9);
+    let high = (10, u128::MAX);
     let shards =
         vec![shard(0, all, &[]), shard(1, low, &[0]), shard(2, high, &[0]), shard(3, all, &[1, 2])];
     ShardMap::new(MapVersion(1), shards).expect("the open shard has all keys")
@@ -138,7 +140,8 @@ fn a_stream_is_matched_by_creation_second_range_and_account() {
 
 #[test]
 fn a_stream_that_has_a_leased_shard_is_preferred_to_one_whose_shards_have_expired() {
-    let (mut view, mut old) = (View::default(), stream("old", CREATED - 9));
+    let mut view = View::default();
+    let mut old = stream("old", CREATED - 9);
     old.map = ShardMap::new(MapVersion(1), old.map.shards()[3..].to_vec()).unwrap();
     for stream in [old, stream("new", CREATED)] {
         view.streams.insert(stream.name.clone(), Arc::new(stream));
@@ -159,9 +162,10 @@ fn a_shard_without_a_lease_is_finished_only_before_a_shard_that_has_one() {
 
 #[test]
 fn a_seek_into_one_parent_of_a_merge_recreates_the_leases_of_both() {
-    let (map, group) = (map(CREATED), application(&[(3, &number(3))]));
-    let (within, end) =
-        (Place { position: MIDDLE, is_end: false }, Place { position: MIDDLE, is_end: true });
+    let map = map(CREATED);
+    let group = application(&[(3, &number(3))]);
+    let within = Place { position: MIDDLE, is_end: false };
+    let end = Place { position: MIDDLE, is_end: true };
     let back = (vec![(1, Target::Ended), (2, Target::At(MIDDLE)), (3, UNREAD)], true);
     assert_eq!(summary(&plan::whole(&group, &map, &[end, end, within, within])), back);
     assert_eq!(summary(&plan::one(&group, &map, 2.into(), within).unwrap()), back);
@@ -193,7 +197,8 @@ fn a_seek_is_split_into_transactions_that_fence_the_owners() {
 
 #[test]
 fn gauges_are_bounded_and_keep_the_groups_that_lag_most() {
-    let (metrics, gauges) = (Metrics::new(), Gauges::default());
+    let metrics = Metrics::new();
+    let gauges = Gauges::default();
     metrics.register_collector(gauges.clone());
     let group = |lag_ms: u64| GroupLag {
         name: format!("g{lag_ms}"),
@@ -269,7 +274,8 @@ fn clamped(leases: &[(u32, &str)]) -> Vec<Value> {
     let stream = Stream { next_shard: 1_000_000, ..stream("orders", CREATED) };
     let view =
         View { streams: [(stream.name.clone(), Arc::new(stream))].into(), ..View::default() };
-    let (items, ends) = (Vec::from_iter(leases.iter().map(item)), [(GroupId(3), None)].into());
+    let items = Vec::from_iter(leases.iter().map(item));
+    let ends = [(GroupId(3), None)].into();
     let calls = super::clamp::table((HOME.0, HOME.1, "billing"), &items, &view, &ends).calls;
     let bodies = calls.iter().map(|call| serde_json::from_slice::<Value>(&call.body).unwrap());
     bodies.flat_map(|body| body["TransactItems"].as_array().unwrap().clone()).collect()

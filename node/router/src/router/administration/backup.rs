@@ -1,8 +1,8 @@
 //! Serves a backup from this node's replicas.
 //!
-//! Invariant: a put is routed by a published shard map, so every record that was acknowledged before a view was
-//! confirmed is in a shard of that view's maps, before that shard's next read barrier. Must not know how a backup is
-//! stored.
+//! Invariant: a put is routed by a published shard map, so every record that was acknowledged
+//! before a view was confirmed is in a shard of that view's maps, before that shard's next read
+//! barrier. Must not know how a backup is stored.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::router::{Error, Router};
 /// How long a cut waits for its read barrier, and for this replica to reach it.
 const CUT_TIME: Duration = Duration::from_secs(3);
 
-/// The streams that may hold acknowledged records. A shard takes native puts before its stream is ACTIVE.
+/// The streams that may hold acknowledged records. A shard takes native puts before its stream is
+/// ACTIVE.
 pub(crate) fn serving(view: &View) -> impl Iterator<Item = &Stream> {
     let streams = view.streams.values().map(|stream| &**stream);
     streams.filter(|it| it.status != StreamStatus::Deleting)
@@ -37,12 +38,14 @@ impl Router {
         self.describe_for_backup(self.now(), self.confirmed_view().await?)
     }
 
-    /// Like `begin_backup`, but reads this node's replica of the metadata, which may lack acknowledged changes.
+    /// Like `begin_backup`, but reads this node's replica of the metadata, which may lack
+    /// acknowledged changes.
     pub fn begin_partial_backup(&self) -> Result<wire::BackupBeginResponse, Error> {
         self.describe_for_backup(self.now(), self.view())
     }
 
-    /// The lease tables. If `is_unconfirmed`, they come from this node's replica and may lack acknowledged writes.
+    /// The lease tables. If `is_unconfirmed`, they come from this node's replica and may lack
+    /// acknowledged writes.
     #[boxed]
     pub async fn tables_for_backup(
         &self,
@@ -56,8 +59,8 @@ impl Router {
         } else {
             self.export_tables().await?
         };
-        let (cluster, applied) =
-            (self.members().cluster.clone(), self.applied_here(GroupId::TABLES));
+        let cluster = self.members().cluster.clone();
+        let applied = self.applied_here(GroupId::TABLES);
         Ok(wire::BackupTablesResponse { cluster, rows, applied })
     }
 
@@ -67,7 +70,8 @@ impl Router {
         {
             return None;
         }
-        let (view, members) = (self.view(), self.members());
+        let view = self.view();
+        let members = self.members();
         let replicas = view.replicas(group)?;
         let is_silent = |node: &&NodeId| {
             **node != members.me && !self.inner.groups.neighbours().responds(**node)
@@ -90,7 +94,8 @@ impl Router {
         view: Arc<View>,
     ) -> Result<wire::BackupBeginResponse, Error> {
         self.check_no_archive()?;
-        let (members, mut shards) = (self.members(), Vec::new());
+        let members = self.members();
+        let mut shards = Vec::new();
         for stream in serving(&view) {
             shards.extend(stream.map.shards().iter().map(|shard| wire::BackupShard {
                 group: shard.group.0,
@@ -120,6 +125,7 @@ impl Router {
     ) -> Result<wire::BackupCutResponse, Error> {
         self.check_cluster(&request.cluster)?;
         self.check_no_archive()?;
+
         let group = GroupId(request.group);
         let is_served =
             |view: &View| serving(view).flat_map(|it| it.map.shards()).any(|it| it.group == group);
@@ -130,19 +136,23 @@ impl Router {
             }
             Err(missing) => {
                 let view = self.confirmed_view().await?;
-                return match is_served(&view) {
-                    true => Err(missing),
-                    false => Ok(wire::BackupCutResponse { is_gone: true, ..Default::default() }),
+                return if is_served(&view) {
+                    Err(missing)
+                } else {
+                    Ok(wire::BackupCutResponse { is_gone: true, ..Default::default() })
                 };
             }
         };
+
         let view = self.view();
         let replicas = view.replicas(group).unwrap_or(&replica.shard().replicas).iter();
         let replicas: Vec<NodeId> = replicas.map(|node| view.in_place_of(*node)).collect();
-        let barrier = match request.is_unconfirmed {
-            true => replica.retained().applied.unwrap_or(0),
-            false => self.barrier(group, &replicas, Instant::now() + CUT_TIME).await?,
+        let barrier = if request.is_unconfirmed {
+            replica.retained().applied.unwrap_or(0)
+        } else {
+            self.barrier(group, &replicas, Instant::now() + CUT_TIME).await?
         };
+
         let copied = request.last.as_ref().and_then(|last| last.id).map_or(0, |id| id.index);
         let is_behind = request.is_unconfirmed && barrier < copied;
         if is_behind || !replica.wait_applied(barrier, CUT_TIME).await {
@@ -151,9 +161,11 @@ impl Router {
         if let Some(last) = &request.last {
             check_continues(&replica, last, barrier).await?;
         }
+
         let checkpoint = replica.export_checkpoint(request.checkpoint_end).await;
         let ages = self.tell_time(&wire::ClockRequest { groups: vec![group.0] }).ages.pop();
-        let (checkpoint, end) = (checkpoint.map_err(unreadable)?, barrier + 1);
+        let checkpoint = checkpoint.map_err(unreadable)?;
+        let end = barrier + 1;
         Ok(wire::BackupCutResponse { is_gone: false, checkpoint, end, ages })
     }
 
@@ -183,15 +195,16 @@ impl Router {
 
     fn check_cluster(&self, cluster: &str) -> Result<(), Error> {
         let own = &self.members().cluster;
-        match own == cluster {
-            true => Ok(()),
-            false => Err(Error::Unavailable(format!("this node belongs to cluster {own}"))),
+        if own == cluster {
+            Ok(())
+        } else {
+            Err(Error::Unavailable(format!("this node belongs to cluster {own}")))
         }
     }
 }
 
-/// Committed entries never change, unless all three data directories were reset to older copies. A backup must not
-/// combine entries from before and after that.
+/// Committed entries never change, unless all three data directories were reset to older copies. A
+/// backup must not combine entries from before and after that.
 async fn check_continues(
     replica: &shard::Handle,
     last: &wire::LogEntry,

@@ -1,8 +1,9 @@
-//! Admits an empty node: as the successor of the lost node of its name, or else as an additional one. The metadata
-//! leader decides.
+//! Admits an empty node: as the successor of the lost node of its name, or else as an additional
+//! one. The metadata leader decides.
 //!
-//! Invariant: a node is admitted only if its address leads to it. A node is replaced only if it has been silent for a
-//! while, and every group keeps a quorum without it. Must not know how replicas are moved afterwards.
+//! Invariant: a node is admitted only if its address leads to it. A node is replaced only if it has
+//! been silent for a while, and every group keeps a quorum without it. Must not know how replicas
+//! are moved afterwards.
 
 use std::time::Duration;
 
@@ -29,23 +30,29 @@ impl Router {
     /// Each says what the admission waits for. The applicant tries again.
     #[boxed]
     pub async fn admit(&self, applicant: wire::JoinRequest) -> Result<(), ProposeError> {
-        let (metadata, until) = (&self.inner.metadata, Instant::now() + DEADLINE);
+        let metadata = &self.inner.metadata;
+        let until = Instant::now() + DEADLINE;
         let leadership = *metadata.watch_leader().borrow();
         if !leadership.ready_here {
             return self.pass_on(applicant, leadership.leader).await;
         }
+
         self.learn_members();
         let members = self.members();
         if members.successors.iter().any(|known| known.nonce == applicant.nonce) {
             return Ok(());
         }
+
         let wire::JoinRequest { az, nonce, address, cluster_version_max, .. } = applicant;
         let newest = members.members.iter().chain(&members.former).map(|it| it.node.0).max();
-        let (node, address) = (NodeId(newest.unwrap_or(0) + 1), address.map(Into::into));
+        let node = NodeId(newest.unwrap_or(0) + 1);
+        let address = address.map(Into::into);
         let mut new = Successor { node, az, nonce, replaces: None, address };
         new.replaces = members.named(new.name()).map(|lost| lost.node);
         self.check_applicant(&members, &new).await.map_err(ProposeError::Unavailable)?;
-        let (name, replaces) = (new.name().to_owned(), new.replaces);
+
+        let name = new.name().to_owned();
+        let replaces = new.replaces;
         let command = if let Some(lost) = replaces {
             self.raise_version_without(lost, cluster_version_max).await?;
             Command::AdmitNode { successor: new }
@@ -59,11 +66,13 @@ impl Router {
             let zones = members.members.iter().map(|it| (it.node, it.az.clone())).collect();
             Command::AddNode { new, zones }
         };
+
         let left = until.saturating_duration_since(Instant::now());
         if let (_, Outcome::Invalid { reason }) = metadata.propose(&command, left).await? {
             return Err(ProposeError::Unavailable(reason));
         }
         self.learn_members();
+
         match replaces {
             Some(lost) => {
                 tracing::info!(%node, name, replaces = %lost, "admitted a node in place of a lost one")
@@ -73,7 +82,8 @@ impl Router {
         Ok(())
     }
 
-    /// Forwards the request to the leader, which the applicant's settings may not list if it is an additional node.
+    /// Forwards the request to the leader, which the applicant's settings may not list if it is an
+    /// additional node.
     async fn pass_on(
         &self,
         applicant: wire::JoinRequest,
@@ -81,7 +91,8 @@ impl Router {
     ) -> Result<(), ProposeError> {
         let members = self.members();
         let is_additional = |node: &NodeId| members.get(*node).is_some_and(|it| it.name != it.az);
-        if let Some(node) = leader.filter(is_additional).filter(|_| !applicant.is_forwarded)
+        if let Some(node) = leader.filter(is_additional)
+            && !applicant.is_forwarded
             && let request = (wire::JoinRequest { is_forwarded: true, ..applicant })
             && let Ok(response) = self.inner.forward.join(node, request, DEADLINE).await
         {
@@ -98,8 +109,8 @@ impl Router {
         self.inner.roster.learn(&view.successors, &view.layout.removed);
     }
 
-    /// The name of each other node. If it responds, also the newest cluster version that it speaks, and its own values
-    /// of the settings that the cluster stores.
+    /// The name of each other node. If it responds, also the newest cluster version that it speaks,
+    /// and its own values of the settings that the cluster stores.
     #[boxed]
     pub async fn versions_and_settings(
         &self,
@@ -117,7 +128,8 @@ impl Router {
 
     /// Says why the applicant cannot become `new`, if it cannot.
     async fn check_applicant(&self, members: &Members, new: &Successor) -> Result<(), String> {
-        let (groups, member) = (&self.inner.groups, members.member_for(new));
+        let groups = &self.inner.groups;
+        let member = members.member_for(new);
         let Member { name, az, peer, .. } = &member;
         if !members.zones().contains(az.as_str()) {
             return Err(format!("the cluster has no zone {az:?}"));
@@ -125,6 +137,7 @@ impl Router {
         if new.address.is_some() {
             check_name(name)?;
         }
+
         let other_zone = members.named(name).map(|it| &it.az).filter(|zone| *zone != az);
         if other_zone.is_some() || new.address.is_some() && members.zones().contains(name.as_str())
         {
@@ -134,6 +147,7 @@ impl Router {
         {
             return Err(format!("{peer} is the address of {}: remove that node first", other.name));
         }
+
         let needed = groups.lease() * SILENT_LEASES;
         if let Some(lost) = new.replaces
             && (lost == members.me || groups.neighbours().silence(lost) < needed)
@@ -143,10 +157,14 @@ impl Router {
                 needed.as_secs()
             ));
         }
+
         // With one node per zone, a quorum of the metadata shows that the other two are there.
         let view = self.view();
-        let partners =
-            new.replaces.filter(|_| !view.layout.is_empty()).map(|lost| view.partners(lost));
+        let partners = if view.layout.is_empty() {
+            None
+        } else {
+            new.replaces.map(|lost| view.partners(lost))
+        };
         let is_absent = |node: &NodeId| *node != members.me && !groups.neighbours().responds(*node);
         if let Some(absent) = partners.into_iter().flatten().find(is_absent) {
             return Err(format!(
@@ -155,6 +173,7 @@ impl Router {
                 members.name_of(absent)
             ));
         }
+
         let found = self.inner.forward.probe_at(&member, PROBE_TIME).await;
         let Some(found) = found.filter(|found| found.nonce == new.nonce) else {
             return Err(format!(
@@ -166,25 +185,28 @@ impl Router {
         {
             stored.check_applicant(&own)?;
         }
+
         let voters = groups.status(GroupId::META).map(|status| status.members).unwrap_or_default();
         let is_pending = |node: &NodeId| {
             members.is_gone(*node)
                 && new.replaces.is_some_and(|it| it != members.in_place_of(*node))
         };
-        match voters.iter().any(is_pending) {
-            true => Err("another zone's new node has yet to receive the metadata".to_owned()),
-            false => Ok(()),
+        if voters.iter().any(is_pending) {
+            Err("another zone's new node has yet to receive the metadata".to_owned())
+        } else {
+            Ok(())
         }
     }
 
-    /// The cluster version rises only when all nodes respond. For a node that was lost before it rose, the applicant
-    /// responds instead.
+    /// The cluster version rises only when all nodes respond. For a node that was lost before it
+    /// rose, the applicant responds instead.
     async fn raise_version_without(
         &self,
         lost: NodeId,
         applicant: u32,
     ) -> Result<(), ProposeError> {
-        let (metadata, current) = (&self.inner.metadata, self.view().cluster_version);
+        let metadata = &self.inner.metadata;
+        let current = self.view().cluster_version;
         if current >= cluster_version::JOINS && applicant >= current {
             return Ok(());
         }

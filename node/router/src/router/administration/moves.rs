@@ -1,7 +1,8 @@
-//! Carries the steps of moves to the leaders of groups and an operator's calls to the right node, and publishes the
-//! progress of moves.
+//! Carries the steps of moves to the leaders of groups and an operator's calls to the right node,
+//! and publishes the progress of moves.
 //!
-//! Every call here may be repeated after any failure. Must not know in which order groups are moved.
+//! Every call here may be repeated after any failure. Must not know in which order groups are
+//! moved.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,7 +49,8 @@ impl Router {
                 Ok(self.inner.forward.step_move(node, request, left).await?.into())
             })
         };
-        let (search, until) = (Search::new(self.inner.me, &replicas), Instant::now() + STEP_TIME);
+        let search = Search::new(self.inner.me, &replicas);
+        let until = Instant::now() + STEP_TIME;
         let step =
             at_leader(search, || self.leader_of(group), until, &*self.inner.entropy, attempt).await;
         step.map_err(|error| self.explained_in(group, error, "moved"))
@@ -61,7 +63,8 @@ impl Router {
         group: GroupId,
         to: NodeId,
     ) -> Result<MoveStep, ProposeError> {
-        // A driver that was deposed may ask for a move that has been canceled. Nobody else moves the metadata group.
+        // A driver that was deposed may ask for a move that has been canceled. Nobody else moves
+        // the metadata group.
         let is_due = async {
             if group.is_meta() {
                 return Ok(());
@@ -109,7 +112,8 @@ impl Router {
 
     /// The status of these moves, without their speed.
     pub fn describe_moves(&self, view: &View, orders: &[Order]) -> wire::MoveStatus {
-        let (members, mut counts) = (self.members(), BTreeMap::<_, u64>::new());
+        let members = self.members();
+        let mut counts = BTreeMap::<_, u64>::new();
         let mut left = BTreeMap::<NodeId, u64>::new();
         let listed = BTreeMap::from_iter(view.groups());
         for &Order { group, to, reason } in orders {
@@ -150,7 +154,8 @@ impl Router {
     /// Drains a node, or ends its drain.
     #[boxed]
     pub async fn drain(&self, request: wire::DrainRequest) -> Result<(), Error> {
-        let (node, time) = (NodeId(request.node), Duration::from_secs(request.seconds));
+        let node = NodeId(request.node);
+        let time = Duration::from_secs(request.seconds);
         if time > DRAIN_TIME_MAX {
             return Err(Error::Invalid("a drain lasts at most 24 hours".to_owned()));
         }
@@ -193,7 +198,8 @@ impl fmt::Debug for MoveMetrics {
 impl Collector for MoveMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Some(inner) = self.0.upgrade() else { return Ok(()) };
-        let (moves, view) = (inner.moves.lock().clone().unwrap_or_default(), inner.metadata.view());
+        let moves = inner.moves.lock().clone().unwrap_or_default();
+        let view = inner.metadata.view();
         let gauges = [
             (
                 "cluster_groups",

@@ -1,7 +1,9 @@
-//! Writes restore points: the lease tables first, then the metadata, and then the state of each shard, as a backup does.
+//! Writes restore points: the lease tables first, then the metadata, and then the state of each
+//! shard, as a backup does.
 //!
-//! Invariants: a point is stored only after the archive has all its records. Its name is committed only if no other point
-//! was named since it began, so the order of names is the order of contents, whichever nodes write them.
+//! Invariants: a point is stored only after the archive has all its records. Its name is committed
+//! only if no other point was named since it began, so the order of names is the order of contents,
+//! whichever nodes write them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +25,8 @@ use crate::router::Router;
 
 const COMMIT_TIME: Duration = Duration::from_secs(5);
 const SHARDS_PER_CALL: usize = 128;
-/// How long a point waits for shards without any of them finishing, as a multiple of the archive's patience.
+/// How long a point waits for shards without any of them finishing, as a multiple of the archive's
+/// patience.
 const STALL_PATIENCES: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -54,27 +57,32 @@ impl Router {
         self.inner.shards.archive()
     }
 
-    /// For how long this node has seen no new restore point named. It counts from the first call that sees the last one.
+    /// For how long this node has seen no new restore point named. It counts from the first call
+    /// that sees the last one.
     pub fn since_last_point(&self) -> Duration {
         let state = self.view().archive.clone().unwrap_or_default();
         self.inner.last_point.age_of(state.pending.last().unwrap_or(&state.newest))
     }
 
-    /// Writes a restore point with everything that was acknowledged before this call. The first one turns the archive on.
+    /// Writes a restore point with everything that was acknowledged before this call. The first one
+    /// turns the archive on.
     #[boxed]
     pub async fn write_restore_point(
         &self,
         archive: &Archive,
     ) -> anyhow::Result<wire::WriteRestorePointResponse> {
-        let (begun_ms, before) = (self.now().0, self.confirmed_view().await?);
+        let begun_ms = self.now().0;
+        let before = self.confirmed_view().await?;
         let mut state = before.archive.as_deref().cloned().unwrap_or_default();
         let prefix = match state.prefix.clone() {
             Some(prefix) => prefix,
             None => self.begin_prefix(archive, &mut state).await?,
         };
+
         archive.check_location(&state).await?;
         archive.confirm(&prefix).await?;
         self.check_ownership(archive, &prefix, &mut state).await?;
+
         let tables =
             if before.tables.is_some() { Some(self.fetch_tables(archive).await?) } else { None };
         let view = self.confirmed_view().await?;
@@ -86,10 +94,12 @@ impl Router {
             let has_keys = cuts.all(|cut| cut.key_epoch <= stream.settings.data_keys.newest());
             ensure!(has_keys, "the key of stream {} has changed meanwhile", stream.name);
         }
+
         let all = view.streams.values().flat_map(|stream| stream.all_shards());
         let mut groups = Vec::from_iter(all.map(|shard| shard.group.0));
         groups.sort_unstable();
         state.url.clone_from(&archive.settings().url);
+
         let response = wire::WriteRestorePointResponse {
             url: state.url.clone(),
             prefix: prefix.clone(),
@@ -98,7 +108,8 @@ impl Router {
             bytes: shards.values().flat_map(|cut| &cut.archived).map(archived_bytes).sum(),
             secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
         };
-        let (shards, next_group) = (shards.into_values().collect(), view.next_group);
+        let shards = shards.into_values().collect();
+        let next_group = view.next_group;
         let point = wire::RestorePoint {
             begun_ms,
             metadata: offline::encode(view)?,
@@ -107,10 +118,13 @@ impl Router {
             groups,
             next_group,
         };
+
         let name = state.name_next(self.since_last_point(), self.inner.entropy.u64());
         self.set_archive(&mut state).await?;
         archive.write_point(&prefix, &name, point).await?;
-        // Of two copies of a cluster that write at the same moment, at least one sees the other here.
+
+        // Of two copies of a cluster that write at the same moment, at least one sees the other
+        // here.
         self.check_ownership(archive, &prefix, &mut state).await?;
         state.stored(&name);
         state.newest_ms = begun_ms;
@@ -138,10 +152,11 @@ impl Router {
         Ok(())
     }
 
-    /// Chooses the cluster's prefix. The first one needs every node, because one without the archive would take purged
-    /// records for expired ones.
+    /// Chooses the cluster's prefix. The first one needs every node, because one without the
+    /// archive would take purged records for expired ones.
     async fn begin_prefix(&self, archive: &Archive, state: &mut State) -> anyhow::Result<String> {
-        let (members, version) = (self.members(), self.view().cluster_version);
+        let members = self.members();
+        let version = self.view().cluster_version;
         ensure!(
             version >= cluster_version::ARCHIVE,
             "the archive begins when every node runs this release"
@@ -161,7 +176,8 @@ impl Router {
                 format!("the archive begins when every node can use it, and {} cannot", member.name)
             })?;
         }
-        (state.prefix, state.url) = (Some(prefix.clone()), archive.settings().url.clone());
+        state.prefix = Some(prefix.clone());
+        state.url = archive.settings().url.clone();
         self.set_archive(state).await?;
         tracing::info!(url = state.url, prefix, "the cluster has begun to use its archive");
         Ok(prefix)
@@ -193,8 +209,9 @@ impl Router {
         prefix: &str,
         view: &View,
     ) -> anyhow::Result<BTreeMap<u64, wire::ShardCut>> {
-        let (mut cuts, mut progressed, mut failure) =
-            (BTreeMap::new(), Instant::now(), "it has no leader".to_owned());
+        let mut cuts = BTreeMap::new();
+        let mut progressed = Instant::now();
+        let mut failure = "it has no leader".to_owned();
         let groups = |view: &View| {
             BTreeMap::from_iter(serving(view).flat_map(|stream| {
                 stream
@@ -204,6 +221,7 @@ impl Router {
                     .map(|shard| (shard.group.0, (stream.name.clone(), shard.clone())))
             }))
         };
+
         let mut left = groups(view);
         for turn in 0.. {
             let now = groups(&self.view());
@@ -212,10 +230,11 @@ impl Router {
             if progressed.elapsed() > archive.settings().patience() * STALL_PATIENCES {
                 bail!("{} of stream {stream} is not archived: {failure}", shard.id);
             }
+
             let mut asked = BTreeMap::<NodeId, Vec<u64>>::new();
             for (_, Shard { group, replicas, .. }) in left.keys().map(|group| &now[group]) {
                 // A closed shard has no leader, and the one that this node knows may be dead.
-                let leader = self.leader_of(*group).filter(|_| turn % 2 == 0);
+                let leader = if turn % 2 == 0 { self.leader_of(*group) } else { None };
                 let node = leader.unwrap_or(replicas[turn % replicas.len()]);
                 asked.entry(node).or_default().push(group.0);
             }
@@ -223,6 +242,7 @@ impl Router {
                 groups.truncate(SHARDS_PER_CALL);
                 self.cut_at(archive, node, prefix, groups)
             };
+
             let before = cuts.len();
             for response in join_all(asked.into_iter().map(ask)).await {
                 let (shards, why) = response.map_or_else(
@@ -232,10 +252,7 @@ impl Router {
                 cuts.extend(shards.into_iter().map(|cut| (cut.group, cut)));
                 failure = if why.is_empty() { failure } else { why };
             }
-            match cuts.len() > before {
-                true => progressed = Instant::now(),
-                false => sleep(RETRY_PAUSE).await,
-            }
+            if cuts.len() > before { progressed = Instant::now() } else { sleep(RETRY_PAUSE).await }
         }
         Ok(cuts)
     }
@@ -273,7 +290,8 @@ impl Router {
             let shard = self.complete_replica(GroupId(group)).ok();
             let shard = shard.filter(|it| it.is_retired() || it.leadership().ready_here)?;
             let ages = self.tell_time(&wire::ClockRequest { groups: vec![group] }).ages.pop();
-            let (mut cut, begun) = (std::pin::pin!(shard.cut(archive)), Instant::now());
+            let mut cut = std::pin::pin!(shard.cut(archive));
+            let begun = Instant::now();
             let cut = loop {
                 match timeout(archive.settings().patience() * (STALL_PATIENCES - 2), &mut cut).await
                 {
@@ -299,11 +317,12 @@ impl Router {
     /// The archive of the whole cluster, according to one replica of each shard.
     #[boxed]
     pub async fn archive_status(&self) -> Option<wire::ArchiveStatus> {
-        let (settings, view) = (self.archive()?.settings(), self.view());
+        let settings = self.archive()?.settings();
+        let view = self.view();
         let shards = Vec::from_iter(serving(&view).flat_map(|stream| stream.map.shards()));
         let summaries = self.summaries(&shards, None).await;
-        let (state, all) =
-            (view.archive.clone().unwrap_or_default(), || summaries.values().map(|it| &it.0));
+        let state = view.archive.clone().unwrap_or_default();
+        let all = || summaries.values().map(|it| &it.0);
         let age = |ms: u64| (ms > 0).then(|| self.now().0.saturating_sub(ms) / 1_000);
         Some(wire::ArchiveStatus {
             url: settings.url.clone(),
@@ -316,7 +335,8 @@ impl Router {
     }
 }
 
-/// A replica of a closed shard may have missed a trim, and list objects that the previous point has given up.
+/// A replica of a closed shard may have missed a trim, and list objects that the previous point has
+/// given up.
 async fn keep_newer(
     archive: &Archive,
     prefix: &str,

@@ -1,4 +1,5 @@
-//! Changes what the metadata holds about security, and asks the other nodes for their security state.
+//! Changes what the metadata holds about security, and asks the other nodes for their security
+//! state.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ const APPLY_TIME: Duration = Duration::from_secs(1);
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 impl Router {
-    /// Commits a command that concerns no stream, and waits until this node's view has it. Returns its index.
+    /// Commits a command that concerns no stream, and waits until this node's view has it. Returns
+    /// its index.
     #[boxed]
     pub async fn commit(&self, command: &Command, deadline: Duration) -> Result<u64, Error> {
         let until = Instant::now() + deadline;
@@ -42,7 +44,9 @@ impl Router {
         let members = self.members();
         let ask = members.others().cloned().map(|member| async move {
             let response = self.inner.forward.posture(member.node, request, RESPONSE_TIME).await;
-            let (az, peer, kinesis) = (member.name, member.peer, member.kinesis);
+            let az = member.name;
+            let peer = member.peer;
+            let kinesis = member.kinesis;
             wire::Posture { az, peer, kinesis, ..response.unwrap_or_default() }
         });
         join_all(ask).await

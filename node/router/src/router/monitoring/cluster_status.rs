@@ -1,4 +1,5 @@
-//! Collects the status of the cluster (nodes, groups, leaders, lag) from this node and from every leader.
+//! Collects the status of the cluster (nodes, groups, leaders, lag) from this node and from every
+//! leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,15 +32,18 @@ impl Router {
         let before = self.inner.clock.now().0;
         let (answers, mut groups) = self.all_groups().await;
         let after = self.inner.clock.now().0;
+
         let set = self.inner.groups.copies().levels().set;
         let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
         let durability = if agree { set } else { Durability::QuorumFsync }.to_string();
         thin_all(&mut groups, CLIENT_KEYS_MAX);
+
         let view = self.view();
         let mut replicas = BTreeMap::<NodeId, u64>::new();
         for node in view.groups().flat_map(|(_, nodes)| nodes) {
             *replicas.entry(*node).or_default() += 1;
         }
+
         let node = |member: &Member| {
             let answer = answers.get(&member.node);
             let is_me = member.node == members.me;
@@ -89,11 +93,15 @@ impl Router {
             }
         };
         let mut nodes: Vec<_> = members.members.iter().map(node).collect();
+
         let clocks = answers.iter().map(|(node, answer)| (answer.clock_ms, *node));
         let clocks = clocks.filter(|(ms, _)| *ms != 0).chain([(before, members.me)]).collect();
         warn_of_clocks(&mut nodes, clocks, Duration::from_millis(after.abs_diff(before)));
-        let (cluster, cluster_version) = (members.cluster.clone(), self.view().cluster_version);
+
+        let cluster = members.cluster.clone();
+        let cluster_version = self.view().cluster_version;
         let tables = groups.pop_if(|group| group.group == GroupId::TABLES.0);
+
         let shards = view.streams.values().flat_map(|stream| stream.map.shards());
         let retired: Vec<&Shard> = shards.filter(|shard| self.is_retired(shard)).collect();
         let ids: BTreeSet<u64> = retired.iter().map(|shard| shard.group.0).collect();
@@ -102,10 +110,11 @@ impl Router {
         let mut summaries = Box::pin(self.summaries(&retired, None)).await;
         for group in &mut dormant_groups {
             if let Some(Summary(found)) = summaries.remove(&GroupId(group.group)) {
-                (group.records, group.last_sequence_number) =
-                    (found.records, found.last_sequence_number);
+                group.records = found.records;
+                group.last_sequence_number = found.last_sequence_number;
             }
         }
+
         let archive = self.archive_status().await;
         let is_planning = self.is_planning() || answers.values().any(|answer| answer.is_planning);
         let mut health_changes = self.inner.groups.neighbours().changes();
@@ -114,6 +123,7 @@ impl Router {
         health_changes.reverse();
         let own = self.inner.moves.lock().clone();
         let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
+
         let status = wire::ClusterStatusResponse {
             moves: moves.or_else(|| self.unreported_moves()),
             move_bytes_per_second: self.view().move_bytes_per_second.unwrap_or(0),
@@ -147,8 +157,8 @@ impl Router {
         })
     }
 
-    /// The newest cluster version that each other node speaks; `None` for one that does not answer as a node of this
-    /// cluster.
+    /// The newest cluster version that each other node speaks; `None` for one that does not answer
+    /// as a node of this cluster.
     #[boxed]
     pub async fn cluster_versions_max(&self) -> Vec<Option<u32>> {
         let answers = self.probe_others().await.into_iter();
@@ -180,8 +190,8 @@ impl Router {
         join_all(ask).await
     }
 
-    /// The responses of the other nodes that arrive within a second, without their groups; and every group as its
-    /// leader reports it.
+    /// The responses of the other nodes that arrive within a second, without their groups; and
+    /// every group as its leader reports it.
     #[boxed]
     pub(crate) async fn all_groups(
         &self,
@@ -191,7 +201,8 @@ impl Router {
             let answer = self.inner.forward.led_groups(member.node, ANSWER_TIME).await;
             (member.node, answer.ok())
         });
-        let (mut answers, mut told) = (BTreeMap::new(), vec![]);
+        let mut answers = BTreeMap::new();
+        let mut told = vec![];
         for (node, answer) in join_all(ask).await {
             let Some(mut answer) = answer else { continue };
             let groups = std::mem::take(&mut answer.groups);
@@ -202,13 +213,15 @@ impl Router {
         (answers, merge(self.known_groups(), told.into_iter()))
     }
 
-    /// What this node reports to a peer that collects the status: the groups that it leads, and its disk space.
+    /// What this node reports to a peer that collects the status: the groups that it leads, and its
+    /// disk space.
     pub fn led_groups(&self) -> wire::LedGroupsResponse {
         let me = self.inner.me.0;
         let mut groups = self.known_groups();
         groups.retain(|group| group.leader == me);
         thin_all(&mut groups, usize::MAX);
-        let (version, storage) = (VERSION.to_owned(), self.storage());
+        let version = VERSION.to_owned();
+        let storage = self.storage();
         let cluster_version_max = self.inner.metadata.cluster_version_max();
         let (warning_kinds, warnings) = self.warnings();
         wire::LedGroupsResponse {
@@ -256,10 +269,11 @@ impl Router {
                 None => group,
             })
             .map(|group| self.with_records(group))
-            .map(|group| match on_demand.contains(&group.group) {
-                true => self.with_load(group),
-                false => group,
-            })
+            .map(
+                |group| {
+                    if on_demand.contains(&group.group) { self.with_load(group) } else { group }
+                },
+            )
             .collect()
     }
 
@@ -275,7 +289,8 @@ impl Router {
     }
 }
 
-/// Adds a warning to each node whose clock is far from the median. All `clocks` were read within `span`.
+/// Adds a warning to each node whose clock is far from the median. All `clocks` were read within
+/// `span`.
 fn warn_of_clocks(nodes: &mut [wire::NodeStatus], mut clocks: Vec<(u64, NodeId)>, span: Duration) {
     clocks.sort_unstable();
     let Some(&(median, owner)) = clocks.get(clocks.len() / 2) else { return };
@@ -300,13 +315,14 @@ fn warn_of_clocks(nodes: &mut [wire::NodeStatus], mut clocks: Vec<(u64, NodeId)>
     }
 }
 
-/// The newest cluster version that a node supports, given the value in its response. Older releases report none.
+/// The newest cluster version that a node supports, given the value in its response. Older releases
+/// report none.
 pub(crate) fn spoken(cluster_version_max: u32) -> u32 {
     cluster_version_max.max(cluster_version::FIRST)
 }
 
-/// The groups that the metadata view requires, without leaders: the metadata group, the tables, and one per shard, also for the
-/// children of reshards under way.
+/// The groups that the metadata view requires, without leaders: the metadata group, the tables, and
+/// one per shard, also for the children of reshards under way.
 fn outline(view: &View, nodes: &[NodeId]) -> Vec<wire::GroupStatus> {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     let mut groups =
@@ -338,9 +354,10 @@ fn with_status(group: wire::GroupStatus, status: &Status) -> wire::GroupStatus {
     wire::GroupStatus {
         leader: status.led_by().map_or(0, |leader| leader.0),
         term: status.term,
-        members: match status.members.is_empty() {
-            true => group.members,
-            false => status.members.iter().map(|node| node.0).collect(),
+        members: if status.members.is_empty() {
+            group.members
+        } else {
+            status.members.iter().map(|node| node.0).collect()
         },
         committed: status.committed.unwrap_or(0),
         replicas: replicas.collect(),
@@ -353,8 +370,9 @@ fn after(index: Option<u64>) -> u64 {
     index.map_or(0, |index| index + 1)
 }
 
-/// The groups as this node knows them, each replaced by the report of its leader with the highest term. A report of
-/// an older term than this node knows of is ignored, because that leader was replaced.
+/// The groups as this node knows them, each replaced by the report of its leader with the highest
+/// term. A report of an older term than this node knows of is ignored, because that leader was
+/// replaced.
 fn merge(
     known: Vec<wire::GroupStatus>,
     told: impl Iterator<Item = wire::GroupStatus>,

@@ -22,8 +22,9 @@ const GROUPS_PER_CALL: usize = 1_000;
 pub struct ClockSample {
     /// Whose clock.
     pub node: NodeId,
-    /// Upper bound of the difference in milliseconds, in either direction. It includes the time that the response took,
-    /// because all of that may have passed on the way there or on the way back.
+    /// Upper bound of the difference in milliseconds, in either direction. It includes the time
+    /// that the response took, because all of that may have passed on the way there or on the way
+    /// back.
     pub apart_ms_max: u64,
 }
 
@@ -52,8 +53,8 @@ impl Router {
         wire::ClockResponse { now_ms: self.now().0, ages }
     }
 
-    /// Learns from the other nodes how old the entries of these groups are; each is given with its retention. Returns
-    /// the clocks of those nodes that answered every call within `deadline`.
+    /// Learns from the other nodes how old the entries of these groups are; each is given with its
+    /// retention. Returns the clocks of those nodes that answered every call within `deadline`.
     #[boxed]
     pub async fn ask_ages(
         &self,
@@ -66,7 +67,8 @@ impl Router {
             let mut clock = None;
             for groups_of in groups_of.chunks(GROUPS_PER_CALL) {
                 let ask = wire::ClockRequest { groups: groups_of.to_vec() };
-                let (begun, asked) = (self.now(), Instant::now());
+                let begun = self.now();
+                let asked = Instant::now();
                 let answer = self.inner.forward.clock(member.node, ask, deadline).await.ok()?;
                 let theirs = Timestamp(answer.now_ms);
                 clock = Some(sample(member.node, begun, theirs, asked.elapsed()));

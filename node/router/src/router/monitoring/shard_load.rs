@@ -1,7 +1,8 @@
-//! Collects the load of the shards of on-demand streams from their leaders, for autoscaling and for status pages.
+//! Collects the load of the shards of on-demand streams from their leaders, for autoscaling and for
+//! status pages.
 //!
-//! A shard begins to observe its load when it is first asked, so only shards of on-demand streams are asked.
-//! Must not know how the loads are used.
+//! A shard begins to observe its load when it is first asked, so only shards of on-demand streams
+//! are asked. Must not know how the loads are used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,14 +16,15 @@ use tristream_state::shard::Observed;
 
 use crate::router::Router;
 
-/// The most sampled hash keys per shard in a response to a client. This is enough to display the load.
+/// The most sampled hash keys per shard in a response to a client. This is enough to display the
+/// load.
 pub(crate) const CLIENT_KEYS_MAX: usize = 128;
 /// The most sampled hash keys in one message, which amounts to 9 MB.
 const MESSAGE_KEYS_MAX: usize = 500_000;
 
 impl Router {
-    /// The loads of the open shards of on-demand streams. Those whose leader did not respond within a second are
-    /// missing.
+    /// The loads of the open shards of on-demand streams. Those whose leader did not respond within
+    /// a second are missing.
     #[boxed]
     pub async fn shard_loads(&self) -> BTreeMap<GroupId, Observed> {
         let load = |group: wire::GroupStatus| Some((GroupId(group.group), observed(group.load?)));

@@ -1,8 +1,9 @@
-//! The metrics of single shards, for streams whose users switched them on (EnableEnhancedMonitoring).
+//! The metrics of single shards, for streams whose users switched them on
+//! (EnableEnhancedMonitoring).
 //!
-//! They are gathered at scrape time, so removed shards leave no labels behind, and the number of shards bounds the
-//! number of labels. Each node reports its own traffic, and a shard's total is the sum over the nodes. Must not know
-//! how the text is written.
+//! They are gathered at scrape time, so removed shards leave no labels behind, and the number of
+//! shards bounds the number of labels. Each node reports its own traffic, and a shard's total is
+//! the sum over the nodes. Must not know how the text is written.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -79,7 +80,8 @@ impl Collector for ShardMetrics {
 fn encode_age_seconds(encoder: &mut DescriptorEncoder<'_>, shards: &[&Shown]) -> fmt::Result {
     let help = "Maximum age of the last record returned by a GetRecords call, within the last one to two \
          minutes";
-    let (name, unit) = ("shard_iterator_age", Some(&Unit::Seconds));
+    let name = "shard_iterator_age";
+    let unit = Some(&Unit::Seconds);
     let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Gauge)?;
     shards.iter().try_for_each(|shard| {
         let seconds = shard.told.reader_age_ms as f64 / 1e3;

@@ -1,7 +1,9 @@
-//! Keeps three hours of this node's share of CloudWatch's metrics, and gathers the shares of all nodes.
+//! Keeps three hours of this node's share of CloudWatch's metrics, and gathers the shares of all
+//! nodes.
 //!
-//! Invariant: a result has the share of every node, and says from what time on it is complete. Counts are lost when a
-//! node restarts or leaves, and when they are dropped for their age or for space.
+//! Invariant: a result has the share of every node, and says from what time on it is complete.
+//! Counts are lost when a node restarts or leaves, and when they are dropped for their age or for
+//! space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

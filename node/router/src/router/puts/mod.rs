@@ -1,5 +1,5 @@
-//! Puts: divides the records into one *share* per shard, sends each share to its shard's leader, and reroutes it after
-//! a split or merge.
+//! Puts: divides the records into one *share* per shard, sends each share to its shard's leader,
+//! and reroutes it after a split or merge.
 //!
 //! ```text
 //!  records --group by shard--> shares --at the leader--> sequence numbers, or an error
@@ -7,10 +7,10 @@
 //!             `---- newer map of the view ----' the share waits: it had no effect so far
 //! ```
 //!
-//! Invariants: a reshard that ends before the deadline causes no error for the caller. A share is sent again only when
-//! nothing of it was stored, or when every record carries a call ID, by which the shard detects duplicates. An error
-//! says that the put had no effect only if no attempt had an unknown outcome. Must not know what opens or seals a
-//! shard.
+//! Invariants: a reshard that ends before the deadline causes no error for the caller. A share is
+//! sent again only when nothing of it was stored, or when every record carries a call ID, by which
+//! the shard detects duplicates. An error says that the put had no effect only if no attempt had an
+//! unknown outcome. Must not know what opens or seals a shard.
 
 mod receipts;
 mod retried;
@@ -48,15 +48,17 @@ const ANSWER_GRACE: Duration = Duration::from_millis(100);
 type Outcome = Result<SequenceNumber, Error>;
 
 impl Router {
-    /// Stores the records of one call, each on the shard of its key. Returns one outcome per record, in the order of
-    /// `records`.
+    /// Stores the records of one call, each on the shard of its key. Returns one outcome per
+    /// record, in the order of `records`.
     ///
-    /// The records for one shard are a *share*: the shard stores all of them, in this order, or none; if its quota has
-    /// no room for all, it stores the first ones and refuses the others. When the shard is split meanwhile, the share
-    /// is divided by child, and each part is stored in the same way. When two shards are merged, their shares stay
-    /// separate, and either may be stored first. (Records of one key are always in one share.)
+    /// The records for one shard are a *share*: the shard stores all of them, in this order, or
+    /// none; if its quota has no room for all, it stores the first ones and refuses the others.
+    /// When the shard is split meanwhile, the share is divided by child, and each part is stored in
+    /// the same way. When two shards are merged, their shares stay separate, and either may be
+    /// stored first. (Records of one key are always in one share.)
     ///
-    /// After an unknown outcome the router repeats the attempt if every record of the share has a call ID.
+    /// After an unknown outcome the router repeats the attempt if every record of the share has a
+    /// call ID.
     pub async fn put(
         &self,
         stream: &Stream,
@@ -90,8 +92,8 @@ impl Router {
         outcomes
     }
 
-    /// Counts a put that ended as unavailable or unknown, once per reason. The router must do this, because shards
-    /// count only the attempts that they refuse, and the put may have reached none.
+    /// Counts a put that ended as unavailable or unknown, once per reason. The router must do this,
+    /// because shards count only the attempts that they refuse, and the put may have reached none.
     fn count_failures(&self, outcomes: &[Outcome]) {
         let metrics = self.inner.shards.metrics();
         if outcomes.iter().any(|outcome| matches!(outcome, Err(Error::Unavailable(_)))) {
@@ -102,13 +104,15 @@ impl Router {
         }
     }
 
-    /// Waits until another node has replaced `silent` as leader, and then for `ANSWER_GRACE`. A leader that is paused
-    /// or cut off leaves its connection open, so the put would otherwise wait for its timeout.
+    /// Waits until another node has replaced `silent` as leader, and then for `ANSWER_GRACE`. A
+    /// leader that is paused or cut off leaves its connection open, so the put would otherwise wait
+    /// for its timeout.
     async fn deposed(&self, group: GroupId, silent: NodeId) {
         if let Some(shard) = self.local_shard(group) {
             let mut leadership = shard.watch_leadership();
 
-            // Only a later term counts, because this replica may lag and still name the leader that preceded `silent`.
+            // Only a later term counts, because this replica may lag and still name the leader that
+            // preceded `silent`.
             let term = leadership.borrow().term;
             let has_successor = |now: &Leadership| {
                 now.term > term && now.leader.is_some_and(|leader| leader != silent)
@@ -118,7 +122,8 @@ impl Router {
             }
         }
 
-        // Without a local replica, a change of leader shows only in the other nodes' leadership claims.
+        // Without a local replica, a change of leader shows only in the other nodes' leadership
+        // claims.
         let neighbours = self.inner.groups.neighbours();
         let before = neighbours.claimant(group);
         while neighbours.claimant(group).is_none_or(|now| now == silent || Some(now) == before) {
@@ -310,8 +315,8 @@ async fn put(
     outcomes.into_iter().map(|it| it.unwrap_or_else(|| Err(no_outcome()))).collect()
 }
 
-/// Returns this node's version of `stream` if it has the same incarnation and its shard map is at least as new, and
-/// otherwise `stream` itself.
+/// Returns this node's version of `stream` if it has the same incarnation and its shard map is at
+/// least as new, and otherwise `stream` itself.
 fn newest(view: &View, stream: &Stream) -> Arc<Stream> {
     if let Some(known) = view.streams.get(&stream.name) {
         let is_same_stream = known.incarnation == stream.incarnation;
@@ -366,7 +371,8 @@ async fn put_share(
     ShareEnd::Done { places: share.places, result: Err(cluster.with_cause(group, error)) }
 }
 
-/// Retries at the shard's leader until it answers. Sets `share.doubt` if an attempt's outcome is unknown.
+/// Retries at the shard's leader until it answers. Sets `share.doubt` if an attempt's outcome is
+/// unknown.
 async fn at_shard(
     cluster: &dyn Cluster,
     stream: &Stream,

@@ -1,7 +1,8 @@
-//! The receipt of a record: its entry from a replica, and its ack from the node that made the entry.
+//! The receipt of a record: its entry from a replica, and its ack from the node that made the
+//! entry.
 //!
-//! Invariant: only a committed record has a receipt, and a quorum confirms that there is no such record. Must not know
-//! how a receipt is shown.
+//! Invariant: only a committed record has a receipt, and a quorum confirms that there is no such
+//! record. Must not know how a receipt is shown.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ const COMMIT_TIME: Duration = Duration::from_millis(500);
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 impl Router {
-    /// The receipt of a record. `None`: the stream has no record with this sequence number, or no longer has it.
+    /// The receipt of a record. `None`: the stream has no record with this sequence number, or no
+    /// longer has it.
     ///
     /// # Errors
     /// This replica lacks the record and cannot find out whether others have it.
@@ -33,6 +35,7 @@ impl Router {
     ) -> Result<Option<wire::RecordReceipt>, Error> {
         let Some(shard) = stream.map.get(number.shard) else { return Ok(None) };
         let place = number.position();
+
         let (page, is_stale, id) = if self.has_replica(shard) {
             let replica = self.replica(shard.group).await?;
             replica.wait_applied(place.index, COMMIT_TIME).await;
@@ -44,12 +47,8 @@ impl Router {
         } else {
             let read = |waits| {
                 let how = wire::ReadShardRequest { waits, ..Default::default() };
-                Box::pin(self.read_there(
-                    shard,
-                    place,
-                    ReadSize { count_max: 1, bytes_max: 1 },
-                    how,
-                ))
+                let size = ReadSize { count_max: 1, bytes_max: 1 };
+                Box::pin(self.read_there(shard, place, size, how))
             };
             let read = match read(true).await? {
                 found if found.page.records.is_empty() => read(false).await?,
@@ -57,6 +56,7 @@ impl Router {
             };
             (read.page, read.is_stale, read.entry)
         };
+
         if is_stale && page.records.is_empty() {
             let why =
                 "this node does not have the record, and no quorum can confirm whether it exists";
@@ -64,6 +64,7 @@ impl Router {
         }
         let record = page.records.first().filter(|record| record.sequence_number == number);
         let Some((record, id)) = record.zip(id) else { return Ok(None) };
+
         let members = self.members();
         let leader = members.get(id.node);
         let leader = leader.map_or_else(|| format!("node {}", id.node), |node| node.az.clone());
@@ -91,9 +92,10 @@ impl Router {
     /// Asks how an entry was acknowledged. An error explains why that is unknown.
     async fn ack(&self, group: GroupId, id: EntryId, leader: &str) -> Result<wire::Ack, String> {
         let ask = wire::RecallAckRequest { group: group.0, term: id.term, index: id.index };
-        let answer = match id.node == self.inner.me {
-            true => Ok(self.ack_here(ask)),
-            false => self.inner.forward.recall_ack(id.node, ask, ANSWER_TIME).await,
+        let answer = if id.node == self.inner.me {
+            Ok(self.ack_here(ask))
+        } else {
+            self.inner.forward.recall_ack(id.node, ask, ANSWER_TIME).await
         };
         let silent = |_| format!("{leader} does not answer, or runs an older program");
         answer.map_err(silent)?.ack.ok_or_else(|| {

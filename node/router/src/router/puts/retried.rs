@@ -1,7 +1,9 @@
-//! A put that its client is retrying. An earlier attempt may already have been stored, through any node.
+//! A put that its client is retrying. An earlier attempt may already have been stored, through any
+//! node.
 //!
-//! Invariant: the put is reported as having had no effect only if a leader has refused it after checking for
-//! duplicates, and a quorum has then confirmed that leader. Must not know how a client counts its attempts.
+//! Invariant: the put is reported as having had no effect only if a leader has refused it after
+//! checking for duplicates, and a quorum has then confirmed that leader. Must not know how a client
+//! counts its attempts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +23,8 @@ struct Retried<'a> {
 }
 
 impl Router {
-    /// Like [`Router::put`], for a client's retry. With `throttles_new`, a shard that has seen no earlier attempt
-    /// throttles the records.
+    /// Like [`Router::put`], for a client's retry. With `throttles_new`, a shard that has seen no
+    /// earlier attempt throttles the records.
     #[doc(hidden)]
     #[boxed]
     pub async fn put_again(
@@ -74,7 +76,8 @@ impl Cluster for Retried<'_> {
         let Retried { router, throttles_new } = *self;
         Box::pin(async move {
             let answer = router.put_at(route, stream, shard, records, left, throttles_new).await;
-            // Confirm a refusal with a barrier, because a deposed leader does not know what the new one has stored.
+            // Confirm a refusal with a barrier, because a deposed leader does not know what the new
+            // one has stored.
             let is_refused = match &answer {
                 Ok(PutAnswer::Stored(numbers)) => numbers.len() < records.len(),
                 Err(AttemptError::Final(error)) => matches!(

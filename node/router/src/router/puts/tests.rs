@@ -1,4 +1,5 @@
-//! Tests puts through reshards, unknown outcomes and deadlines, against fake shards that follow a script.
+//! Tests puts through reshards, unknown outcomes and deadlines, against fake shards that follow a
+//! script.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -65,14 +66,16 @@ fn halves() -> Stream {
 /// The same stream after its first shard was split.
 fn split() -> Stream {
     let closed = (0, quarters(0, 1), Some(SECOND + 9));
-    let (left, right) = ((2, quarters(0, 0), None), (3, quarters(1, 1), None));
+    let left = (2, quarters(0, 0), None);
+    let right = (3, quarters(1, 1), None);
     stream(8, &[closed, (1, quarters(2, 3), None), left, right])
 }
 
 /// The same stream after the children of that split were merged.
 fn merged() -> Stream {
     let closed = Some(SECOND + 9);
-    let (left, right) = ((2, quarters(0, 0), closed), (3, quarters(1, 1), closed));
+    let left = (2, quarters(0, 0), closed);
+    let right = (3, quarters(1, 1), closed);
     let parent = (0, quarters(0, 1), closed);
     stream(9, &[parent, (1, quarters(2, 3), None), left, right, (4, quarters(0, 1), None)])
 }
@@ -164,15 +167,15 @@ impl World {
         // All fake shards share one dedupe window, so children know what their parents stored.
         let is_new = |record: &&Record| record.origin.is_none_or(|o| !self.known.contains_key(&o));
         if self.sealed.contains(&group) {
-            return PutAnswer::Moved(next(stream.map_version()));
+            return PutAnswer::Moved(next_version(stream.map_version()));
         }
         let fresh: Vec<&Record> = records.iter().filter(is_new).collect();
         let mut numbers = vec![];
         for record in records {
             let is_fresh = fresh.iter().any(|fresh| std::ptr::eq(*fresh, record));
-            numbers.push(match record.origin.filter(|_| !is_fresh) {
-                Some(origin) => self.known[&origin],
-                None => self.store(shard, record),
+            numbers.push(match record.origin {
+                Some(origin) if !is_fresh => self.known[&origin],
+                _ => self.store(shard, record),
             });
         }
         PutAnswer::Stored(numbers)
@@ -338,7 +341,8 @@ async fn two_reshards_in_a_row_are_followed() {
     // The split made two shares. Each keeps its order, but either may be stored first.
     let texts = fake.stored(14);
     let of = |quarter: &str| texts.iter().filter(|t| t.ends_with(quarter)).cloned().collect();
-    let (left, right): (Vec<String>, Vec<String>) = (of("/0"), of("/1"));
+    let left: Vec<String> = of("/0");
+    let right: Vec<String> = of("/1");
     assert_eq!((left, right), (vec!["0/0".into(), "2/0".into()], vec!["1/1".into(), "3/1".into()]));
 }
 
@@ -514,7 +518,8 @@ async fn throttling_is_told_unless_an_earlier_attempt_may_have_stored_it() {
 #[test]
 fn a_view_says_whether_a_shard_still_takes_records() {
     let view = |stream: Stream| Fake::new(stream).views.borrow().clone();
-    let (routed, after) = (halves(), split());
+    let routed = halves();
+    let after = split();
     let shard = |index: usize| &routed.map.shards()[index];
     assert_eq!(ownership(&view(halves()), &routed, shard(0)), Ownership::Holds);
     assert_eq!(ownership(&view(split()), &routed, shard(0)), Ownership::Moved(MapVersion(8)));

@@ -1,4 +1,5 @@
-//! A call to the leader of the queues, and its reply. Nodes exchange them as protobuf, so fields are only ever added.
+//! A call to the leader of the queues, and its reply. Nodes exchange them as protobuf, so fields
+//! are only ever added.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,8 +37,8 @@ impl Call {
         Duration::from_millis(self.wait_ms.into())
     }
 
-    /// Only acknowledgments are retried among the changes. For any other, the first attempt could arrive after a later
-    /// call, or make the receipt handle stale.
+    /// Only acknowledgments are retried among the changes. For any other, the first attempt could
+    /// arrive after a later call, or make the receipt handle stale.
     pub(super) fn is_repeatable(&self) -> bool {
         self.entries.iter().all(|entry| entry.action() == Action::Acknowledge)
     }

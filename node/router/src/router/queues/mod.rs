@@ -1,4 +1,5 @@
-//! Creates queues, and carries their calls to the leader of the tables' group, which holds their delivery state.
+//! Creates queues, and carries their calls to the leader of the tables' group, which holds their
+//! delivery state.
 //!
 //! Invariant: a response is sent only after its changes are committed. Must not know HTTP.
 //!
@@ -65,7 +66,8 @@ pub struct Received {
 }
 
 impl Router {
-    /// Looks up a queue by its ID. Returns `None` only after a quorum has confirmed that it does not exist.
+    /// Looks up a queue by its ID. Returns `None` only after a quorum has confirmed that it does
+    /// not exist.
     #[boxed]
     pub async fn queue(&self, id: u64) -> Result<Option<Arc<Queue>>, Error> {
         match self.view().queues.get(&id) {
@@ -112,8 +114,8 @@ impl Router {
             .await
     }
 
-    /// Delivers records as soon as there are any. If a response is lost, its records are redelivered after their
-    /// visibility timeout.
+    /// Delivers records as soon as there are any. If a response is lost, its records are
+    /// redelivered after their visibility timeout.
     #[boxed]
     pub async fn receive(&self, queue: &Queue, receive: Receive) -> Result<Vec<Received>, Error> {
         self.inner.queues.receive(self, queue, receive).await

@@ -1,8 +1,9 @@
 //! Reads the records that a queue delivers next, a few pages ahead of its receivers.
 //!
-//! Invariants: a record is read before it is delivered, so a failed read does not increase its receive count. A shard
-//! that cannot be read delays no other. New records of a shard are offered in order and without a gap. Pages that
-//! nobody takes are dropped, because they count against the node's budget for responses.
+//! Invariants: a record is read before it is delivered, so a failed read does not increase its
+//! receive count. A shard that cannot be read delays no other. New records of a shard are offered
+//! in order and without a gap. Pages that nobody takes are dropped, because they count against the
+//! node's budget for responses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -74,27 +75,29 @@ impl Supply {
         Arc::new(Supply { id, sources: Mutex::default(), lines: Default::default() })
     }
 
-    /// Waits for records, and delivers them in the ledger. `None` if the queue is gone. It can be cancelled without effect.
+    /// Waits for records, and delivers them in the ledger. `None` if the queue is gone. It can be
+    /// cancelled without effect.
     pub(super) async fn take(
         self: &Arc<Self>,
         term: &Arc<Term>,
         call: &Call,
     ) -> Option<Vec<Delivered>> {
         let _first = self.lines[usize::from(call.is_dead)].0.lock().await;
-        // Redeliveries go first. Without a limit on receives they may never end, so they must then share the calls with
-        // new records.
+        // Redeliveries go first. Without a limit on receives they may never end, so they must then
+        // share the calls with new records.
         let (is_contested, is_endless) = term.with_queue(self.id, |state, queue, _| {
             (!call.is_dead && state.due(false).next().is_some(), queue.receives_max.is_none())
         })?;
-        let kinds: &[usize] = match call.is_dead {
-            true => &[DEAD],
-            false if is_contested && is_endless && term.router.inner.entropy.u64() & 1 == 0 => {
-                &[NEW, DUE]
-            }
-            false => &[DUE, NEW],
+        let kinds: &[usize] = if call.is_dead {
+            &[DEAD]
+        } else if is_contested && is_endless && term.router.inner.entropy.u64() & 1 == 0 {
+            &[NEW, DUE]
+        } else {
+            &[DUE, NEW]
         };
-        // A receiver that polls rarely finds no prefetched pages. Give the preferred kind a head start, or the kind
-        // that is read faster would always win.
+
+        // A receiver that polls rarely finds no prefetched pages. Give the preferred kind a head
+        // start, or the kind that is read faster would always win.
         if is_contested
             && self.sources.lock()[kinds[0]].stop.is_none()
             && let Ok(delivered) = timeout(HEAD_START, self.take_of(&kinds[..1], term, call)).await
@@ -125,21 +128,26 @@ impl Supply {
         term: &Arc<Term>,
         call: &Call,
     ) -> Option<Vec<Delivered>> {
-        let (mut sources, now) = (self.sources.lock(), term.router.now());
+        let mut sources = self.sources.lock();
+        let now = term.router.now();
         for &kind in kinds {
             sources[kind].wanted = Some(Instant::now());
             sources[kind].stop.get_or_insert_with(|| Reader::start(self, term, kind));
         }
+
         term.with_queue(self.id, |state, queue, _| {
             let seconds = call.visibility_seconds.unwrap_or(queue.visibility_seconds);
-            let (mut delivered, mut bytes) = (Vec::new(), 0);
+            let mut delivered = Vec::new();
+            let mut bytes = 0;
             while delivered.len() < call.limit as usize {
                 let mut open = kinds.iter().filter(|kind| **kind != NEW || !state.is_full());
                 let Some(&kind) = open.find(|kind| !sources[**kind].pages.is_empty()) else {
                     break;
                 };
                 let pages = &mut sources[kind].pages;
-                // A record that crashes its receiver must not use up the last receive of another one.
+
+                // A record that crashes its receiver must not use up the last receive of another
+                // one.
                 let is_last = |it: &StoredRecord| state.is_last_receive(it.sequence_number.into());
                 let goes_alone = kind == DUE && pages[0].records.front().is_some_and(is_last);
                 let fits = |it: &mut StoredRecord| {
@@ -148,6 +156,7 @@ impl Supply {
                 };
                 let Some(record) = pages[0].records.pop_front_if(fits) else { break };
                 pages.pop_front_if(|page| page.records.is_empty());
+
                 let place = record.sequence_number.into();
                 let delivery = match kind {
                     NEW => state.deliver_first(place, seconds, now.0),
@@ -241,9 +250,11 @@ impl Reader {
         self.slots.clone().acquire_owned().await.ok()
     }
 
-    /// Starts a reader for each shard. They begin in a random order, so that a slow receiver gets records of all.
+    /// Starts a reader for each shard. They begin in a random order, so that a slow receiver gets
+    /// records of all.
     async fn follow_shards(self) -> Option<()> {
-        let (router, mut known) = (&self.term.router, BTreeSet::new());
+        let router = &self.term.router;
+        let mut known = BTreeSet::new();
         let mut views = router.watch_view();
         loop {
             let stream = self.term.with_queue(self.supply.id, |_, _, stream| stream.clone())?;
@@ -258,19 +269,23 @@ impl Reader {
     }
 
     async fn read_new(self, stream: Arc<Stream>, shard: Shard) -> Option<()> {
-        let (router, index) = (&self.term.router, shard.id.index());
+        let router = &self.term.router;
+        let index = shard.id.index();
         let cursor = || {
             self.term.with_queue(self.supply.id, |state, _, stream| {
                 let has_more = stream.map.get(shard.id).is_some() && !state.has_finished(index);
                 has_more.then(|| RecordPosition::from_counter(state.next(index)))
             })?
         };
+
         let mut from = cursor()?;
         if !shard.parents.is_empty() && from.index == 0 && planted!(ChildStartsAtLatest) {
             from = router.seek(&shard, ReadFrom::Latest).await.ok()?;
         }
+
         let open = |from| router.feed_for_queue(stream.clone(), shard.clone(), from, PAGE_BYTES);
-        let (mut feed, mut is_behind) = (open(from), true);
+        let mut feed = open(from);
+        let mut is_behind = true;
         while cursor().is_some() {
             // A shard waits for its next record without a slot.
             let mut slot = if is_behind { self.slot().await } else { None };
@@ -279,43 +294,54 @@ impl Reader {
             if next.is_none() {
                 next = Some(feed.next().await);
             }
+
             let page = match next?? {
                 Ok(portion) => portion.page,
                 Err(error) => {
                     drop(slot);
                     self.update(|it| _ = it.obstacles.insert(index, error.into()));
                     sleep(FAILURE_PAUSE).await;
-                    (feed, is_behind) = (open(from), false);
+                    feed = open(from);
+                    is_behind = false;
                     continue;
                 }
             };
+
             self.update(|it| _ = it.obstacles.remove(&index));
             if !page.records.is_empty() {
-                // Without a free slot, drop the page and read it again later. After a slow read, wait for a slot
-                // instead, because repeating the read would be too slow as well.
+                // Without a free slot, drop the page and read it again later. After a slow read,
+                // wait for a slot instead, because repeating the read would be too slow as well.
                 let slot = if is_slow { self.slot().await } else { slot };
                 let Some(slot) = slot.or_else(|| self.slots.clone().try_acquire_owned().ok())
                 else {
-                    (feed, is_behind) = (open(from), true);
+                    feed = open(from);
+                    is_behind = true;
                     continue;
                 };
                 self.offer(page.records, slot);
             }
-            (from, is_behind) = (page.next, !page.at_tip);
+
+            from = page.next;
+            is_behind = !page.at_tip;
         }
         self.update(|it| _ = it.obstacles.remove(&index));
         None
     }
 
     async fn read_due(self) -> Option<()> {
-        let (id, is_dead) = (self.supply.id, self.kind == DEAD);
+        let id = self.supply.id;
+        let is_dead = self.kind == DEAD;
         loop {
             let slot = self.slot().await?;
             let (mut due, stream) = self.term.with_queue(id, |state, _, stream| {
                 (VecDeque::from_iter(state.due(is_dead).take(DUE_MAX)), stream.clone())
             })?;
-            let (mut records, mut obstacles, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-            let (begun, mut pause) = (Instant::now(), DUE_TICK);
+
+            let mut records = Vec::new();
+            let mut obstacles = BTreeMap::new();
+            let mut bytes = 0;
+            let begun = Instant::now();
+            let mut pause = DUE_TICK;
             while bytes < PAGE_BYTES
                 && begun.elapsed() < TURN_TIME
                 && let Some(&first) = due.front()
@@ -332,7 +358,9 @@ impl Reader {
                     let at = due.iter().position(|place| *place == record.sequence_number.into());
                     at.and_then(|at| due.remove(at)).is_some()
                 });
-                // The replica may also lag, or the record may have just expired. Only the upkeep drops a delivery.
+
+                // The replica may also lag, or the record may have just expired. Only the upkeep
+                // drops a delivery.
                 if due.pop_front_if(|place| *place == first).is_some() {
                     self.term.with_queue(id, |state, _, _| state.postpone(first, is_dead));
                     pause = FAILURE_PAUSE;
@@ -340,10 +368,12 @@ impl Reader {
                 bytes += read.iter().map(|record| record.data.len()).sum::<usize>();
                 records.extend(read);
             }
+
             self.update(|source| source.obstacles = obstacles);
-            match records.is_empty() {
-                true => self.term.tasks.tick(pause).await,
-                false => self.offer(records, slot),
+            if records.is_empty() {
+                self.term.tasks.tick(pause).await
+            } else {
+                self.offer(records, slot)
             }
         }
     }
@@ -355,13 +385,13 @@ impl Reader {
         count: usize,
     ) -> Result<Vec<StoredRecord>, Error> {
         let Some(shard) = stream.map.get(place.shard.into()) else { return Ok(Vec::new()) };
-        let (router, from) = (&self.term.router, RecordPosition::from_counter(place.counter));
+        let router = &self.term.router;
+        let from = RecordPosition::from_counter(place.counter);
         let read = async {
-            Ok(match router.has_replica(shard) {
-                true => {
-                    router.replica(shard.group).await?.read(from, count, PAGE_BYTES).await?.records
-                }
-                false => router.read(shard, from, count, PAGE_BYTES).await?.0.records,
+            Ok(if router.has_replica(shard) {
+                router.replica(shard.group).await?.read(from, count, PAGE_BYTES).await?.records
+            } else {
+                router.read(shard, from, count, PAGE_BYTES).await?.0.records
             })
         };
         let late = |_| Err(Error::Unavailable(format!("{} could not be read in time", shard.id)));

@@ -1,7 +1,8 @@
 //! Serves the queues while this node leads the tables' group.
 //!
-//! Calls change the ledger at once, and then wait for the batch that holds their changes. One batch is in flight at a time.
-//! Invariant: a failed batch ends the term, and the next one begins from the replicated state.
+//! Calls change the ledger at once, and then wait for the batch that holds their changes. One batch
+//! is in flight at a time. Invariant: a failed batch ends the term, and the next one begins from
+//! the replicated state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ pub(super) struct Term {
 }
 
 impl Router {
-    /// Serves queues whenever this node leads the tables' group. It does nothing before the cluster has a queue.
+    /// Serves queues whenever this node leads the tables' group. It does nothing before the cluster
+    /// has a queue.
     pub fn start_queues(&self, metrics: &Metrics, tasks: &Tasks) {
         let gauges = Gauges::default();
         metrics.register_collector(gauges.clone());
@@ -121,7 +123,8 @@ impl Term {
         work(&mut ledger)
     }
 
-    /// Works on a queue that exists and has started. The view is read under the lock, so it never goes back.
+    /// Works on a queue that exists and has started. The view is read under the lock, so it never
+    /// goes back.
     pub(super) fn with_queue<T>(
         &self,
         id: u64,
@@ -143,7 +146,8 @@ impl Term {
         self.wake.notify_one();
     }
 
-    /// Waits until the changes so far are committed. Without any, it still proves that this node leads.
+    /// Waits until the changes so far are committed. Without any, it still proves that this node
+    /// leads.
     pub(super) async fn commit(&self) -> Result<(), ProposeError> {
         let (sender, committed) = oneshot::channel();
         let unknown = || ProposeError::Unknown("the queues have another leader".to_owned());
@@ -155,7 +159,8 @@ impl Term {
     async fn write(&self, tables: &table_group::Handle) -> ProposeError {
         loop {
             self.wake.notified().await;
-            // Take the waiting calls before the batch, so that the batch includes all their changes.
+            // Take the waiting calls before the batch, so that the batch includes all their
+            // changes.
             let waiting = self.waiting.lock().replace(Vec::new()).unwrap_or_default();
             let batch = self.with_ledger(|it| {
                 (!waiting.is_empty() || it.needs_commit()).then(|| it.take_batch())
@@ -215,7 +220,8 @@ impl Term {
     fn settle(&self, id: u64, call: &Call) -> Option<Reply> {
         let accepted = self.with_queue(id, |state, _, _| {
             Vec::from_iter(call.entries.iter().map(|entry| {
-                let (mut handle, action) = (entry.handle, entry.action());
+                let mut handle = entry.handle;
+                let action = entry.action();
                 if matches!(action, Action::Hide { .. }) && planted!(StaleHandleExtends) {
                     handle.token = state.delivery(handle.place).map_or(0, |it| it.token);
                 }

@@ -1,6 +1,8 @@
-//! The leader's background work: starts new queues, forgets what is deleted or expired, and exports the counts.
+//! The leader's background work: starts new queues, forgets what is deleted or expired, and exports
+//! the counts.
 //!
-//! Invariant: nothing is started or forgotten based on a view that is older than that of an earlier leader.
+//! Invariant: nothing is started or forgotten based on a view that is older than that of an earlier
+//! leader.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,7 +35,8 @@ type Measured = Vec<(Arc<Queue>, Counts)>;
 
 fn extent(summary: &Summary) -> Extent {
     let after = |number: Option<SequenceNumber>| number.map_or(0, |it| it.counter + 1);
-    let (begin, end) = (after(summary.last_expired()), after(summary.last_sequence_number()));
+    let begin = after(summary.last_expired());
+    let end = after(summary.last_sequence_number());
     let kept_from = RecordPosition { index: summary.0.kept_from, position: 0 }.counter();
     Extent { records: summary.0.records, begin, kept_from, end, is_sealed: summary.0.is_sealed }
 }
@@ -82,7 +85,8 @@ impl Term {
         }
     }
 
-    /// Stores the starting positions, and then makes the queue active. A queue that was restored without them starts anew.
+    /// Stores the starting positions, and then makes the queue active. A queue that was restored
+    /// without them starts anew.
     async fn start(&self, queue: &Queue, stream: &Stream) -> anyhow::Result<()> {
         let shards = Vec::from_iter(stream.map.shards());
         let summaries = &self.router.summaries(&shards, None).await;

@@ -1,8 +1,8 @@
-//! Read barriers: the log index that a replica must have applied so that a read shows every write that was acknowledged
-//! before the read began.
+//! Read barriers: the log index that a replica must have applied so that a read shows every write
+//! that was acknowledged before the read began.
 //!
-//! Invariant: a quorum confirmed the index after the read began. Concurrent reads of one group share a barrier, on
-//! this node and again at the leader. Must not know what is read.
+//! Invariant: a quorum confirmed the index after the read began. Concurrent reads of one group
+//! share a barrier, on this node and again at the leader. Must not know what is read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::router::routing::leader_search::{Route, Search};
 use crate::router::routing::retry::{AttemptError, at_leader};
 use crate::router::{Error, Router};
 
-/// The time limit of one attempt. It is short, because a leader that does not respond may have been replaced.
+/// The time limit of one attempt. It is short, because a leader that does not respond may have been
+/// replaced.
 const ATTEMPT_TIME: Duration = Duration::from_millis(500);
 
 /// The requests for a barrier of one group, of which concurrent reads share one.
@@ -31,7 +32,8 @@ pub(crate) struct Barriers {
     rounds: Mutex<BTreeMap<GroupId, Arc<Round>>>,
 }
 
-/// A read's reference to the shared barrier requests of a group. Dropping the last one removes them from the map.
+/// A read's reference to the shared barrier requests of a group. Dropping the last one removes them
+/// from the map.
 struct Share<'a> {
     barriers: &'a Barriers,
     group: GroupId,
@@ -48,7 +50,8 @@ impl Barriers {
 impl Drop for Share<'_> {
     fn drop(&mut self) {
         let mut rounds = self.barriers.rounds.lock();
-        // A count of 2 means that only the map and this `Share` hold the round. The lock prevents any new `Share`.
+        // A count of 2 means that only the map and this `Share` hold the round. The lock prevents
+        // any new `Share`.
         if Arc::strong_count(&self.round) == 2 {
             rounds.remove(&self.group);
         }
@@ -141,7 +144,8 @@ mod tests {
     #[test]
     fn rounds_are_shared_while_somebody_waits_and_then_forgotten() {
         let barriers = Barriers::default();
-        let (first, second) = (barriers.share(GroupId(1)), barriers.share(GroupId(1)));
+        let first = barriers.share(GroupId(1));
+        let second = barriers.share(GroupId(1));
         let other = barriers.share(GroupId(2));
         assert!(Arc::ptr_eq(&first.round, &second.round));
         assert!(!Arc::ptr_eq(&first.round, &other.round));

@@ -1,9 +1,11 @@
-//! A *feed* yields a shard's records as this node's replica applies them, so that they can be pushed to a client.
+//! A *feed* yields a shard's records as this node's replica applies them, so that they can be
+//! pushed to a client.
 //!
-//! Invariants: the records come in order and without a gap from the position asked for. Nothing is read ahead, so a
-//! client that is slow delays its own reads and nothing else. A feed ends only after the last record of a closed shard,
-//! and then names the children. A sealed shard whose children are not in the shard map yet is treated like an open
-//! shard at its tip. Must not know who receives the records, nor in what format.
+//! Invariants: the records come in order and without a gap from the position asked for. Nothing is
+//! read ahead, so a client that is slow delays its own reads and nothing else. A feed ends only
+//! after the last record of a closed shard, and then names the children. A sealed shard whose
+//! children are not in the shard map yet is treated like an open shard at its tip. Must not know
+//! who receives the records, nor in what format.
 
 mod lasting;
 mod tips;
@@ -21,8 +23,8 @@ use tristream_state::shard::{self, Page, ReadError};
 pub(crate) use self::tips::Tips;
 use crate::router::Error;
 
-/// The most records in a portion. A limit on bytes is not enough, because small records cost more in overhead than in
-/// data.
+/// The most records in a portion. A limit on bytes is not enough, because small records cost more
+/// in overhead than in data.
 const PORTION_RECORDS: usize = 10_000;
 
 /// The records that a feed yields in one step.
@@ -66,8 +68,8 @@ enum Progress {
 }
 
 impl Feed {
-    /// The feed of a shard of `stream` from `position` on, in portions of about `bytes_max` bytes. One record may be
-    /// larger.
+    /// The feed of a shard of `stream` from `position` on, in portions of about `bytes_max` bytes.
+    /// One record may be larger.
     pub fn new(
         stream: Arc<Stream>,
         shard: ShardId,
@@ -85,8 +87,8 @@ impl Feed {
     /// The next records, once they are committed. Dropping the future loses nothing.
     ///
     /// # Errors
-    /// `StreamNotFound` when the stream was deleted; `Unavailable` when this replica has closed. In that case, another
-    /// feed can continue at the same position.
+    /// `StreamNotFound` when the stream was deleted; `Unavailable` when this replica has closed. In
+    /// that case, another feed can continue at the same position.
     pub async fn next(&mut self) -> Result<Portion, Error> {
         loop {
             if self.progress == Progress::Waits {
@@ -94,7 +96,8 @@ impl Feed {
                 self.progress = Progress::Reads;
             }
 
-            // Mark both watches as seen before the read, so that a change during the read ends the next wait.
+            // Mark both watches as seen before the read, so that a change during the read ends the
+            // next wait.
             self.applied.borrow_and_update();
             self.views.borrow_and_update();
             let stream = self.check_stream()?;
@@ -140,12 +143,14 @@ impl Feed {
         current(&self.views.borrow(), &self.stream)
     }
 
-    /// Waits until an entry is applied or the view changes. A new view may add the children, or delete the stream.
+    /// Waits until an entry is applied or the view changes. A new view may add the children, or
+    /// delete the stream.
     async fn wait(&mut self) -> Result<(), Error> {
         let is_open = tokio::select! {
             changed = self.applied.changed() => changed.is_ok(),
             changed = self.views.changed() => changed.is_ok(),
-            // The Raft group was destroyed, or it has stopped and will be reopened with a new handle.
+            // The Raft group was destroyed, or it has stopped and will be reopened with a new
+            // handle.
             () = self.handle.closed() => false,
             () = self.handle.left_behind() => {
                 let why = "this node's disk is nearly full; subscribe again to read another replica";
@@ -162,8 +167,9 @@ impl Feed {
     }
 }
 
-/// Looks up the stream in this node's view. Fails if it was deleted, even if a new stream has its name. The view need
-/// not be confirmed: an earlier view on this node had this incarnation, so a missing stream cannot be due to lag.
+/// Looks up the stream in this node's view. Fails if it was deleted, even if a new stream has its
+/// name. The view need not be confirmed: an earlier view on this node had this incarnation, so a
+/// missing stream cannot be due to lag.
 fn current(view: &View, stream: &Stream) -> Result<Arc<Stream>, Error> {
     if let Some(known) = view.streams.get(&stream.name) {
         let is_same_stream = known.incarnation == stream.incarnation;

@@ -1,7 +1,8 @@
-//! Inspects shards wherever their replicas are: for the console, lag, expiry, encryption and balance.
+//! Inspects shards wherever their replicas are: for the console, lag, expiry, encryption and
+//! balance.
 //!
-//! Invariant: an inspection asks for no read barrier and wakes no dormant group, so what it finds may lag.
-//! Must not know who asks, or why.
+//! Invariant: an inspection asks for no read barrier and wakes no dormant group, so what it finds
+//! may lag. Must not know who asks, or why.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,8 +70,8 @@ impl Replica {
         }
     }
 
-    /// Waits a moment for an entry that a follower here may not know to be committed. A remote read goes to the leader,
-    /// so it need not wait.
+    /// Waits a moment for an entry that a follower here may not know to be committed. A remote read
+    /// goes to the leader, so it need not wait.
     pub async fn wait_applied(&self, index: u64, time: Duration) {
         if let Place::Here(handle) = &self.place {
             handle.wait_applied(index, time).await;
@@ -100,8 +101,8 @@ impl Router {
         self.replicas(&[shard]).await.remove(&shard.group).ok_or_else(missing)
     }
 
-    /// The summary of a replica of each of these shards: this node's, or else that of the first other node that has
-    /// one. `kept` is the retention by which expiry is judged.
+    /// The summary of a replica of each of these shards: this node's, or else that of the first
+    /// other node that has one. `kept` is the retention by which expiry is judged.
     #[boxed]
     pub async fn summaries(
         &self,
@@ -112,7 +113,8 @@ impl Router {
         let here = here.filter_map(|it| Some((it.group, self.summary_here(it.group, kept)?)));
         let mut found: BTreeMap<GroupId, Summary> = here.collect();
         let candidates = |shard: &&Shard| {
-            let (mut nodes, leader) = (self.other_replicas(shard), self.leader_of(shard.group));
+            let mut nodes = self.other_replicas(shard);
+            let leader = self.leader_of(shard.group);
             nodes.retain(|node| self.inner.groups.neighbours().responds(*node));
             let room = self.inner.groups.room();
             nodes.sort_by_key(|node| (Some(*node) == leader, !room.is_low_at(*node)));
@@ -143,19 +145,21 @@ impl Router {
         node: NodeId,
         request: wire::InspectRequest,
     ) -> Option<wire::InspectResponse> {
-        match node == self.inner.me {
-            true => Some(self.inspect_here(&request)),
-            false => Box::pin(self.inner.forward.inspect(node, request, INSPECT_TIME)).await.ok(),
+        if node == self.inner.me {
+            Some(self.inspect_here(&request))
+        } else {
+            Box::pin(self.inner.forward.inspect(node, request, INSPECT_TIME)).await.ok()
         }
     }
 
     /// What this node reports of its replicas.
     pub fn inspect_here(&self, request: &wire::InspectRequest) -> wire::InspectResponse {
-        let (kept, is_survey) =
-            (request.kept_ms.map(Duration::from_millis), request.groups.is_empty());
-        let groups = match is_survey {
-            true => self.inner.shards.ids(),
-            false => request.groups.iter().copied().map(GroupId).collect(),
+        let kept = request.kept_ms.map(Duration::from_millis);
+        let is_survey = request.groups.is_empty();
+        let groups = if is_survey {
+            self.inner.shards.ids()
+        } else {
+            request.groups.iter().copied().map(GroupId).collect()
         };
         let summary = |group| {
             let bytes = if is_survey { self.inner.groups.log_bytes(group) } else { 0 };

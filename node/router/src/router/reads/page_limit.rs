@@ -1,6 +1,8 @@
-//! Sizes the pages that this node fetches from others, so that each arrives in time at the rate of the recent ones.
+//! Sizes the pages that this node fetches from others, so that each arrives in time at the rate of
+//! the recent ones.
 //!
-//! Invariant: only a late page lowers the limit, and a single quick one restores it. Must not know why a page was late.
+//! Invariant: only a late page lowers the limit, and a single quick one restores it. Must not know
+//! why a page was late.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

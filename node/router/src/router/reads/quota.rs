@@ -1,8 +1,9 @@
 //! Reads that count: against what a shard gives in a second, and in its metrics.
 //!
-//! The shard's leader counts for all nodes. The node that reads asks it once it has the page, because only then it
-//! knows the bytes; after a refusal it asks nobody until the leader would say yes again. Invariant: a read is never
-//! held up for want of a leader. Then each node counts by itself. Must not know the protocol of the reader.
+//! The shard's leader counts for all nodes. The node that reads asks it once it has the page,
+//! because only then it knows the bytes; after a refusal it asks nobody until the leader would say
+//! yes again. Invariant: a read is never held up for want of a leader. Then each node counts by
+//! itself. Must not know the protocol of the reader.
 
 use std::time::Duration;
 
@@ -75,9 +76,10 @@ impl Router {
         Ok(())
     }
 
-    /// Counts a page against the quota at the leader, or here if there is none. A stale page means that no leader responds.
+    /// Counts a page against the quota at the leader, or here if there is none. A stale page means
+    /// that no leader responds.
     async fn admit_read(&self, group: GroupId, bytes: u64, is_stale: bool) -> Result<(), Duration> {
-        let leader = self.counter_of(group).filter(|_| !is_stale);
+        let leader = if is_stale { None } else { self.counter_of(group) };
         if let Some(node) = leader.filter(|node| *node != self.inner.me)
             && let Ok(wait) = self
                 .inner
@@ -90,19 +92,22 @@ impl Router {
         self.admit_read_here(group, bytes)
     }
 
-    /// The node that counts the reads of a shard: its leader, or for a closed shard the first replica that is alive.
+    /// The node that counts the reads of a shard: its leader, or for a closed shard the first
+    /// replica that is alive.
     fn counter_of(&self, group: GroupId) -> Option<NodeId> {
         let shard = self.local_shard(group)?;
         if !shard.is_retired() {
             return shard.leadership().leader;
         }
-        let (me, neighbours) = (self.inner.me, self.inner.groups.neighbours());
+        let me = self.inner.me;
+        let neighbours = self.inner.groups.neighbours();
         let lives = |node: &NodeId| *node == me || neighbours.has_called(*node, 2 * ASK_TIME);
         let view = self.view();
         view.replicas(group)?.iter().map(|node| view.in_place_of(*node)).find(lives)
     }
 
-    /// Counts a page against the quota at this node. If the quota is used up, returns how long readers must wait.
+    /// Counts a page against the quota at this node. If the quota is used up, returns how long
+    /// readers must wait.
     pub fn admit_read_here(&self, group: GroupId, bytes: u64) -> Result<(), Duration> {
         self.local_shard(group).map_or(Ok(()), |shard| shard.admit_read(bytes))
     }

@@ -1,8 +1,10 @@
-//! Reads a *page* of records from this node's own replica, and asks the leader for a barrier if it ends at the tip.
+//! Reads a *page* of records from this node's own replica, and asks the leader for a barrier if it
+//! ends at the tip.
 //!
-//! Invariant: unless a page is marked stale, it reaches the tip only after every record that was acknowledged before
-//! the read began. The position that `Latest` resolves to is also after all of those records. A replica that is behind
-//! passes the read to another one, unless it has much to return.
+//! Invariant: unless a page is marked stale, it reaches the tip only after every record that was
+//! acknowledged before the read began. The position that `Latest` resolves to is also after all of
+//! those records. A replica that is behind passes the read to another one, unless it has much to
+//! return.
 //! Must not know what the reader does with the records.
 
 use std::time::Duration;
@@ -18,13 +20,16 @@ use crate::router::{Error, Router};
 
 /// How long a read waits for a quorum to confirm the tip. After that its answer is marked stale.
 const CONFIRM_TIME: Duration = Duration::from_millis(500);
-/// How long a read waits for this replica to reach a confirmed tip, before another replica serves it.
+/// How long a read waits for this replica to reach a confirmed tip, before another replica serves
+/// it.
 const CATCH_UP_TIME: Duration = Duration::from_millis(150);
-/// How long a seek to the tip waits for a quorum: longer than a takeover, but shorter than a forwarded attempt.
+/// How long a seek to the tip waits for a quorum: longer than a takeover, but shorter than a
+/// forwarded attempt.
 const TIP_TIME: Duration = Duration::from_millis(1_500);
 /// How long a read waits for a replica that is about to open.
 const OPEN_TIME: Duration = Duration::from_millis(500);
-/// The limit on concurrent reads. Reads may wait for memory, and must not take all request slots from puts.
+/// The limit on concurrent reads. Reads may wait for memory, and must not take all request slots
+/// from puts.
 pub(crate) const READS_MAX: usize = 768;
 
 /// The result of a read from this node's replica.
@@ -36,10 +41,10 @@ pub(crate) enum Local {
 }
 
 impl Router {
-    /// Returns committed records from `from` on, and whether the answer may be stale. A quorum confirms a page that
-    /// ends at the tip; without a quorum the page has what this replica knows, and may be stale. The end of a sealed
-    /// shard needs no confirmation, because nothing follows it. Readers treat that end as the tip until the metadata
-    /// shows the shard as closed.
+    /// Returns committed records from `from` on, and whether the answer may be stale. A quorum
+    /// confirms a page that ends at the tip; without a quorum the page has what this replica knows,
+    /// and may be stale. The end of a sealed shard needs no confirmation, because nothing follows
+    /// it. Readers treat that end as the tip until the metadata shows the shard as closed.
     #[boxed]
     pub async fn read(
         &self,
@@ -51,8 +56,8 @@ impl Router {
         self.read_anywhere(shard, from, ReadSize { count_max, bytes_max }, false).await
     }
 
-    /// Reads this node's replica, or another one if this one is missing or behind. If no other one responds, a replica
-    /// that is behind returns what it has.
+    /// Reads this node's replica, or another one if this one is missing or behind. If no other one
+    /// responds, a replica that is behind returns what it has.
     pub(crate) async fn read_anywhere(
         &self,
         shard: &Shard,
@@ -146,10 +151,10 @@ impl Router {
     /// The position at which a read of `from` begins.
     ///
     /// # Errors
-    /// Fails with `Unavailable` if the result would be the tip and no quorum confirms it, because a lagging replica
-    /// would return too early a position. This applies to `Latest`, and to a time after this replica's newest record.
-    /// The caller may retry at any node. (A time in the future resolves to the tip, so the read may return records that
-    /// arrive before that time.)
+    /// Fails with `Unavailable` if the result would be the tip and no quorum confirms it, because a
+    /// lagging replica would return too early a position. This applies to `Latest`, and to a time
+    /// after this replica's newest record. The caller may retry at any node. (A time in the future
+    /// resolves to the tip, so the read may return records that arrive before that time.)
     #[boxed]
     pub async fn seek(&self, shard: &Shard, from: ReadFrom) -> Result<RecordPosition, Error> {
         let time = match from {
@@ -167,7 +172,8 @@ impl Router {
         self.seek_there(shard, time).await
     }
 
-    /// The position of the first record at or after `time`, or else the tip. `None` if this replica is too far behind.
+    /// The position of the first record at or after `time`, or else the tip. `None` if this replica
+    /// is too far behind.
     pub(crate) async fn seek_here(
         &self,
         shard: &Shard,
@@ -175,14 +181,16 @@ impl Router {
     ) -> Result<Option<RecordPosition>, Error> {
         let until = Instant::now() + self.with_round_trips(CONFIRM_TIME);
         let Some(from) = time.map(ReadFrom::Time) else {
-            // This replica need not have applied the confirmed index yet, because later reads wait for it.
+            // This replica need not have applied the confirmed index yet, because later reads wait
+            // for it.
             let confirmed =
                 self.confirmed_tip(shard, Instant::now() + self.with_round_trips(TIP_TIME)).await?;
             return Ok(Some(RecordPosition { index: confirmed.saturating_add(1), position: 0 }));
         };
 
         let replica = self.replica(shard.group).await?;
-        // Read the applied index first, because the search may miss entries that are applied while it runs.
+        // Read the applied index first, because the search may miss entries that are applied while
+        // it runs.
         let applied = *replica.watch_applied().borrow();
         let found = replica.seek(from).await?;
         let is_before_tip = applied.is_some_and(|applied| found.index <= applied);
@@ -198,8 +206,8 @@ impl Router {
         Ok(Some(replica.seek(from).await?))
     }
 
-    /// Gets a barrier for a page, or `None` if that fails. It retries only if the measured round-trip time has grown
-    /// enough meanwhile to lengthen the timeout by a quarter.
+    /// Gets a barrier for a page, or `None` if that fails. It retries only if the measured
+    /// round-trip time has grown enough meanwhile to lengthen the timeout by a quarter.
     async fn confirm(&self, shard: &Shard) -> Option<u64> {
         loop {
             let time = self.with_round_trips(CONFIRM_TIME);
@@ -227,14 +235,15 @@ impl Router {
     }
 }
 
-/// Whether a page needs no confirmation by a quorum: it ends before this replica's tip, or at the end of a sealed
-/// shard, which is then marked as the tip.
+/// Whether a page needs no confirmation by a quorum: it ends before this replica's tip, or at the
+/// end of a sealed shard, which is then marked as the tip.
 fn is_certain(page: &mut Page) -> bool {
     page.at_tip |= page.at_end;
     page.at_end || !page.at_tip
 }
 
-/// Whether a page includes the index that a quorum has confirmed, so that it lacks no acknowledged record.
+/// Whether a page includes the index that a quorum has confirmed, so that it lacks no acknowledged
+/// record.
 fn reaches(page: &Page, confirmed: u64) -> bool {
     confirmed < page.next.index
 }
@@ -276,8 +285,11 @@ mod tests {
             at_tip: true,
             ..Page::default()
         };
-        assert!(reaches(&page(0, 8), 7) && reaches(&page(2, 8), 7));
-        assert!(!reaches(&page(0, 8), 8) && !reaches(&page(2, 8), 8) && !reaches(&page(0, 0), 0));
+        assert!(reaches(&page(0, 8), 7));
+        assert!(reaches(&page(2, 8), 7));
+        assert!(!reaches(&page(0, 8), 8));
+        assert!(!reaches(&page(2, 8), 8));
+        assert!(!reaches(&page(0, 0), 0));
     }
 
     #[test]

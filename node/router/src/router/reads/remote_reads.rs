@@ -1,7 +1,7 @@
 //! Reads a shard through another node while this node's replica is missing, incomplete or behind.
 //!
-//! Invariant: a forwarded read gives what the same read at that node would give, and is never forwarded
-//! again. Must not know why the replica here is incomplete.
+//! Invariant: a forwarded read gives what the same read at that node would give, and is never
+//! forwarded again. Must not know why the replica here is incomplete.
 
 use std::time::Duration;
 
@@ -21,10 +21,11 @@ use crate::router::routing::leader_search::{Route, Search};
 use crate::router::routing::retry::{AttemptError, at_leader};
 use crate::router::{Error, Router};
 
-/// The largest page for a read that waits for new records. It is small because no memory is reserved for it.
+/// The largest page for a read that waits for new records. It is small because no memory is
+/// reserved for it.
 const AWAITED_BYTES_MAX: usize = 64 << 10;
-/// The largest page to fetch while this node's replica is catching up over the same network link. `NARROW_BYTES_MAX`
-/// applies instead if a link is slow.
+/// The largest page to fetch while this node's replica is catching up over the same network link.
+/// `NARROW_BYTES_MAX` applies instead if a link is slow.
 const BEHIND_BYTES_MAX: usize = 1 << 20;
 const NARROW_BYTES_MAX: usize = 16 << 10;
 /// The approximate size of a small record in a page.
@@ -55,7 +56,8 @@ fn behind() -> Error {
     Error::Unavailable("a replica has not caught up with the shard's leader".to_owned())
 }
 
-/// Whether even the smallest forwarded page can be longer than this `prefix` from a replica that is behind.
+/// Whether even the smallest forwarded page can be longer than this `prefix` from a replica that is
+/// behind.
 pub(crate) fn is_worth_forwarding(prefix: &Page) -> bool {
     let bytes: usize = prefix.records.iter().map(|record| record.data.len()).sum();
     bytes.max(prefix.records.len() * RECORD_BYTES_MIN) < NARROW_BYTES_MAX
@@ -121,7 +123,8 @@ impl Router {
                 bytes_max: bytes_max as u32,
                 ..how
             };
-            let (router, shard) = (router.clone(), shard.clone());
+            let router = router.clone();
+            let shard = shard.clone();
             async move { router.ask_for_page(&shard, request).await }.boxed()
         };
 
@@ -199,7 +202,8 @@ impl Router {
         Ok((page, (response.stale, response.entry.map(id))))
     }
 
-    /// Asks another node for the position of the first record at or after `time`, or for the tip if that is `None`.
+    /// Asks another node for the position of the first record at or after `time`, or for the tip if
+    /// that is `None`.
     pub(crate) async fn seek_there(
         &self,
         shard: &Shard,
@@ -211,9 +215,11 @@ impl Router {
         Ok(from_wire(self.at_replica(shard, seek).await?.position))
     }
 
-    /// The other nodes with a replica of the shard, or their successors. Nodes that respond come first.
+    /// The other nodes with a replica of the shard, or their successors. Nodes that respond come
+    /// first.
     pub(crate) fn other_replicas(&self, shard: &Shard) -> Vec<NodeId> {
-        let (members, neighbours) = (self.members(), self.inner.groups.neighbours());
+        let members = self.members();
+        let neighbours = self.inner.groups.neighbours();
         let replicas = shard.replicas.iter().map(|node| members.in_place_of(*node));
         let mut replicas: Vec<NodeId> = replicas.filter(|node| *node != members.me).collect();
         replicas.sort_by_cached_key(|node| !neighbours.responds(*node));
@@ -226,7 +232,8 @@ impl Router {
         shard: &Shard,
         ask: impl Fn(NodeId, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
     ) -> Result<T, Error> {
-        let (me, replicas) = (self.inner.me, self.other_replicas(shard));
+        let me = self.inner.me;
+        let replicas = self.other_replicas(shard);
         let attempt = |route, left: Duration| match route {
             Route::There(node) => ask(node, left.min(self.with_round_trips(ATTEMPT_TIME))),
             Route::Here | Route::NoLeader => {
@@ -247,21 +254,23 @@ impl Router {
         &self,
         request: wire::ReadShardRequest,
     ) -> Result<wire::ReadShardResponse, Error> {
-        let (replica, from) =
-            (self.complete_replica(GroupId(request.group))?, from_wire(request.from));
+        let replica = self.complete_replica(GroupId(request.group))?;
+        let from = from_wire(request.from);
         if request.waits {
             replica.wait_applied(from.index, WAIT_TIME).await;
         }
 
-        let (count_max, bytes_max) = (request.count_max as usize, request.bytes_max as usize);
+        let count_max = request.count_max as usize;
+        let bytes_max = request.bytes_max as usize;
         let (page, stale) = match request.peek_upto {
-            // A single entry is read without a limit on bytes, because a backward search needs all its records.
+            // A single entry is read without a limit on bytes, because a backward search needs all
+            // its records.
             Some(last) if last == from.index => {
                 (replica.peek(from, last, count_max, usize::MAX).await?, false)
             }
             Some(last) => (replica.peek(from, last, count_max, bytes_max).await?, false),
-            // A read that waits for new records needs no barrier, because its sender confirms the tip with separate
-            // reads.
+            // A read that waits for new records needs no barrier, because its sender confirms the
+            // tip with separate reads.
             None if request.waits => {
                 let mut page = replica.read(from, count_max, bytes_max).await?;
                 page.at_tip |= page.at_end;
@@ -270,9 +279,10 @@ impl Router {
                 (page, is_stale)
             }
             None => {
-                let local = match request.is_counted {
-                    true => self.count_read(&replica, from, count_max, bytes_max).await?,
-                    false => self.read_here(replica.shard(), from, count_max, bytes_max).await?,
+                let local = if request.is_counted {
+                    self.count_read(&replica, from, count_max, bytes_max).await?
+                } else {
+                    self.read_here(replica.shard(), from, count_max, bytes_max).await?
                 };
                 let Local::Page(page, is_stale) = local else { return Err(behind()) };
                 (page, is_stale)

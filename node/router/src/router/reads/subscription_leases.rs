@@ -1,10 +1,11 @@
-//! Tracks who holds the single subscription of a registered consumer to a shard (docs/reference/kinesis-api.md,
-//! "Subscriptions").
+//! Tracks who holds the single subscription of a registered consumer to a shard
+//! (docs/reference/kinesis-api.md, "Subscriptions").
 //!
-//! Owns the table of the shards that this node leads, and the request to the leader of any other shard. Invariants: a
-//! new subscription takes over from one that is at least 5 s old, and is refused if that one is younger. Nothing is
-//! stored: after a change of leader the nodes that serve the subscriptions tell the new one how old these are, and the
-//! youngest one stays. Must not know what is sent over a subscription.
+//! Owns the table of the shards that this node leads, and the request to the leader of any other
+//! shard. Invariants: a new subscription takes over from one that is at least 5 s old, and is
+//! refused if that one is younger. Nothing is stored: after a change of leader the nodes that serve
+//! the subscriptions tell the new one how old these are, and the youngest one stays. Must not know
+//! what is sent over a subscription.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ struct Hold {
 }
 
 impl Holds {
-    /// Grants the claim, or refuses it with `None`. The future ends with `true` once another subscription takes over.
+    /// Grants the claim, or refuses it with `None`. The future ends with `true` once another
+    /// subscription takes over.
     pub fn take(&self, claim: Claim) -> Option<Lost> {
         let key = (claim.group, claim.consumer);
         let mut holders = self.holders.lock();
@@ -121,8 +123,11 @@ struct Holding {
 impl Router {
     /// Holds the only subscription of a consumer to a shard, while the result lives.
     pub fn hold(&self, shard: Shard, consumer: u64) -> BoxStream<'static, Held> {
-        let (router, subscription) = (self.clone(), self.inner.entropy.u64());
-        let (granted, lost, taken) = (None, None, false);
+        let router = self.clone();
+        let subscription = self.inner.entropy.u64();
+        let granted = None;
+        let lost = None;
+        let taken = false;
         let holding = Holding { router, shard, consumer, subscription, granted, lost, taken };
         stream::unfold(holding, |mut holding| async {
             let held = holding.next().await?;
@@ -260,7 +265,8 @@ mod tests {
         let holds = Holds::default();
         let mut old = holds.take(claim(1, Some(9_000))).expect("nobody is known");
         let young = holds.take(claim(2, Some(3_000)));
-        assert!(young.is_some() && (&mut old).now_or_never() == Some(true));
+        assert!(young.is_some());
+        assert!((&mut old).now_or_never() == Some(true));
         // A subscription that repeats its claim after a broken call does not conflict with itself.
         assert!(holds.take(claim(2, Some(3_000))).is_some());
     }

@@ -1,8 +1,9 @@
 //! Forwards requests to other nodes: one hop, each with a deadline.
 //!
-//! Owns the distinction between "never sent" and "may have taken effect". Invariant: a call that changes something
-//! and cannot be repeated fails with `Retry` only when the request certainly reached no handler, or the handler said
-//! that it had no effect. Must not know which node should be asked.
+//! Owns the distinction between "never sent" and "may have taken effect". Invariant: a call that
+//! changes something and cannot be repeated fails with `Retry` only when the request certainly
+//! reached no handler, or the handler said that it had no effect. Must not know which node should
+//! be asked.
 
 mod nodes;
 mod put_stream;
@@ -37,11 +38,13 @@ use super::retry::AttemptError;
 use super::subscription_claim::{Claim, Lost};
 use crate::router::Error;
 
-/// The leader gets a deadline that is this much earlier than this node's. Its response, which may say that the request
-/// had no effect, then arrives before this node times out and must report an unknown outcome.
+/// The leader gets a deadline that is this much earlier than this node's. Its response, which may
+/// say that the request had no effect, then arrives before this node times out and must report an
+/// unknown outcome.
 const ANSWER_SLACK: Duration = Duration::from_millis(50);
-/// A put waits at least this long for its response, even past its deadline. Otherwise an attempt that begins just before
-/// the deadline would time out before it is refused, and report an unknown outcome although nothing was stored.
+/// A put waits at least this long for its response, even past its deadline. Otherwise an attempt
+/// that begins just before the deadline would time out before it is refused, and report an unknown
+/// outcome although nothing was stored.
 const ANSWER_TIME_MIN: Duration = Duration::from_millis(250);
 
 /// Calls to the other nodes.
@@ -86,7 +89,8 @@ impl Forward {
         let until = Instant::now() + left;
         let (ticket, to_send) = self.batches.join(node, put.clone(), left);
         if let Some(target) = to_send {
-            // The task runs to completion, because a stopping node still answers the requests that it has accepted.
+            // The task runs to completion, because a stopping node still answers the requests that
+            // it has accepted.
             self.tasks.spawn_to_end(tasks::Kind::Helper, self.clone().send_batches(target));
         }
 
@@ -133,7 +137,8 @@ impl Forward {
         }
     }
 
-    /// Sends one request, on the shared gRPC stream if there is a `turn`, and otherwise as a separate RPC.
+    /// Sends one request, on the shared gRPC stream if there is a `turn`, and otherwise as a
+    /// separate RPC.
     async fn send(
         &self,
         node: NodeId,
@@ -153,8 +158,8 @@ impl Forward {
                 let mut client = self.tristream(node)?;
                 put.deadline_ms = leader_deadline_ms(left);
                 let wait = left.max(ANSWER_TIME_MIN);
-                // This future has kilobytes of state. Unless it is boxed, it also enlarges puts that use the shared
-                // stream.
+                // This future has kilobytes of state. Unless it is boxed, it also enlarges puts
+                // that use the shared stream.
                 Box::pin(once(self.zone(node), client.put(bounded(put, wait)), wait)).await?
             }
         };
@@ -195,14 +200,16 @@ impl Forward {
         }
     }
 
-    /// Asks the leader of a group for a read barrier. Changes nothing, so it may be repeated after any failure.
+    /// Asks the leader of a group for a read barrier. Changes nothing, so it may be repeated after
+    /// any failure.
     pub(crate) async fn read_barrier(
         &self,
         node: NodeId,
         group: GroupId,
         left: Duration,
     ) -> Result<u64, AttemptError> {
-        // Use the control connection. On the one for requests, a barrier would wait behind forwarded puts and reads.
+        // Use the control connection. On the one for requests, a barrier would wait behind
+        // forwarded puts and reads.
         let mut client = peer_client(self.peers.control(node).ok_or_else(|| no_member(node))?);
         let request = wire::ReadBarrierRequest { group: group.0 };
         let answer =
@@ -215,7 +222,8 @@ impl Forward {
         }
     }
 
-    /// Charges a read to the quota at the shard's leader. If the quota is used up, returns how long to wait.
+    /// Charges a read to the quota at the shard's leader. If the quota is used up, returns how long
+    /// to wait.
     pub(crate) async fn admit_read(
         &self,
         node: NodeId,
@@ -259,8 +267,8 @@ impl Forward {
         Ok(answer)
     }
 
-    /// Sends a child shard the deduplication windows of its parents, or the request to open. This is idempotent, so it
-    /// may be retried after any failure.
+    /// Sends a child shard the deduplication windows of its parents, or the request to open. This
+    /// is idempotent, so it may be retried after any failure.
     pub(crate) async fn inherit(
         &self,
         node: NodeId,
@@ -330,7 +338,8 @@ impl Forward {
         repeatable(self.zone(node), asked, left).await
     }
 
-    /// Asks a node for its current time, and for the minimum ages of log entries in the requested groups.
+    /// Asks a node for its current time, and for the minimum ages of log entries in the requested
+    /// groups.
     pub(crate) async fn clock(
         &self,
         node: NodeId,
@@ -342,9 +351,9 @@ impl Forward {
         repeatable(self.zone(node), asked, left).await
     }
 
-    /// Registers a consumer's subscription at the shard's leader, and keeps the RPC open while the subscription holds
-    /// that claim. Returns `None` if another subscription has taken the claim, or else a future that tells when it is
-    /// lost.
+    /// Registers a consumer's subscription at the shard's leader, and keeps the RPC open while the
+    /// subscription holds that claim. Returns `None` if another subscription has taken the claim,
+    /// or else a future that tells when it is lost.
     pub(crate) async fn hold(
         &self,
         node: NodeId,
@@ -362,7 +371,8 @@ impl Forward {
 
         let (first, mut answers) = match timeout(left, ask).await {
             Ok(Ok(answers)) => answers,
-            // The leader runs an older release that does not track subscriptions, so the claim is never lost.
+            // The leader runs an older release that does not track subscriptions, so the claim is
+            // never lost.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 return Ok(Some(pending().boxed()));
             }
@@ -438,8 +448,8 @@ fn numbers(
     Ok(numbers)
 }
 
-/// Converts the refusal of a peer that has another shard map. The result always names a version after `routed_by`,
-/// because the put would otherwise be routed in the same way again.
+/// Converts the refusal of a peer that has another shard map. The result always names a version
+/// after `routed_by`, because the put would otherwise be routed in the same way again.
 fn moved(refusal: &wire::Refusal, routed_by: MapVersion) -> PutAnswer {
     PutAnswer::Moved(MapVersion(refusal.map_version.max(routed_by.0 + 1)))
 }
@@ -489,7 +499,8 @@ async fn repeatable<T>(
     }
 }
 
-/// Describes a failed RPC. A status without a source error came from the peer, and any other from the transport.
+/// Describes a failed RPC. A status without a source error came from the peer, and any other from
+/// the transport.
 fn describe_failure(zone: &str, status: &Status) -> String {
     let Some(mut cause) = status.source() else { return format!("{zone}: {}", status.message()) };
     while let Some(deeper) = cause.source() {
@@ -509,9 +520,9 @@ pub(crate) fn silent(zone: &str) -> String {
     format!("{zone} does not respond (timed out)")
 }
 
-/// Whether the request certainly reached no handler. Only two cases prove it: no connection could be opened, or the
-/// peer's gRPC router answered that it has no such method. Everything else (a reset, a lost connection, a timeout, a
-/// cancelled stream) may come after the handler began.
+/// Whether the request certainly reached no handler. Only two cases prove it: no connection could
+/// be opened, or the peer's gRPC router answered that it has no such method. Everything else (a
+/// reset, a lost connection, a timeout, a cancelled stream) may come after the handler began.
 fn never_handled(status: &Status) -> bool {
     let mut cause = status.source();
     if cause.is_none() {
@@ -534,15 +545,16 @@ fn refused(refusal: Option<wire::Refusal>) -> Result<(), AttemptError> {
     let why = refusal.message;
     Err(match Kind::try_from(refusal.kind).unwrap_or_default() {
         Kind::NotLeader => AttemptError::Retry { leader, why },
-        // One of the two nodes has yet to apply the newest metadata, which takes milliseconds. (A put waits for the
-        // newer map: see `moved`.)
+        // One of the two nodes has yet to apply the newest metadata, which takes milliseconds. (A
+        // put waits for the newer map: see `moved`.)
         Kind::StreamNotFound | Kind::StaleMap => AttemptError::retry(why),
         Kind::Unavailable => AttemptError::retry(why),
         Kind::Throttled => AttemptError::Final(Error::Throttled(why)),
         Kind::StorageFull => AttemptError::Final(Error::StorageFull(why)),
         Kind::KeyRefused => AttemptError::Final(Error::KeyRefused(why)),
         Kind::Invalid | Kind::Denied => AttemptError::Final(Error::Invalid(why)),
-        // Apart from `Unknown`, these refusals are not expected for a forwarded call, so it is not safe to retry.
+        // Apart from `Unknown`, these refusals are not expected for a forwarded call, so it is not
+        // safe to retry.
         Kind::Unknown
         | Kind::Unspecified
         | Kind::AlreadyExists

@@ -1,7 +1,7 @@
 //! Decides which node to ask next in the search for the leader of a group.
 //!
-//! Pure. Invariant: within a round no node is asked twice, so stale hints that point at each other cannot trap a
-//! request. Must not know what is asked, nor the time.
+//! Pure. Invariant: within a round no node is asked twice, so stale hints that point at each other
+//! cannot trap a request. Must not know what is asked, nor the time.
 
 use tristream_proto::domain::NodeId;
 
@@ -68,8 +68,8 @@ impl Search {
 mod tests {
     use super::*;
 
-    /// Runs a script of pairs: "begin" with the leader that this node knows, or "ask" with the leader that the asked node
-    /// names. Returns the nodes that were asked.
+    /// Runs a script of pairs: "begin" with the leader that this node knows, or "ask" with the
+    /// leader that the asked node names. Returns the nodes that were asked.
     fn play(me: u64, replicas: &[u64], script: &[(&str, u64)]) -> Vec<String> {
         let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         let mut search = Search::new(NodeId(me), &replicas);

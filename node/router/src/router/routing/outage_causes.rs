@@ -1,8 +1,8 @@
 //! Says why a group takes no writes: which of its voters are missing, and what the operator can do.
 //!
-//! Invariant: this changes only the text of an error, never its kind. `tristream recover` is suggested only if the
-//! silent nodes alone take the majority away, and nothing points to a wrong address or secret. Must not know
-//! how the other nodes are asked (`unreachable_peers`).
+//! Invariant: this changes only the text of an error, never its kind. `tristream recover` is
+//! suggested only if the silent nodes alone take the majority away, and nothing points to a wrong
+//! address or secret. Must not know how the other nodes are asked (`unreachable_peers`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,8 @@ impl Router {
 
     /// A sentence about this node's disk, while it completes no write.
     pub fn stalled_disk(&self) -> Option<String> {
-        let (what, name) = (self.impairment()?, self.members().name_of(self.inner.me));
+        let what = self.impairment()?;
+        let name = self.members().name_of(self.inner.me);
         Some(format!(
             "{name} {what}, which completes no writes (check the device, or stop that node)"
         ))
@@ -42,7 +43,8 @@ impl Router {
 
     /// Why `group` has no majority; `None` while enough nodes respond.
     pub fn no_majority_in(&self, group: GroupId) -> Option<String> {
-        let (members, absent) = (self.members(), self.absent());
+        let members = self.members();
+        let absent = self.absent();
         if let Some(why) = no_majority(&members, &absent) {
             let silent = Vec::from_iter(absent.iter().map(|it| it.name.as_str()));
             return Some(format!("{why} ({})", remedy(&silent, &self.obstacles(&absent))));
@@ -56,14 +58,14 @@ impl Router {
         Some(format!("no majority for {}: {why}", name(group).unwrap_or("a shard")))
     }
 
-    /// What became of a change to the metadata that failed for a known cause, and that cause. `done` is what the request
-    /// asks for, such as "stored" or "changed".
+    /// What became of a change to the metadata that failed for a known cause, and that cause.
+    /// `done` is what the request asks for, such as "stored" or "changed".
     pub fn fate(&self, effect: Effect, done: &str) -> Option<String> {
         self.fate_in(GroupId::META, effect, done)
     }
 
-    /// If a request to `group` has failed for a known cause, a message that names the cause and says whether the request
-    /// may have taken effect.
+    /// If a request to `group` has failed for a known cause, a message that names the cause and
+    /// says whether the request may have taken effect.
     pub fn fate_in(&self, group: GroupId, effect: Effect, done: &str) -> Option<String> {
         let why = self.no_majority_in(group).or_else(|| self.stalled_disk());
         let why = why.or_else(|| self.no_room_in(group)).or_else(|| {
@@ -98,7 +100,8 @@ impl Router {
     /// A sentence for each set of nodes whose absence leaves groups of `status` without a majority.
     pub(crate) fn outages(&self, status: &wire::ClusterStatusResponse) -> Vec<String> {
         let silent = status.nodes.iter().filter(|node| !node.alive).map(|node| NodeId(node.id));
-        let (members, missing) = (self.members(), self.missing(silent));
+        let members = self.members();
+        let missing = self.missing(silent);
         let obstacles = self.obstacles(&self.absent());
         let mut by_cause = BTreeMap::<String, BTreeSet<(bool, String)>>::new();
         for group in status.running_groups().chain(&status.dormant_groups) {
@@ -136,10 +139,14 @@ impl Router {
         all.map(|(kind, text)| (i32::from(kind), text)).unzip()
     }
 
-    /// Why a shard stores no records although a majority responds: one of those nodes has no room for them.
+    /// Why a shard stores no records although a majority responds: one of those nodes has no room
+    /// for them.
     fn no_room_in(&self, group: GroupId) -> Option<String> {
-        let (groups, members) = (&self.inner.groups, self.members());
-        let (mut full, mut silent, mut zones) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let groups = &self.inner.groups;
+        let members = self.members();
+        let mut full = Vec::new();
+        let mut silent = Vec::new();
+        let mut zones = BTreeSet::new();
         let voters = group.is_shard().then(|| self.voters(group))??;
         for voter in voters.iter().filter_map(|node| members.get(*node)) {
             let is_me = voter.node == self.inner.me;
@@ -210,7 +217,9 @@ fn lack(
     obstacles: &Obstacles,
 ) -> Option<String> {
     // Zones are counted, because a zone has two voters while its replica moves.
-    let (mut lacking, mut lost, mut clauses) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut lacking = BTreeSet::new();
+    let mut lost = BTreeSet::new();
+    let mut clauses = Vec::new();
     let mut silent = Vec::new();
     for voter in voters.iter().filter_map(|node| members.get(*node)) {
         let (what, is_lost) = match missing.get(&voter.node) {

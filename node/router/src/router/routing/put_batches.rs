@@ -5,8 +5,9 @@
 //!      `--otherwise--> wait --one of them ends--> go together
 //! ```
 //!
-//! Invariants: every put gets the part of the response that concerns its own records. A put that times out before it is
-//! sent has no effect. Must not know how a request is sent, nor what a refusal means.
+//! Invariants: every put gets the part of the response that concerns its own records. A put that
+//! times out before it is sent has no effect. Must not know how a request is sent, nor what a
+//! refusal means.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,14 +24,16 @@ use tristream_proto::wire;
 use super::put_answer::PutAnswer;
 use super::retry::AttemptError;
 
-/// The most combined requests in flight per shard. With two, one can travel while the other is being stored.
+/// The most combined requests in flight per shard. With two, one can travel while the other is
+/// being stored.
 const REQUESTS_MAX: usize = 2;
 /// A put with more records has a request of its own.
 const RECORDS_MAX: usize = 32;
 /// A put with more bytes has a request of its own.
 const BYTES_MAX: usize = 64 << 10;
-/// A put with less time left than this is sent alone, because a combined request has the earliest deadline of its puts.
-/// `LEFT_MIN` applies when the put arrives, and `LEFT_TO_SEND_MIN` when it leaves the queue.
+/// A put with less time left than this is sent alone, because a combined request has the earliest
+/// deadline of its puts. `LEFT_MIN` applies when the put arrives, and `LEFT_TO_SEND_MIN` when it
+/// leaves the queue.
 const LEFT_MIN: Duration = Duration::from_secs(1);
 const LEFT_TO_SEND_MIN: Duration = Duration::from_millis(500);
 
@@ -86,7 +89,8 @@ pub(crate) struct Ticket {
     answer: oneshot::Receiver<Option<Answer>>,
 }
 
-/// Whether a put may share a request. It must be small, have enough time left, and not set `throttles_new`.
+/// Whether a put may share a request. It must be small, have enough time left, and not set
+/// `throttles_new`.
 pub(crate) fn is_shared(put: &wire::PutRequest, left: Duration) -> bool {
     let is_small = put.records.len() <= RECORDS_MAX && bytes(put) <= BYTES_MAX;
     is_small && left >= LEFT_MIN && !put.throttles_new
@@ -97,8 +101,8 @@ fn bytes(put: &wire::PutRequest) -> usize {
 }
 
 impl PutBatches {
-    /// Queues a put that must be answered within `left`. If a target is returned, the caller must send the batches that
-    /// `next` yields for it, until there are none.
+    /// Queues a put that must be answered within `left`. If a target is returned, the caller must
+    /// send the batches that `next` yields for it, until there are none.
     pub(crate) fn join(
         &self,
         node: NodeId,
@@ -113,7 +117,8 @@ impl PutBatches {
             map_version: put.map_version,
         };
         let (reply, answer) = oneshot::channel();
-        let (until, is_sent) = (Instant::now() + left, Arc::<AtomicBool>::default());
+        let until = Instant::now() + left;
+        let is_sent = Arc::<AtomicBool>::default();
         let ticket = Ticket { batches: self.clone(), until, is_sent: is_sent.clone(), answer };
         let mut queues = self.queues.lock();
         let queue = queues.entry(target).or_default();
@@ -135,7 +140,8 @@ impl PutBatches {
         for waiting in late {
             let _ = waiting.reply.send(None);
         }
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         let fits = |waiting: &&Waiting| {
             records += waiting.put.records.len();
             bytes += waiting.bytes;
@@ -172,8 +178,9 @@ fn batch(waiting: impl Iterator<Item = Waiting>) -> Option<Batch> {
 }
 
 impl Batch {
-    /// Gives each put its part of the response. If the batch has several puts and `may_be_one_put` says that one of them
-    /// may have caused the refusal, each is told to retry in a request of its own.
+    /// Gives each put its part of the response. If the batch has several puts and `may_be_one_put`
+    /// says that one of them may have caused the refusal, each is told to retry in a request of its
+    /// own.
     pub(crate) fn answer(self, answer: &Answer, may_be_one_put: bool) {
         let has_several_puts = self.members.len() > 1;
         let mut numbers: &[SequenceNumber] = match answer {
@@ -196,16 +203,16 @@ impl Batch {
 }
 
 impl Ticket {
-    /// Waits for the answer. `Ok(None)` means that the put had no effect and must be sent alone. An error means that no
-    /// answer came in time, and says whether the put was sent.
+    /// Waits for the answer. `Ok(None)` means that the put had no effect and must be sent alone. An
+    /// error means that no answer came in time, and says whether the put was sent.
     pub(crate) async fn wait(mut self) -> Result<Option<Answer>, WasSent> {
         match timeout_at(self.until, &mut self.answer).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(_)) => Err(WasSent(true)),
             Err(_) => {
                 self.answer.close();
-                // `next` holds this lock while it skips puts with a closed channel and marks the others as sent. Once
-                // the lock is acquired here, `is_sent` can no longer change.
+                // `next` holds this lock while it skips puts with a closed channel and marks the
+                // others as sent. Once the lock is acquired here, `is_sent` can no longer change.
                 let _queues = self.batches.queues.lock();
                 Err(WasSent(self.is_sent.load(Ordering::Relaxed)))
             }
@@ -241,13 +248,17 @@ mod tests {
     #[tokio::test]
     async fn puts_go_together_once_enough_requests_are_under_way() {
         let batches = PutBatches::default();
-        let (first, second) = (join(&batches, 1, 1), join(&batches, 1, 1));
+        let first = join(&batches, 1, 1);
+        let second = join(&batches, 1, 1);
         let target = first.1.expect("the first one goes at once");
         assert!(second.1.is_some(), "the second one too");
-        let (one, _other) = (batches.next(&target).unwrap(), join(&batches, 2, 1));
+        let one = batches.next(&target).unwrap();
+        let _other = join(&batches, 2, 1);
         assert_eq!(one.request.records.len(), 2, "what waits already goes along");
-        let (third, fourth) = (join(&batches, 1, 2), join(&batches, 1, 3));
-        assert!(third.1.is_none() && fourth.1.is_none());
+        let third = join(&batches, 1, 2);
+        let fourth = join(&batches, 1, 3);
+        assert!(third.1.is_none());
+        assert!(fourth.1.is_none());
         let both = batches.next(&target).unwrap();
         assert_eq!(both.request.records.len(), 5);
         both.answer(&Ok(PutAnswer::Stored(numbers(4))), false);
@@ -255,7 +266,8 @@ mod tests {
         assert_eq!(own, numbers(4)[..2]);
         let Ok(Some(Ok(PutAnswer::Stored(own)))) = fourth.0.wait().await else { panic!("stored") };
         assert_eq!(own, numbers(4)[2..], "the quota refused the last one");
-        assert!(batches.next(&target).is_none() && batches.next(&target).is_none());
+        assert!(batches.next(&target).is_none());
+        assert!(batches.next(&target).is_none());
         assert_eq!(batches.queues.lock().len(), 1, "only the other shard's is left");
     }
 
@@ -263,7 +275,8 @@ mod tests {
     async fn what_is_wrong_with_one_put_is_no_other_puts_answer() {
         let invalid = Err(AttemptError::Final(crate::router::Error::Invalid("large".to_owned())));
         let batches = PutBatches::default();
-        let (first, second) = (join(&batches, 1, 1), join(&batches, 1, 1));
+        let first = join(&batches, 1, 1);
+        let second = join(&batches, 1, 1);
         let target = first.1.unwrap();
         batches.next(&target).unwrap().answer(&invalid, true);
         assert!(matches!(first.0.wait().await, Ok(None)));

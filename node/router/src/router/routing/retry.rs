@@ -1,7 +1,8 @@
-//! Retries: asks one node after the other until the leader answers, the deadline passes, or the outcome is unknown.
+//! Retries: asks one node after the other until the leader answers, the deadline passes, or the
+//! outcome is unknown.
 //!
-//! Invariant: another attempt follows only an `AttemptError::Retry` or `RetryInDoubt`, which mean that retrying is
-//! safe. Must not know what is attempted.
+//! Invariant: another attempt follows only an `AttemptError::Retry` or `RetryInDoubt`, which mean
+//! that retrying is safe. Must not know what is attempted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use tristream_state::shard::{AppendError, ReadError};
 use super::leader_search::{Route, Search};
 use crate::router::Error;
 
-/// The first pause after all replicas were asked without success. It doubles up to `PAUSE_MAX`, because an election
-/// takes a few hundred milliseconds.
+/// The first pause after all replicas were asked without success. It doubles up to `PAUSE_MAX`,
+/// because an election takes a few hundred milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(160);
 
@@ -31,8 +32,8 @@ pub(crate) enum AttemptError {
         /// What went wrong.
         why: String,
     },
-    /// The attempt may have taken effect, but the shard would deduplicate a retry. The caller remembers that the
-    /// outcome is in doubt.
+    /// The attempt may have taken effect, but the shard would deduplicate a retry. The caller
+    /// remembers that the outcome is in doubt.
     RetryInDoubt(String),
     /// No attempt may follow: the caller gets this error.
     Final(Error),
@@ -44,8 +45,8 @@ impl AttemptError {
     }
 }
 
-/// Each node's last reason for failing, and whether it merely pointed to the leader. They are collected for the error
-/// message, because the node that was asked last rarely knows the cause.
+/// Each node's last reason for failing, and whether it merely pointed to the leader. They are
+/// collected for the error message, because the node that was asked last rarely knows the cause.
 #[derive(Default)]
 struct Reasons(Vec<Reason>);
 
@@ -74,8 +75,8 @@ impl Reasons {
     }
 }
 
-/// Makes attempts at the nodes that `search` names, until the time `until`. `leader` gives the leader that this node
-/// knows of; each attempt gets the time that is left.
+/// Makes attempts at the nodes that `search` names, until the time `until`. `leader` gives the
+/// leader that this node knows of; each attempt gets the time that is left.
 pub(crate) async fn at_leader<'a, T>(
     mut search: Search,
     leader: impl Fn() -> Option<NodeId>,
@@ -95,7 +96,8 @@ pub(crate) async fn at_leader<'a, T>(
 
         let route = search.next();
         if route == Route::NoLeader {
-            // Half of the pause is random, so that requests that failed together do not retry at the same moment.
+            // Half of the pause is random, so that requests that failed together do not retry at
+            // the same moment.
             let jitter = entropy.u64() % (pause.as_millis() as u64 / 2).max(1);
             sleep((pause / 2 + Duration::from_millis(jitter)).min(left)).await;
 
@@ -112,8 +114,8 @@ pub(crate) async fn at_leader<'a, T>(
                 reasons.note(Reason { route, is_referral: leader.is_some(), why });
             }
             Err(AttemptError::RetryInDoubt(why)) => {
-                // The search asks each node once per round, so this node is asked again only after the pause between
-                // rounds.
+                // The search asks each node once per round, so this node is asked again only after
+                // the pause between rounds.
                 search.learn(None);
                 reasons.note(Reason { route, is_referral: false, why });
             }

@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use tristream_proto::domain::GroupId;
 use tristream_proto::wire;
 
-/// Resolves when a subscription is no longer held: to `true` when another one took over, to `false` when the leader
-/// changed and the next one must be asked.
+/// Resolves when a subscription is no longer held: to `true` when another one took over, to `false`
+/// when the leader changed and the next one must be asked.
 pub type Lost = BoxFuture<'static, bool>;
 
 /// A subscription that wants to be the only one.

@@ -1,7 +1,7 @@
 //! Finds out why a node is down, or cannot store entries, for errors, logs and `/readyz` to name.
 //!
-//! The others are asked only while there is a sign of trouble, so a healthy cluster pays nothing. Invariant: a node that
-//! responds to pulses is never absent. Must not know which groups suffer.
+//! The others are asked only while there is a sign of trouble, so a healthy cluster pays nothing.
+//! Invariant: a node that responds to pulses is never absent. Must not know which groups suffer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,24 +66,28 @@ impl Absent {
     pub fn sentence(&self) -> String {
         let Absent { why, peer, .. } = self;
         let looked = format!("{why}; its address in this node's settings is {peer}");
-        match self.reaches_us {
-            true => format!(
+        if self.reaches_us {
+            format!(
                 "{looked}, but it is running and reaches this node: correct the address, or check \
                  what blocks it"
-            ),
-            false => looked,
+            )
+        } else {
+            looked
         }
     }
 }
 
 impl Router {
-    /// Probes every other node, and remembers those that do not respond with the expected identity. If all do, but this
-    /// node has long had no leader (`is_unled`), asks them which address they have for it.
+    /// Probes every other node, and remembers those that do not respond with the expected identity.
+    /// If all do, but this node has long had no leader (`is_unled`), asks them which address they
+    /// have for it.
     #[boxed]
     pub async fn look_around(&self, is_unled: bool) {
         let members = &*self.members();
-        let (before, impaired) = (&self.absent(), &Mutex::new(BTreeMap::new()));
+        let before = &self.absent();
+        let impaired = &Mutex::new(BTreeMap::new());
         let own_az = members.get(members.me).map(|me| me.az.clone()).unwrap_or_default();
+
         let ask = members.others().map(|member| {
             let answer = self.inner.forward.probe(member.node, own_az.clone(), ANSWER_TIME);
             async move {
@@ -103,19 +107,20 @@ impl Router {
                     Err(AttemptError::Retry { why, .. } | AttemptError::RetryInDoubt(why)) => why,
                     Err(AttemptError::Final(error)) => error.to_string(),
                 };
+
                 let known = before.iter().find(|absent| absent.name == member.name);
                 let since = known.map_or_else(Instant::now, |absent| absent.since);
                 let recently = self.inner.groups.lease().min(since.elapsed());
                 let reaches_us = self.inner.groups.neighbours().has_called(member.node, recently);
-                let (name, peer) = (member.name.clone(), member.peer.clone());
+                let name = member.name.clone();
+                let peer = member.peer.clone();
                 Some(Absent { name, peer, why, since, reaches_us })
             }
         });
+
         let absent: Vec<Absent> = join_all(ask).await.into_iter().flatten().collect();
-        let elsewhere = match absent.is_empty() && is_unled {
-            true => self.ask_where_they_look().await,
-            false => None,
-        };
+        let elsewhere =
+            if absent.is_empty() && is_unled { self.ask_where_they_look().await } else { None };
         *self.inner.probe_results.lock() =
             ProbeResults { absent, impaired: impaired.lock().clone(), elsewhere };
     }
@@ -139,13 +144,14 @@ impl Router {
         self.inner.probe_results.lock().absent.clone()
     }
 
-    /// A sentence that names the nodes with a wrong address for this one: it has moved, and their settings were not
-    /// updated.
+    /// A sentence that names the nodes with a wrong address for this one: it has moved, and their
+    /// settings were not updated.
     pub fn looked_for_elsewhere(&self) -> Option<String> {
         self.inner.probe_results.lock().elsewhere.clone()
     }
 
-    /// The nodes that answered `look_around` but cannot store entries, each with the end of a sentence about it.
+    /// The nodes that answered `look_around` but cannot store entries, each with the end of a
+    /// sentence about it.
     pub(crate) fn impaired(&self) -> BTreeMap<NodeId, String> {
         self.inner.probe_results.lock().impaired.clone()
     }

@@ -1,7 +1,8 @@
 //! Creates data keys, and unwraps those of this node's metadata for its shards.
 //!
-//! Invariants: a key is in the clear only in memory. One from KMS is loaded again after five minutes, so disabling it
-//! takes effect. A stream that the view lacks never counts as one without encryption. Must not know what is encrypted.
+//! Invariants: a key is in the clear only in memory. One from KMS is loaded again after five
+//! minutes, so disabling it takes effect. A stream that the view lacks never counts as one without
+//! encryption. Must not know what is encrypted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,7 +71,8 @@ impl Keys {
         entropy: Arc<dyn Entropy>,
         kms: Option<Arc<dyn Kms>>,
     ) -> Arc<Keys> {
-        let (names, slots) = (Mutex::default(), Mutex::default());
+        let names = Mutex::default();
+        let slots = Mutex::default();
         Arc::new(Keys { views, trust, entropy, kms, names, slots })
     }
 
@@ -85,8 +87,9 @@ impl Keys {
         stream: &Stream,
         key_id: &str,
     ) -> Result<StoredKey, KeyError> {
-        let (keyring, epoch) = (self.keyring()?, stream.settings.data_keys.newest() + 1);
-        let kms = self.kms.as_ref().filter(|_| !key_id.ends_with(MANAGED_KEY));
+        let keyring = self.keyring()?;
+        let epoch = stream.settings.data_keys.newest() + 1;
+        let kms = if key_id.ends_with(MANAGED_KEY) { None } else { self.kms.as_ref() };
         let value = match kms {
             Some(kms) => {
                 let ciphertext = kms.generate(key_id, stream.name.plain()).await?;
@@ -149,7 +152,8 @@ impl Keys {
     }
 
     async fn fetch(&self, group: GroupId, epoch: u32, slot: &Slot) -> Result<DataKey, KeyError> {
-        let (mut views, until) = (self.views.clone(), Instant::now() + VIEW_TIME);
+        let mut views = self.views.clone();
+        let until = Instant::now() + VIEW_TIME;
         let stream = loop {
             views.mark_unchanged();
             let stream = self.stream(group)?;
@@ -160,16 +164,20 @@ impl Keys {
                 break stream;
             }
         };
-        // While KMS fails, only one caller waits for it, so readers do not hold what other streams need.
-        if let Some(failure @ Err(_)) =
-            slot.get(CACHE_TIME).filter(|_| slot.turn.try_lock().is_err())
+
+        // While KMS fails, only one caller waits for it, so readers do not hold what other streams
+        // need.
+        if let Some(failure @ Err(_)) = slot.get(CACHE_TIME)
+            && slot.turn.try_lock().is_err()
         {
             return failure;
         }
+
         let _turn = slot.turn.lock().await;
         if let Some(result) = slot.get(Duration::ZERO) {
             return result;
         }
+
         let key = match (self.unwrap(&stream, epoch)?, &self.kms) {
             ((key, false), _) => Ok(key),
             ((ciphertext, true), Some(kms)) => kms.decrypt(&ciphertext, stream.name.plain()).await,
@@ -215,7 +223,8 @@ impl shard::Keys for Keys {
     fn loaded(&self, group: GroupId, epoch: u32) -> Result<DataKey, KeyError> {
         let stream = self.stream(group)?;
         let slot = self.slot(&stream, epoch);
-        // Each put has loaded its key before it joined the queue, so the key's age does not matter here.
+        // Each put has loaded its key before it joined the queue, so the key's age does not matter
+        // here.
         if let Some(result) = slot.get(CACHE_TIME) {
             return result;
         }

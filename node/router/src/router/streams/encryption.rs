@@ -1,12 +1,16 @@
-//! Turns a stream's encryption on and off, in an order that keeps the guarantees below even if a node's metadata lags.
+//! Turns a stream's encryption on and off, in an order that keeps the guarantees below even if a
+//! node's metadata lags.
 //!
 //! ```text
-//!  start: commit a new key --> each leader fences its shard --> a replica of each has its fence --> return
-//!  stop:  commit the setting --> every node has applied it --> commit the end of the period --> leaders stop encrypting
+//!  start: commit a new key --> each leader fences its shard
+//!         --> a replica of each has its fence --> return
+//!  stop:  commit the setting --> every node has applied it
+//!         --> commit the end of the period --> leaders stop encrypting
 //! ```
 //!
-//! Invariants: after a start has returned, no put is stored in the clear. A put is reported as encrypted only if it is.
-//! No key is dropped that a retained record needs. Must not know how keys are wrapped.
+//! Invariants: after a start has returned, no put is stored in the clear. A put is reported as
+//! encrypted only if it is. No key is dropped that a retained record needs. Must not know how keys
+//! are wrapped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,12 +30,13 @@ use tristream_state::metadata::{Change, StoredKey, Stream, StreamStatus, View};
 use super::data_keys::{CACHE_TIME, MANAGED_KEY};
 use crate::router::{Error, Router};
 
-/// The pauses between checks of the fences by a call that starts encryption (`START_PAUSE`) and by the shard leaders
-/// (`FENCE_PAUSE`), and between attempts of the metadata leader (`SETTLE_PAUSE`).
+/// The pauses between checks of the fences by a call that starts encryption (`START_PAUSE`) and by
+/// the shard leaders (`FENCE_PAUSE`), and between attempts of the metadata leader (`SETTLE_PAUSE`).
 const START_PAUSE: Duration = Duration::from_millis(10);
 const FENCE_PAUSE: Duration = Duration::from_millis(200);
 const SETTLE_PAUSE: Duration = Duration::from_secs(2);
-/// A deposed leader that is cut off can commit nothing, but for this long it may still write puts to its own disk.
+/// A deposed leader that is cut off can commit nothing, but for this long it may still write puts
+/// to its own disk.
 const DEPOSED_TIME: Duration = Duration::from_secs(2);
 /// The deadline of one step in the background.
 const STEP_TIME: Duration = Duration::from_secs(5);
@@ -76,18 +81,23 @@ impl Router {
         Ok(())
     }
 
-    /// Whether the records that a put has just stored are all encrypted. Returns `false` while this node cannot be
-    /// sure.
+    /// Whether the records that a put has just stored are all encrypted. Returns `false` while this
+    /// node cannot be sure.
     pub fn are_encrypted(&self, stream: &Stream, numbers: &[SequenceNumber]) -> bool {
-        // The period ends only after this node has applied the stop. A restart may have made it forget that.
-        let is_confirmed = self.inner.has_confirmed_keys.load(Ordering::Acquire);
-        let Some(now) = self.same_stream(stream).filter(|_| is_confirmed) else { return false };
+        // The period ends only after this node has applied the stop. A restart may have made it
+        // forget that.
+        if !self.inner.has_confirmed_keys.load(Ordering::Acquire) {
+            return false;
+        }
+
+        let Some(now) = self.same_stream(stream) else { return false };
         let (Some(_), Some(period)) = (&now.settings.encryption_key, now.settings.data_keys.period)
         else {
             return false;
         };
         numbers.iter().all(|number| {
-            let (since, index) = (period.since, number.position().index);
+            let since = period.since;
+            let index = number.position().index;
             let follows = |shard: &Shard| match self.complete_replica(shard.group) {
                 Ok(replica) => replica.follows_fence(since, index),
                 Err(_) => (self.inner.fences.lock().get(&shard.group))
@@ -104,7 +114,8 @@ impl Router {
         let is_known =
             |shard: &Shard| fences.lock().get(&shard.group).is_some_and(|it| it.is_fenced(epoch));
         let doubted: Vec<&Shard> = stream.map.open().filter(|shard| !is_known(shard)).collect();
-        let (mut found, mut unfenced) = (self.summaries(&doubted, None).await, Vec::new());
+        let mut found = self.summaries(&doubted, None).await;
+        let mut unfenced = Vec::new();
         for shard @ &Shard { group, .. } in doubted {
             match found.remove(&group).filter(|summary| summary.is_fenced(epoch)) {
                 Some(_) if shard.replicas.contains(&self.inner.me) => {}
@@ -154,8 +165,8 @@ impl Router {
     ) -> Result<u32, Error> {
         self.check_peers_use_tls().await?;
         let key = match self.inner.keys.create(stream, &key_id).await {
-            // Fall back to the managed key: there is no caller to report the error to, and records are not encrypted
-            // until the stream has a key.
+            // Fall back to the managed key: there is no caller to report the error to, and records
+            // are not encrypted until the stream has a key.
             Err(error) if is_automatic => {
                 let key = self.inner.keys.create(stream, MANAGED_KEY).await?;
                 tracing::warn!(stream = %stream.name, %error, "KMS gave no data key, so only the cluster secret protects the new one");
@@ -164,7 +175,8 @@ impl Router {
             key => key?,
         };
         // A shard that is created later begins with the newest key, so that one stays.
-        let (keys, epoch) = (&stream.settings.data_keys, key.epoch);
+        let keys = &stream.settings.data_keys;
+        let epoch = key.epoch;
         let summaries = self.summaries(&stream.all_shards().collect::<Vec<_>>(), None).await;
         let is_unused = |epoch: &u32| {
             let mut replicas = stream.all_shards().map(|shard| summaries.get(&shard.group));
@@ -175,7 +187,8 @@ impl Router {
         self.apply_change(stream, change, deadline).await.map(|()| epoch)
     }
 
-    /// Forwarded puts and reads carry records in the clear, so no key is created before all nodes connect over TLS.
+    /// Forwarded puts and reads carry records in the clear, so no key is created before all nodes
+    /// connect over TLS.
     async fn check_peers_use_tls(&self) -> Result<(), Error> {
         if self.view().security.stage() == Stage::Enforced {
             return Ok(());
@@ -183,9 +196,10 @@ impl Router {
         let postures = self.postures(wire::GetPostureRequest::default()).await;
         let uses_tls = |it: &wire::Posture| it.has_responded && it.stage() >= wire::Stage::Trial;
         let why = "encryption cannot start until all nodes confirm that they connect over TLS";
-        match self.inner.keys.stage() >= Stage::Trial && postures.iter().all(uses_tls) {
-            true => Ok(()),
-            false => Err(Error::Unavailable(why.to_owned())),
+        if self.inner.keys.stage() >= Stage::Trial && postures.iter().all(uses_tls) {
+            Ok(())
+        } else {
+            Err(Error::Unavailable(why.to_owned()))
         }
     }
 
@@ -196,7 +210,8 @@ impl Router {
         self.postures(request).await.iter().all(|it| it.has_responded && it.applied >= applied_min)
     }
 
-    /// Ends the periods of streams of this node's view whose encryption was stopped. Returns whether any has ended.
+    /// Ends the periods of streams of this node's view whose encryption was stopped. Returns
+    /// whether any has ended.
     async fn end_periods(&self, streams: &[Arc<Stream>]) -> bool {
         let mut has_ended = false;
         if streams.iter().any(is_stopping) && self.have_all_applied().await {
@@ -210,14 +225,16 @@ impl Router {
 
     /// Fences the shards that this node leads. Returns whether all shards had their fence.
     async fn fence_shards(&self, view: &View) -> bool {
-        let (mut is_done, mut fences) = (true, Vec::new());
+        let mut is_done = true;
+        let mut fences = Vec::new();
         let elsewhere = with_keys(view).flat_map(|stream| stream.map.shards());
         let elsewhere = elsewhere.filter(|shard| !shard.replicas.contains(&self.inner.me));
         let elsewhere: BTreeSet<GroupId> = elsewhere.map(|shard| shard.group).collect();
         self.inner.fences.lock().retain(|group, _| elsewhere.contains(group));
         for stream in with_keys(view) {
             let keys = &stream.settings.data_keys;
-            let (epoch, since) = (keys.newest(), keys.period.map_or(0, |period| period.since));
+            let epoch = keys.newest();
+            let since = keys.period.map_or(0, |period| period.since);
             for group in self.unfenced(stream, epoch).await {
                 is_done = false;
                 let led = self.local_shard(group).filter(|replica| replica.leadership().ready_here);
@@ -233,8 +250,8 @@ impl Router {
         is_done
     }
 
-    /// Warns of settings that are recorded but not in effect, and on the metadata leader makes the keys follow the
-    /// settings. Returns whether nothing is left to do.
+    /// Warns of settings that are recorded but not in effect, and on the metadata leader makes the
+    /// keys follow the settings. Returns whether nothing is left to do.
     async fn settle_keys(&self, view: &View) -> bool {
         let noted: Vec<&Arc<Stream>> = alive(view).filter(|stream| is_only_noted(stream)).collect();
         let has_secret = view.security.stage() > Stage::Open;
@@ -273,9 +290,10 @@ impl Router {
             1 => format!("stream {}", first.name),
             count => format!("{count} streams, such as {}", first.name),
         };
-        let why = match has_secret {
-            true => "no data key has been created yet: see the log of the metadata leader",
-            false => "the cluster has no secret: run `tristream secure`",
+        let why = if has_secret {
+            "no data key has been created yet: see the log of the metadata leader"
+        } else {
+            "the cluster has no secret: run `tristream secure`"
         };
         let text =
             format!("encryption is on for {streams}, but records are not encrypted, because {why}");
@@ -295,7 +313,8 @@ fn is_only_noted(stream: &Stream) -> bool {
     stream.settings.encryption_key.is_some() && stream.settings.data_keys.period.is_none()
 }
 
-/// Whether a secret that was replaced, perhaps because it leaked, can still decrypt the records that are put now.
+/// Whether a secret that was replaced, perhaps because it leaked, can still decrypt the records
+/// that are put now.
 fn has_key_of_former_secret(stream: &Stream, view: &View) -> bool {
     let keys = &stream.settings.data_keys;
     let is_exposed = |key: &StoredKey| {

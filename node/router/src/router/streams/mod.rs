@@ -1,7 +1,7 @@
 //! Finds streams, and has the metadata leader create, change and delete them.
 //!
-//! `reshard` sends the steps of splits and merges, `encryption` turns encryption on and off with the
-//! keys of `data_keys`, and `unused` makes the changes that a job of the stream prevents.
+//! `reshard` sends the steps of splits and merges, `encryption` turns encryption on and off with
+//! the keys of `data_keys`, and `unused` makes the changes that a job of the stream prevents.
 
 pub(super) mod data_keys;
 mod encryption;
@@ -40,8 +40,8 @@ const CONFIRM_TIME: Duration = Duration::from_secs(2);
 pub struct Fresh {
     /// The view.
     pub view: Arc<View>,
-    /// Whether the view has every change that was acknowledged before the view was requested. If not, a stream may
-    /// exist although the view lacks it.
+    /// Whether the view has every change that was acknowledged before the view was requested. If
+    /// not, a stream may exist although the view lacks it.
     pub is_confirmed: bool,
     /// Which nodes do not respond, if that is why the view is unconfirmed.
     pub no_majority: Option<String>,
@@ -75,16 +75,17 @@ fn has_marks(view: &View) -> bool {
 }
 
 impl Router {
-    /// A view that has every change that was acknowledged before this call, or the local view if no quorum responds in
-    /// time.
+    /// A view that has every change that was acknowledged before this call, or the local view if no
+    /// quorum responds in time.
     #[boxed]
     pub async fn fresh_view(&self) -> Fresh {
         self.fresh_view_within(self.with_round_trips(FRESH_TIME)).await
     }
 
-    /// A view that has every change that was acknowledged before this call. Changes of a stream need one: a change
-    /// names the incarnation that its view has, and the metadata group returns "not found" if the stream has another
-    /// one by now. With an older view the caller would get that error for a stream that exists.
+    /// A view that has every change that was acknowledged before this call. Changes of a stream
+    /// need one: a change names the incarnation that its view has, and the metadata group returns
+    /// "not found" if the stream has another one by now. With an older view the caller would get
+    /// that error for a stream that exists.
     ///
     /// # Errors
     /// No quorum of the metadata group answered in time. The caller may try again.
@@ -111,8 +112,8 @@ impl Router {
         Fresh { view: self.view(), is_confirmed, no_majority: self.no_majority() }
     }
 
-    /// The error for a caller that found `stream`, when this node's view has it as deleted. Asks a quorum first: the
-    /// stream may have been recreated, which this view has yet to learn.
+    /// The error for a caller that found `stream`, when this node's view has it as deleted. Asks a
+    /// quorum first: the stream may have been recreated, which this view has yet to learn.
     #[boxed]
     pub async fn confirm_gone(&self, stream: &Stream, left: Duration) -> Error {
         let lives = |known: &Stream| known.status != StreamStatus::Deleting;
@@ -126,7 +127,8 @@ impl Router {
         }
     }
 
-    /// The stream of this name. When this node does not know it, it asks the metadata leader before it returns `None`.
+    /// The stream of this name. When this node does not know it, it asks the metadata leader before
+    /// it returns `None`.
     pub async fn stream(&self, name: &StreamName) -> Result<Option<Arc<Stream>>, Error> {
         if let Some(stream) = self.view().stream(name) {
             return Ok(Some(stream.clone()));
@@ -134,7 +136,8 @@ impl Router {
         self.fresh_view().await.find(name)
     }
 
-    /// The stream that a person means by this name: see [`View::stream_meant`]. Otherwise like `stream`.
+    /// The stream that a person means by this name: see [`View::stream_meant`]. Otherwise like
+    /// `stream`.
     pub async fn stream_meant(&self, name: &StreamName) -> Result<Option<Arc<Stream>>, Error> {
         if let Some(stream) = self.view().stream_meant(name) {
             return Ok(Some(stream.clone()));
@@ -144,7 +147,8 @@ impl Router {
         meant.map_or_else(|| fresh.find(name), |stream| Ok(Some(stream)))
     }
 
-    /// Like `stream`, but first waits, at most for `wait`, until this node has a shard map of `version` or newer.
+    /// Like `stream`, but first waits, at most for `wait`, until this node has a shard map of
+    /// `version` or newer.
     pub async fn stream_since(
         &self,
         name: &StreamName,
@@ -179,7 +183,8 @@ impl Router {
         self.create(stream, deadline).await
     }
 
-    /// Like `create_stream`, except that a name with the prefix of deliveries creates the hidden stream of a delivery.
+    /// Like `create_stream`, except that a name with the prefix of deliveries creates the hidden
+    /// stream of a delivery.
     #[boxed]
     pub async fn create_own_stream(
         &self,
@@ -192,11 +197,12 @@ impl Router {
         self.create(stream, deadline).await
     }
 
-    /// Marks each stream of an older version that is named like a delivery's, by whether that delivery exists.
+    /// Marks each stream of an older version that is named like a delivery's, by whether that
+    /// delivery exists.
     #[boxed]
     pub async fn mark_streams(&self, deadline: Duration) -> Result<(), Error> {
-        let (view, owned) =
-            (self.confirmed_view().await?, job_table::direct_put_streams(self).await?);
+        let view = self.confirmed_view().await?;
+        let owned = job_table::direct_put_streams(self).await?;
         for stream in view.streams.values().filter(|stream| stream.awaits_mark()) {
             self.mark_stream(stream, owned.contains(&stream.name), deadline).await?;
         }
@@ -211,7 +217,8 @@ impl Router {
         is_of_delivery: bool,
         deadline: Duration,
     ) -> Result<(), Error> {
-        let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+        let name = stream.name.clone();
+        let incarnation = stream.incarnation;
         if stream.settings.is_of_delivery == Some(is_of_delivery)
             || !has_marks(&*self.confirmed_view().await?)
         {
@@ -247,8 +254,8 @@ impl Router {
         self.change(command, name, deadline).await
     }
 
-    /// The default settings of a new stream. Depends on the cluster version, because an older release knows no
-    /// settings.
+    /// The default settings of a new stream. Depends on the cluster version, because an older
+    /// release knows no settings.
     pub fn settings_at_first(&self) -> Settings {
         let regional = self.view().cluster_version >= metadata::cluster_version::SETTINGS;
         Settings { regional, ..Settings::default() }
@@ -270,8 +277,8 @@ impl Router {
             Change::Encryption { key } if self.view().security.lineage.is_some() => {
                 Box::pin(self.change_encryption(stream, key, deadline)).await
             }
-            // Only recording the setting would leave records unencrypted on a cluster that was secured from its
-            // founding.
+            // Only recording the setting would leave records unencrypted on a cluster that was
+            // secured from its founding.
             Change::Encryption { key: Some(_) } if self.inner.keys.stage() > Stage::Open => {
                 Err(Error::Unavailable(
                     "not all nodes have confirmed the cluster secret yet".to_owned(),
@@ -324,8 +331,8 @@ impl Router {
         }
     }
 
-    /// Begins to split a shard: the second child starts at the hash key `at`. The stream, which the caller took from
-    /// a confirmed view, is UPDATING until the split is done.
+    /// Begins to split a shard: the second child starts at the hash key `at`. The stream, which the
+    /// caller took from a confirmed view, is UPDATING until the split is done.
     #[boxed]
     pub async fn split_shard(
         &self,
@@ -392,8 +399,10 @@ impl Router {
         mode: StreamMode,
         deadline: Duration,
     ) -> Result<(), Error> {
-        let (name, incarnation) = (stream.name.clone(), stream.incarnation);
-        let (now, limited) = (self.inner.clock.now(), self.inner.limited);
+        let name = stream.name.clone();
+        let incarnation = stream.incarnation;
+        let now = self.inner.clock.now();
+        let limited = self.inner.limited;
         if mode == StreamMode::Provisioned {
             let command = |checked_at| Command::ProvisionUnusedStream {
                 name: name.clone(),
@@ -423,18 +432,19 @@ impl Router {
         self.inner.metadata.propose(command, deadline).await
     }
 
-    /// Refuses to create a stream while all disks of two zones are nearly full. The metadata leader knows the state of all
-    /// disks, any other node at least that of its own.
+    /// Refuses to create a stream while all disks of two zones are nearly full. The metadata leader
+    /// knows the state of all disks, any other node at least that of its own.
     pub fn check_room(&self, command: &Command) -> Result<(), Error> {
-        let (room, members) = (self.inner.groups.room(), self.members());
+        let room = self.inner.groups.room();
+        let members = self.members();
         let is_low = |node| if node == members.me { room.is_low() } else { room.is_low_at(node) };
         let is_full =
             |zone: &str| members.members.iter().all(|it| it.az != zone || is_low(it.node));
         let full_zones = members.zones().into_iter().filter(|zone| is_full(zone)).count();
         let tolerated = if self.inner.groups.may_decline() { members.zones().len() / 2 } else { 0 };
         let lacks_room = full_zones > tolerated;
-        match (command, room.refusal(|_| true).filter(|_| lacks_room)) {
-            (Command::CreateStream { .. }, Some(why)) => Err(Error::StorageFull(why)),
+        match (command, room.refusal(|_| true)) {
+            (Command::CreateStream { .. }, Some(why)) if lacks_room => Err(Error::StorageFull(why)),
             _ => Ok(()),
         }
     }
@@ -463,8 +473,8 @@ impl Router {
         proposed.map_err(|error| self.explained(error, "changed"))
     }
 
-    /// Waits until this node has applied a committed change. A timeout is not an error, because the change is committed
-    /// either way.
+    /// Waits until this node has applied a committed change. A timeout is not an error, because the
+    /// change is committed either way.
     pub(crate) async fn applied(&self, index: u64, until: Instant) {
         let left = until.saturating_duration_since(Instant::now());
         self.inner.metadata.wait_applied(index, left).await;
@@ -479,8 +489,8 @@ impl Router {
         let attempt = |route, left| -> BoxFuture<'_, Result<(u64, Outcome), AttemptError>> {
             let json = json.clone();
             Box::pin(async move {
-                // Check here, because a metadata leader on an older release cannot distinguish an unknown command from
-                // an invalid one.
+                // Check here, because a metadata leader on an older release cannot distinguish an
+                // unknown command from an invalid one.
                 self.inner.metadata.check_known(command)?;
                 match route {
                     Route::Here => {
@@ -498,8 +508,8 @@ impl Router {
     }
 }
 
-/// Whether a view has a map of the stream of `version` or newer, or will never have one, because the stream that had
-/// this version was deleted.
+/// Whether a view has a map of the stream of `version` or newer, or will never have one, because
+/// the stream that had this version was deleted.
 fn knows(view: &View, name: &StreamName, version: MapVersion) -> bool {
     let newest = match view.stream_meant(name) {
         Some(stream) => stream.map_version(),
@@ -508,8 +518,8 @@ fn knows(view: &View, name: &StreamName, version: MapVersion) -> bool {
     newest >= version
 }
 
-/// The nodes, in an order that begins with a different node for each new stream, so that the initial leaders are spread
-/// across the nodes.
+/// The nodes, in an order that begins with a different node for each new stream, so that the
+/// initial leaders are spread across the nodes.
 fn rotated(mut nodes: Vec<NodeId>, next_group: u64) -> Vec<NodeId> {
     if let Some(by) = next_group.checked_rem(nodes.len() as u64) {
         nodes.rotate_left(by as usize);
@@ -551,7 +561,8 @@ mod tests {
         stream.name = name.clone();
         view.streams.insert(name.clone(), Arc::new(stream));
         assert_eq!(asks(&view), [false, false], "7 was another stream's, or is to come");
-        assert!(knows(&view, &name, MapVersion(6)) && knows(&view, &name, MapVersion(0)));
+        assert!(knows(&view, &name, MapVersion(6)));
+        assert!(knows(&view, &name, MapVersion(0)));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Sends each step of a split or merge to the leader of the shard, on this node or one hop away.
 //!
-//! Invariant: a repeated step has no effect, so every failure, also an unknown outcome, is followed by another
-//! attempt until the deadline. Must not know the order of the steps.
+//! Invariant: a repeated step has no effect, so every failure, also an unknown outcome, is followed
+//! by another attempt until the deadline. Must not know the order of the steps.
 
 use std::time::Duration;
 
@@ -18,11 +18,13 @@ use crate::router::routing::leader_search::{Route, Search};
 use crate::router::routing::retry::{AttemptError, at_leader};
 use crate::router::{Error, Router};
 
-/// Deadline of one attempt. A node that is silent for longer may have lost the leadership, so another one is asked.
+/// Deadline of one attempt. A node that is silent for longer may have lost the leadership, so
+/// another one is asked.
 const ATTEMPT_TIME: Duration = Duration::from_secs(1);
 
 impl Router {
-    /// Reads the part of the dedupe window of `shard` that comes from log entries after `after`. Changes nothing.
+    /// Reads the part of the dedupe window of `shard` that comes from log entries after `after`.
+    /// Changes nothing.
     #[boxed]
     pub async fn copy_window(
         &self,
@@ -51,8 +53,8 @@ impl Router {
         self.step(shard, deadline, attempt).await
     }
 
-    /// Seals `shard`. Also returns the part of its dedupe window from entries after `after`. After an error the shard
-    /// may be sealed or not.
+    /// Seals `shard`. Also returns the part of its dedupe window from entries after `after`. After
+    /// an error the shard may be sealed or not.
     #[boxed]
     pub async fn seal(
         &self,
@@ -77,7 +79,8 @@ impl Router {
         self.step(shard, deadline, attempt).await
     }
 
-    /// Gives `shard` what its parents hand over. After an error the shard may have taken a part of it.
+    /// Gives `shard` what its parents hand over. After an error the shard may have taken a part of
+    /// it.
     #[boxed]
     pub async fn inherit(
         &self,

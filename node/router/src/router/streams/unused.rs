@@ -1,13 +1,17 @@
 //! Changes that a job of the stream prevents: its deletion, and the switch to provisioned mode.
 //!
-//! Jobs are in the tables and streams are in the metadata, so no single commit can decide a race between the two.
+//! Jobs are in the tables and streams are in the metadata, so no single commit can decide a race
+//! between the two.
 //!
 //! ```text
-//!  change:   read the applied index --> find no job --> commit, unless a job was noted after that index
-//!  new job:  store it in the tables --> note it in the metadata, unless the stream was changed --> else take it back
+//!  change:   read the applied index --> find no job
+//!            --> commit, unless a job was noted after that index
+//!  new job:  store it in the tables --> note it in the metadata, unless the stream was changed
+//!            --> else take it back
 //! ```
 //!
-//! Invariant: from cluster version 9 on, the creation of a job and a change that it prevents never both succeed.
+//! Invariant: from cluster version 9 on, the creation of a job and a change that it prevents never
+//! both succeed.
 
 use std::time::Duration;
 
@@ -20,8 +24,8 @@ use crate::router::tables::job_table;
 use crate::router::{Error, Router};
 
 impl Router {
-    /// Begins to delete a stream, which the caller took from a confirmed view, and waits until this node's view has
-    /// the change.
+    /// Begins to delete a stream, which the caller took from a confirmed view, and waits until this
+    /// node's view has the change.
     #[boxed]
     pub async fn delete_stream(&self, stream: &Stream, deadline: Duration) -> Result<(), Error> {
         self.outlast_arns(stream.settings.consumers.iter()).await;
@@ -51,8 +55,8 @@ impl Router {
         self.change_unused(stream, true, deletion(stream, true), deadline).await
     }
 
-    /// Orders a job that was just stored against the changes that it prevents. Fails with `StreamNotFound` or
-    /// `NotActive` if such a change came first.
+    /// Orders a job that was just stored against the changes that it prevents. Fails with
+    /// `StreamNotFound` or `NotActive` if such a change came first.
     #[boxed]
     pub(crate) async fn note_job(&self, stream: &Stream, deadline: Duration) -> Result<(), Error> {
         if self.view().cluster_version < cluster_version::CONDITIONS {
@@ -63,8 +67,8 @@ impl Router {
         self.change(command, stream.name.clone(), deadline).await
     }
 
-    /// Commits the `command` for the index of a view, unless the stream has a channel. If it `spares_delivery`, it
-    /// leaves the stream of an existing delivery alone.
+    /// Commits the `command` for the index of a view, unless the stream has a channel. If it
+    /// `spares_delivery`, it leaves the stream of an existing delivery alone.
     pub(super) async fn change_unused(
         &self,
         stream: &Stream,
@@ -72,7 +76,8 @@ impl Router {
         command: impl Fn(u64) -> Command,
         deadline: Duration,
     ) -> Result<(), Error> {
-        let (name, until) = (&stream.name, Instant::now() + deadline);
+        let name = &stream.name;
+        let until = Instant::now() + deadline;
         loop {
             let view = self.view();
             let current = view.streams.get(name).filter(|it| it.incarnation == stream.incarnation);
@@ -95,7 +100,8 @@ impl Router {
 }
 
 fn deletion(stream: &Stream, with_consumers: bool) -> impl Fn(u64) -> Command {
-    let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+    let name = stream.name.clone();
+    let incarnation = stream.incarnation;
     move |checked_at| Command::DeleteUnusedStream {
         name: name.clone(),
         incarnation,

@@ -45,7 +45,8 @@ pub(crate) async fn read(
     Ok(())
 }
 
-/// The output of a call, or `None` if a condition does not hold, or the table is missing or exists already.
+/// The output of a call, or `None` if a condition does not hold, or the table is missing or exists
+/// already.
 pub(crate) async fn run(router: &Router, call: Call) -> Result<Option<Value>, Error> {
     let response = Box::pin(router.call_tables(call, None)).await?;
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();

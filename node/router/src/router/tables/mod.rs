@@ -1,7 +1,9 @@
-//! Carries calls to the lease tables: a write to their leader, and a read to any replica that has passed a read barrier.
+//! Carries calls to the lease tables: a write to their leader, and a read to any replica that has
+//! passed a read barrier.
 //!
-//! Invariant: every write has an id before its first attempt, and the tables remember it for longer than the attempts
-//! last. So a write is repeated after any failure, and takes effect at most once. Must not know what a call does.
+//! Invariant: every write has an id before its first attempt, and the tables remember it for longer
+//! than the attempts last. So a write is repeated after any failure, and takes effect at most once.
+//! Must not know what a call does.
 
 pub(crate) mod internal_calls;
 pub(crate) mod job_table;
@@ -41,8 +43,8 @@ fn unavailable(why: impl ToString) -> ProposeError {
 }
 
 impl Router {
-    /// Runs a call linearizably, and creates the tables' group at the first one. A write that is repeated with the same
-    /// `id` and body gets its first response.
+    /// Runs a call linearizably, and creates the tables' group at the first one. A write that is
+    /// repeated with the same `id` and body gets its first response.
     ///
     /// # Errors
     /// `Unavailable` or `Unknown`: no quorum responded in time.
@@ -52,16 +54,22 @@ impl Router {
             Ok(request) => Arc::new(request),
             Err(refusal) => return Ok(refusal),
         };
+
         let until = Instant::now() + CALL_TIME;
         Box::pin(self.create_tables(until)).await?;
         let id = match request.token().or(id).filter(|id| !id.is_empty()) {
             Some(id) => CallId::of(&call, id.as_bytes()),
             None => CallId::of(&call, self.inner.entropy.uuid().as_bytes()),
         };
-        let (is_write, in_doubt) = (request.is_write(), AtomicBool::new(false));
+
+        let is_write = request.is_write();
+        let in_doubt = AtomicBool::new(false);
         let time = self.with_round_trips(ATTEMPT_TIME)
             + TIME_PER_MEBIBYTE * (call.body.len() >> 20) as u32;
-        let (call, request, in_doubt) = (&call, &request, &in_doubt);
+        let call = &call;
+        let request = &request;
+        let in_doubt = &in_doubt;
+
         let attempt = |route, left: Duration| -> BoxFuture<'_, Result<Response, AttemptError>> {
             Box::pin(async move {
                 let left = left.min(time);
@@ -82,6 +90,7 @@ impl Router {
                 })
             })
         };
+
         let first = || if is_write { self.leader_of(GroupId::TABLES) } else { Some(self.inner.me) };
         let search = Search::new(self.inner.me, &self.tables_replicas());
         let result = at_leader(search, first, until, &*self.inner.entropy, attempt).await;
@@ -143,7 +152,8 @@ impl Router {
 
     /// This node's replica, once it has every write that was acknowledged before this call.
     async fn current_tables(&self, left: Duration) -> Result<table_group::Handle, ProposeError> {
-        let (replica, until) = (self.open_tables()?, Instant::now() + left);
+        let replica = self.open_tables()?;
+        let until = Instant::now() + left;
         if replica.is_learner() {
             return Err(unavailable("this node is still receiving the tables"));
         }
@@ -152,9 +162,10 @@ impl Router {
         }
         let barrier = self.barrier(GroupId::TABLES, &self.tables_replicas(), until).await;
         let barrier = barrier.map_err(|_| unavailable("no quorum responded in time"))?;
-        match replica.wait_applied(barrier, until.saturating_duration_since(Instant::now())).await {
-            true => Ok(replica),
-            false => Err(unavailable("this node's replica of the tables is lagging")),
+        if replica.wait_applied(barrier, until.saturating_duration_since(Instant::now())).await {
+            Ok(replica)
+        } else {
+            Err(unavailable("this node's replica of the tables is lagging"))
         }
     }
 

@@ -1,4 +1,5 @@
-//! Requests that reach no operation, in the order of the checks (docs/reference/kinesis-api.md, "Order of checks").
+//! Requests that reach no operation, in the order of the checks (docs/reference/kinesis-api.md,
+//! "Order of checks").
 
 use super::*;
 

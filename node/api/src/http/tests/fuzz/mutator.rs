@@ -19,7 +19,8 @@ const NESTS: [(&[u8], &[u8]); 6] = [
 
 /// Gives the target the corpus as it is, and then damaged. A failure tells its input.
 pub(super) async fn fuzz(corpus: &[Vec<u8>], target: impl AsyncFn(&[u8])) {
-    let (seed, rounds) = (setting("TRISTREAM_SEED", 1), setting("TRISTREAM_FUZZ_ROUNDS", 500));
+    let seed = setting("TRISTREAM_SEED", 1);
+    let rounds = setting("TRISTREAM_FUZZ_ROUNDS", 500);
     let mut random = StdRng::seed_from_u64(seed);
     let damaged = (0..rounds).map(|_| {
         let mut input = corpus.choose(&mut random).unwrap().clone();

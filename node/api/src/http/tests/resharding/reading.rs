@@ -31,13 +31,15 @@ async fn the_end_of_a_closed_shard_names_its_children() {
     // Sealed, but nobody can read the children yet: as at the tip.
     let tip = server.page(&begin, 10).await;
     assert_eq!((data(&tip).len(), &tip["MillisBehindLatest"]), (2, &json!(0)));
-    assert!(tip["NextShardIterator"].is_string() && tip.get("ChildShards").is_none(), "{tip}");
+    assert!(tip["NextShardIterator"].is_string(), "{tip}");
+    assert!(tip.get("ChildShards").is_none(), "{tip}");
 
     server.fake.publish("s");
     server.fake.clock.pass(Duration::from_secs(10));
     let middle = server.page(&begin, 1).await;
     assert_eq!(data(&middle), ["AAAA"]);
-    assert!(middle["NextShardIterator"].is_string() && middle.get("ChildShards").is_none());
+    assert!(middle["NextShardIterator"].is_string());
+    assert!(middle.get("ChildShards").is_none());
     let below = "170141183460469231731687303715884105727";
     let child = |at: u32, from: &str, to: &str| {
         json!({
@@ -148,7 +150,8 @@ async fn what_is_open_tiles_the_keys_though_it_changes_between_two_pages() {
         let open: Vec<u32> =
             server.fake.stream_now("s").map.open().map(|shard| shard.id.index()).collect();
         server.fake.clock.pass(Duration::from_secs(5));
-        let (low, high) = (open[2].to_string(), open[3].to_string());
+        let low = open[2].to_string();
+        let high = open[3].to_string();
         server.merge(&low, &high).await;
         server.fake.publish("s");
         let child = server.fake.stream_now("s").next_shard - 1;
@@ -165,9 +168,8 @@ async fn what_is_open_tiles_the_keys_though_it_changes_between_two_pages() {
         let mut ranges: Vec<_> = ranges.collect();
         ranges.sort_by_key(|range| range.first);
         let meet = ranges.windows(2).all(|pair| pair[0].last.0 + 1 == pair[1].first.0);
-        assert!(
-            meet && ranges[0].first.0 == 0 && ranges[3].last.0 == u128::MAX,
-            "{filter} {all:?}"
-        );
+        assert!(meet, "{filter} {all:?}");
+        assert_eq!(ranges[0].first.0, 0, "{filter} {all:?}");
+        assert!(ranges[3].last.0 == u128::MAX, "{filter} {all:?}");
     }
 }

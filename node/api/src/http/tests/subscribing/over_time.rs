@@ -42,7 +42,8 @@ async fn at_timestamp_begins_with_the_first_record_of_that_time_or_later() {
 #[tokio::test]
 async fn a_subscription_ends_after_five_minutes_and_the_next_one_may_begin() {
     let (server, consumer) = with_consumer().await;
-    let (api, operation) = (server.fake.api(), Operation::named("SubscribeToShard").unwrap());
+    let api = server.fake.api();
+    let operation = Operation::named("SubscribeToShard").unwrap();
     // No sockets from here on: a paused clock does not wait for them.
     tokio::time::pause();
     for _ in 0..2 {
@@ -65,7 +66,8 @@ async fn a_subscriber_that_reads_nothing_holds_back_no_other_one() {
     const WINDOW_BYTES: u32 = 64 << 10;
     let server = TestServer::with_stream("s", 1).await;
     let consumers = [server.register("idle").await, server.register("eager").await];
-    // Both share a connection. Its windows are full at a known size, unlike the buffers of a socket.
+    // Both share a connection. Its windows are full at a known size, unlike the buffers of a
+    // socket.
     let socket = TcpStream::connect(&server.address).await.unwrap();
     socket.set_nodelay(true).unwrap();
     let mut client = http2::Builder::new(TokioExecutor::new());
@@ -130,7 +132,8 @@ async fn an_unhealthy_node_reports_a_lag_and_then_ends_the_subscription() {
     server.create("s", 1).await;
     server.fake.read_stale();
     let listen = async |h2: bool| {
-        let (consumer, began) = (server.register(&h2.to_string()).await, Instant::now());
+        let consumer = server.register(&h2.to_string()).await;
+        let began = Instant::now();
         let mut events =
             server.subscribe_over(&consumer, json!({"Type": "TRIM_HORIZON"}), h2).await;
         while let Some((_, event)) = events.next().await {

@@ -14,6 +14,7 @@ pub(super) fn cluster() -> wire::ClusterStatusResponse {
         replicas: vec![wire::ReplicaStatus { node: 2, matched: 16, lag: 1 }],
         ..Default::default()
     };
+
     let node = wire::NodeStatus {
         id: 1,
         az: "az-a".to_owned(),
@@ -31,6 +32,7 @@ pub(super) fn cluster() -> wire::ClusterStatusResponse {
         warnings: vec![],
         ..Default::default()
     };
+
     wire::ClusterStatusResponse {
         cluster: "otter".to_owned(),
         nodes: vec![node],

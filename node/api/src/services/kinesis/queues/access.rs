@@ -1,7 +1,7 @@
 //! The permissions that a call on a queue needs, and the account in which it runs.
 //!
-//! Invariant: policies are evaluated only once this node knows the queue, or knows that it does not exist, so that a Deny
-//! that depends on its tags or its stream cannot be outrun.
+//! Invariant: policies are evaluated only once this node knows the queue, or knows that it does not
+//! exist, so that a Deny that depends on its tags or its stream cannot be outrun.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ pub(crate) async fn permit_creation(
     if !need.tags.is_empty() {
         needs.push(Need { action: "kinesis:TagResource".into(), ..need });
     }
-    // An ARN that `stream_in` rejects needs no permission, because the operation finds no stream for it.
+    // An ARN that `stream_in` rejects needs no permission, because the operation finds no stream
+    // for it.
     if let Some(name) = stream.and_then(|arn| own.stream_in(arn).ok()) {
         let view = own.streams.confirmed_view().await.map_err(refusal)?;
         needs.push(Need::new(
@@ -54,7 +55,8 @@ pub(crate) async fn permit(
     if let Some((router, id)) = api.streams.router().zip(arn.id()) {
         router.queue(id).await.map_err(refusal)?;
     }
-    let (view, arn) = (api.streams.watch_view().borrow().clone(), arn.to_string());
+    let view = api.streams.watch_view().borrow().clone();
+    let arn = arn.to_string();
     let stream = api.queue_in(&view, &arn).ok().map(|(_, stream)| stream);
     let needs = vec![Need { resource: Resource::Other(arn), ..need() }];
     call.permit(&needs).await?;

@@ -1,6 +1,7 @@
 //! CreateQueue, DescribeQueue, ListQueues, UpdateQueue and DeleteQueue.
 //!
-//! Responses say CREATING and UPDATING, as AWS's do, although the change is normally complete by then.
+//! Responses say CREATING and UPDATING, as AWS's do, although the change is normally complete by
+//! then.
 
 use tristream_router::router;
 use tristream_state::metadata::{Queue, QueueChange, QueueStart, StreamMode};
@@ -15,7 +16,8 @@ use crate::services::kinesis::{
 const PAGE_MAX: usize = 100;
 
 pub(crate) async fn create(api: &Api, mut input: Members) -> Result<Reply, Error> {
-    let (name, sent) = (input.text("QueueName")?, input.map("Tags")?);
+    let name = input.text("QueueName")?;
+    let sent = input.map("Tags")?;
     let sources = (input.list("StreamConfigurationList")?, "streamConfigurationList");
     let mut checks = Checks::new();
     let attributes =
@@ -43,7 +45,8 @@ pub(crate) async fn create(api: &Api, mut input: Members) -> Result<Reply, Error
     }
     let mut queue = Queue::new(name, &stream);
     queue.scope = (!api.is_home).then(|| (api.account.clone(), api.region.clone()));
-    (queue.start, queue.tags) = (start, tags);
+    queue.start = start;
+    queue.tags = tags;
     attributes.apply(&mut queue);
     match api.queues()?.create_queue(&stream, queue, CONTROL_DEADLINE).await {
         Ok(queue) => Ok(description(api, &queue, &stream, "CREATING").into()),
@@ -62,8 +65,10 @@ pub(crate) async fn describe(api: &Api, mut input: Members) -> Result<Reply, Err
 
 pub(crate) async fn list(api: &Api, mut input: Members) -> Result<Reply, Error> {
     const OPERATION: &str = "ListQueues";
-    let (token, limit) = (input.text("NextToken")?, input.integer("MaxResults")?);
-    let (filter, mut checks) = ((input.list("StreamFilter")?, "streamFilter"), Checks::new());
+    let token = input.text("NextToken")?;
+    let limit = input.integer("MaxResults")?;
+    let filter = (input.list("StreamFilter")?, "streamFilter");
+    let mut checks = Checks::new();
     let filter = shapes::streams(filter, &mut checks, |mut it, _, _| {
         Ok(it.time("StreamCreationTimestamp")?)
     })?;
@@ -94,7 +99,8 @@ pub(crate) async fn list(api: &Api, mut input: Members) -> Result<Reply, Error> 
 }
 
 pub(crate) async fn update(api: &Api, mut input: Members) -> Result<Reply, Error> {
-    let (attributes, mut checks) = (input.structure("QueueAttributes")?, Checks::new());
+    let attributes = input.structure("QueueAttributes")?;
+    let mut checks = Checks::new();
     checks.required("queueAttributes", &attributes);
     let attributes = Attributes::read(attributes.unwrap_or_default(), &mut checks)?;
     let arn = checked_arn(checks, input.text("QueueARN")?)?;

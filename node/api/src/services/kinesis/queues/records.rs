@@ -1,4 +1,5 @@
-//! The seven operations on the records of a queue: receive, acknowledge, change the visibility, and restore.
+//! The seven operations on the records of a queue: receive, acknowledge, change the visibility, and
+//! restore.
 //!
 //! Their lists are written without a tree of values, and a valid request formats no text.
 
@@ -33,8 +34,10 @@ pub(crate) enum Verb {
 }
 
 pub(crate) async fn receive(api: &Api, mut input: Members, side: Side) -> Result<Reply, Error> {
-    let (limit, wait) = (input.integer("Limit")?, input.integer("WaitTimeSeconds")?);
-    let (seconds, mut checks) = (input.integer("VisibilityTimeoutSeconds")?, Checks::new());
+    let limit = input.integer("Limit")?;
+    let wait = input.integer("WaitTimeSeconds")?;
+    let seconds = input.integer("VisibilityTimeoutSeconds")?;
+    let mut checks = Checks::new();
     checks.integer("limit", limit, 1, RECORDS_MAX);
     checks.integer("waitTimeSeconds", wait, 1, WAIT_SECONDS_MAX);
     checks.integer("visibilityTimeoutSeconds", seconds, 0, VISIBILITY_SECONDS_MAX);
@@ -62,10 +65,12 @@ pub(crate) async fn settle(
 ) -> Result<Reply, Error> {
     const HANDLE_PATH: &str = "entries.member.receiptHandle";
     const SECONDS_PATH: &str = "entries.member.visibilityTimeoutSeconds";
-    let (entries, mut checks) = (input.list("Entries")?.unwrap_or_default(), Checks::new());
+    let entries = input.list("Entries")?.unwrap_or_default();
+    let mut checks = Checks::new();
     let count = entries.len();
     checks.length("entries", count, &format_args!("{count} entries"), 1, RECORDS_MAX as usize);
-    let (mut handles, mut actions) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let mut handles = Vec::with_capacity(count);
+    let mut actions = Vec::with_capacity(count);
     for entry in entries {
         let mut entry = entry.into_structure()?.unwrap_or_default();
         let handle = entry.text("ReceiptHandle")?;

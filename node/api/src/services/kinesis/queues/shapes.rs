@@ -31,7 +31,8 @@ impl Attributes {
         );
         let mut receives_max = None;
         if let Some(mut dead) = input.structure("DeadLetterConfiguration")? {
-            let (target, count) = (dead.text("TargetType")?, dead.integer("MaxReceiveCount")?);
+            let target = dead.text("TargetType")?;
+            let count = dead.integer("MaxReceiveCount")?;
             checks.required(TARGET, &target);
             checks.one_of(TARGET, target.as_deref(), &["BUILT_IN", "NONE"]);
             checks.integer(COUNT, count, 1, RECEIVES_MAX);
@@ -57,9 +58,10 @@ pub(super) fn streams<T>(
     let Some(items) = items else { return Ok(Vec::new()) };
     checks.length(path, items.len(), &format!("{} entries", items.len()), 1, STREAMS_MAX);
     let read = |(number, item): (usize, Value)| {
-        let (mut item, path) =
-            (item.into_structure()?.unwrap_or_default(), format!("{path}.{number}.member"));
-        let (arn, arn_path) = (item.text("StreamARN")?, format!("{path}.streamARN"));
+        let mut item = item.into_structure()?.unwrap_or_default();
+        let path = format!("{path}.{number}.member");
+        let arn = item.text("StreamARN")?;
+        let arn_path = format!("{path}.streamARN");
         checks.required(&arn_path, &arn);
         checks.text(&arn_path, arn.as_deref(), STREAM_ARN);
         Ok((arn.unwrap_or_default(), rest(item, &path, checks)?))
@@ -76,7 +78,8 @@ pub(super) fn start(
     let Some(mut start) = input.structure("StartingPosition")? else {
         return Ok(QueueStart::Latest);
     };
-    let (kind, time) = (start.text("Type")?, start.time("Timestamp")?);
+    let kind = start.text("Type")?;
+    let time = start.time("Timestamp")?;
     let path = format!("{path}.startingPosition.type");
     checks.required(&path, &kind);
     checks.one_of(&path, kind.as_deref(), &["TRIM_HORIZON", "LATEST", "AT_TIMESTAMP"]);

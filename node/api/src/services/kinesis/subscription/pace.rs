@@ -1,6 +1,7 @@
 //! How fast a subscription may send: AWS gives each consumer 2 MiB per second of each shard.
 //!
-//! Invariant: over any time, at most that rate and one second's worth more. A portion that was begun is sent whole.
+//! Invariant: over any time, at most that rate and one second's worth more. A portion that was
+//! begun is sent whole.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! A feed that chooses its replica: this node's, or another one while this one is missing or behind.
+//! A feed that chooses its replica: this node's, or another one while this one is missing or
+//! behind.
 //!
-//! Invariant: a subscriber is told that it is at the current tip only if it has reached an index that a quorum
-//! confirmed recently, and after the feed began. Must not know who the subscriber is.
+//! Invariant: a subscriber is told that it is at the current tip only if it has reached an index
+//! that a quorum confirmed recently, and after the feed began. Must not know who the subscriber is.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ use crate::router::{Error, Router};
 /// How long a feed looks for a replica that it can read.
 const BROKEN_TIME: Duration = Duration::from_secs(10);
 const BROKEN_PAUSE: Duration = Duration::from_millis(100);
-/// How often an idle feed checks that the shard has a leader. The feed fails if two checks in a row find none, because
-/// it may be missing records.
+/// How often an idle feed checks that the shard has a leader. The feed fails if two checks in a row
+/// find none, because it may be missing records.
 const SIGHT_TIME: Duration = Duration::from_secs(5);
 
 /// A feed that fails over to another replica when one closes.
@@ -36,7 +37,8 @@ struct Lasting {
     position: RecordPosition,
     bytes_max: usize,
     feed: Option<Feed>,
-    /// If set, the feed ends when this replica closes or fails, but continues while the shard has no leader.
+    /// If set, the feed ends when this replica closes or fails, but continues while the shard has
+    /// no leader.
     bound_to: Option<shard::Handle>,
     confirms_tips: bool,
     tips: Option<TipWatch>,
@@ -44,20 +46,22 @@ struct Lasting {
     is_behind: bool,
     broken_since: Option<Instant>,
     has_begun: bool,
-    /// Whether the last portion ended at a tip that was not stale. If not, the feed yields a portion when it reaches
-    /// the tip, even an empty one.
+    /// Whether the last portion ended at a tip that was not stale. If not, the feed yields a
+    /// portion when it reaches the tip, even an empty one.
     is_at_tip: bool,
-    /// When a read at another node last confirmed the tip, provided that every later page also ended at the tip. While
-    /// this time is recent, the next read waits for new records instead of confirming the tip again.
+    /// When a read at another node last confirmed the tip, provided that every later page also
+    /// ended at the tip. While this time is recent, the next read waits for new records instead of
+    /// confirming the tip again.
     confirmed_there: Option<Instant>,
     is_blind: bool,
     ended: bool,
 }
 
 impl Router {
-    /// The records of a shard from `position` on, as they are committed, in portions of about `bytes_max` bytes. It
-    /// goes on through changes of the shard's leader. It ends after the last record of a closed shard, or with an
-    /// error: this node cannot read the shard, or has no contact with its leader, for 10 s.
+    /// The records of a shard from `position` on, as they are committed, in portions of about
+    /// `bytes_max` bytes. It goes on through changes of the shard's leader. It ends after the last
+    /// record of a closed shard, or with an error: this node cannot read the shard, or has no
+    /// contact with its leader, for 10 s.
     pub fn feed(
         &self,
         stream: Arc<Stream>,
@@ -68,8 +72,8 @@ impl Router {
         Lasting::new(self, stream, shard, position, bytes_max).into_stream()
     }
 
-    /// Like [`Router::feed`], for a client that changes nodes by itself. It ends at the first error of `replica`, and
-    /// goes on with stale portions while the shard has no leader.
+    /// Like [`Router::feed`], for a client that changes nodes by itself. It ends at the first error
+    /// of `replica`, and goes on with stale portions while the shard has no leader.
     #[doc(hidden)]
     pub fn feed_of(
         &self,
@@ -83,8 +87,8 @@ impl Router {
         Lasting { bound_to: Some(replica), ..lasting }.into_stream()
     }
 
-    /// Like [`Router::feed`], for a message queue that reads the shard. It does not confirm tips, so that an idle queue
-    /// causes no traffic between the nodes.
+    /// Like [`Router::feed`], for a message queue that reads the shard. It does not confirm tips,
+    /// so that an idle queue causes no traffic between the nodes.
     pub(crate) fn feed_for_queue(
         &self,
         stream: Arc<Stream>,
@@ -137,7 +141,8 @@ impl Lasting {
         while !self.ended {
             match self.attempt().await {
                 Ok(portion) => {
-                    (self.broken_since, self.has_begun) = (None, true);
+                    self.broken_since = None;
+                    self.has_begun = true;
                     self.is_at_tip = portion.page.at_tip && !portion.is_stale;
                     self.ended = !portion.children.is_empty();
                     return Some(Ok(portion));
@@ -166,25 +171,31 @@ impl Lasting {
         let size = ReadSize { count_max: PORTION_RECORDS, bytes_max: self.bytes_max };
         let now = current(&self.router.view(), &self.stream)?;
         let is_recent = |at: &Instant| !self.confirms_tips || at.elapsed() < CHECK_EVERY;
-        let (confirmed, began) = (self.confirmed_there.filter(is_recent), Instant::now());
+        let confirmed = self.confirmed_there.filter(is_recent);
+        let began = Instant::now();
         let how = wire::ReadShardRequest { waits: confirmed.is_some(), ..Default::default() };
+
         let read = match self.router.read_there(&self.shard, self.position, size, how).await {
             // This node had no memory for the page, so the caller tries again.
             Err(Error::Throttled(_)) => return Ok(None),
             read => read?,
         };
         let Remote { mut page, is_stale, .. } = read;
+
         // On a narrow link, a confirmation can be out of date when it arrives.
         page.at_tip &= page.at_end || confirmed.is_some() || began.elapsed() < AGE_MAX;
         self.confirmed_there = (page.at_tip && !is_stale).then(|| confirmed.unwrap_or(began));
         page.next = self.position.max(page.next);
         self.position = page.next;
-        let children = now.children_of(self.shard.id).filter(|_| page.at_end).cloned().collect();
+
+        let children =
+            if page.at_end { now.children_of(self.shard.id).cloned().collect() } else { vec![] };
         let portion = Portion { page, children, map_version: now.map_version(), is_stale };
         let is_news = !self.has_begun || (!self.is_at_tip && portion.page.at_tip && !is_stale);
         if is_news || !portion.page.records.is_empty() || !portion.children.is_empty() {
             return Ok(Some(portion));
         }
+
         if is_stale {
             return Err(Error::Unavailable("the shard has no leader".to_owned()));
         }
@@ -195,13 +206,15 @@ impl Lasting {
         Ok(None)
     }
 
-    /// Whether this node has a replica that can serve the feed. The shard may have moved since the feed began.
+    /// Whether this node has a replica that can serve the feed. The shard may have moved since the
+    /// feed began.
     fn is_here(&mut self) -> Result<bool, Error> {
         if let Some(now) = current(&self.router.view(), &self.stream)?.map.get(self.shard.id) {
             self.shard.replicas.clone_from(&now.replicas);
         }
         if self.bound_to.is_none() && !self.router.has_replica(&self.shard) {
-            (self.tips, self.is_behind) = (None, false);
+            self.tips = None;
+            self.is_behind = false;
             return Ok(false);
         }
         if let Some(tip) = self.tips.as_mut().and_then(|tips| tips.recent().now_or_never()) {
@@ -212,9 +225,10 @@ impl Lasting {
 
     async fn attempt(&mut self) -> Result<Portion, Error> {
         loop {
-            let portion = match self.feed.is_some() || self.is_here()? {
-                true => self.attempt_here().await?,
-                false => self.attempt_there().await?,
+            let portion = if self.feed.is_some() || self.is_here()? {
+                self.attempt_here().await?
+            } else {
+                self.attempt_there().await?
             };
             if let Some(portion) = portion {
                 return Ok(portion);
@@ -231,26 +245,31 @@ impl Lasting {
         let mut portion = self.wait_for_news(&mut feed).await?;
         let page = &mut portion.page;
         self.position = page.next;
-        if let Some(tips) = self.tips.as_mut().filter(|_| page.at_tip && !page.at_end) {
+
+        let is_at_open_tip = page.at_tip && !page.at_end;
+        if is_at_open_tip && let Some(tips) = &mut self.tips {
             match tips.recent().await {
                 Tip::Reached(index) => page.at_tip = index < page.next.index,
                 Tip::Behind => (page.at_tip, self.is_behind) = (false, true),
                 Tip::Unconfirmed => portion.is_stale = true,
             }
             if !page.at_tip {
-                // Yield the next portion even if it is empty, so that the subscriber learns when it is at the tip.
+                // Yield the next portion even if it is empty, so that the subscriber learns when it
+                // is at the tip.
                 feed.progress = Progress::Begins;
             }
         }
+
         let is_news = page.at_tip || page.at_end || !page.records.is_empty() || !self.confirms_tips;
         if !is_news && !self.is_behind {
-            // If the replica was closed and reopened, the tip check saw the new one, while this feed's handle refers to
-            // the old one and will never catch up.
+            // If the replica was closed and reopened, the tip check saw the new one, while this
+            // feed's handle refers to the old one and will never catch up.
             if !feed.handle.wait_applied(page.next.index, BROKEN_PAUSE).await {
                 return Err(Error::Unavailable("the shard was reopened on this node".to_owned()));
             }
             feed.progress = Progress::Begins;
         }
+
         self.feed = (!self.is_behind).then_some(feed);
         Ok(is_news.then_some(portion))
     }
@@ -264,13 +283,16 @@ impl Lasting {
             self.tips = Some(self.router.watch_tip(self.shard.group));
         }
         self.confirmed_there = None;
-        let (stream, views) = (self.stream.clone(), self.router.watch_view());
+        let stream = self.stream.clone();
+        let views = self.router.watch_view();
         Ok(Feed::new(stream, self.shard.id, handle, views, self.position, self.bytes_max))
     }
 
-    /// The next portion with records, or an empty one if a check of the tip contradicts the last portion.
+    /// The next portion with records, or an empty one if a check of the tip contradicts the last
+    /// portion.
     async fn wait_for_news(&mut self, feed: &mut Feed) -> Result<Portion, Error> {
-        let (handle, mut look_at) = (feed.handle.clone(), Instant::now() + SIGHT_TIME);
+        let handle = feed.handle.clone();
+        let mut look_at = Instant::now() + SIGHT_TIME;
         let mut was_unled = false;
         {
             let mut next = pin!(feed.next());
@@ -292,11 +314,13 @@ impl Lasting {
                             let why = "this node has lost contact with the shard's leader";
                             return Err(Error::Unavailable(why.to_owned()));
                         }
-                        (was_unled, look_at) = (is_unled, Instant::now() + SIGHT_TIME);
+                        was_unled = is_unled;
+                        look_at = Instant::now() + SIGHT_TIME;
                     }
                 }
             }
         }
+
         feed.progress = Progress::Begins;
         feed.next().await
     }

@@ -1,8 +1,9 @@
-//! Checks at intervals whether this node's replica of a shard keeps up, for all the feeds of that shard.
+//! Checks at intervals whether this node's replica of a shard keeps up, for all the feeds of that
+//! shard.
 //!
-//! A feed cannot ask for a barrier itself. It is not polled while its client does not read, and would then block the
-//! other reads that share its barrier request. Invariant: a feed sees only checks that began after the feed did. Must
-//! not know what a feed does with the results.
+//! A feed cannot ask for a barrier itself. It is not polled while its client does not read, and
+//! would then block the other reads that share its barrier request. Invariant: a feed sees only
+//! checks that began after the feed did. Must not know what a feed does with the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CONFIRM_TIME: Duration = Duration::from_secs(1);
 /// How long the replica may take to apply a confirmed entry.
 const CATCH_UP_TIME: Duration = Duration::from_millis(400);
-/// A check older than this is ignored, so a lag of 0 misses no record that was acknowledged earlier.
+/// A check older than this is ignored, so a lag of 0 misses no record that was acknowledged
+/// earlier.
 pub(super) const AGE_MAX: Duration = Duration::from_millis(2_500);
 
 /// The result of a check.
@@ -82,7 +84,8 @@ impl TipWatch {
 
 impl Router {
     pub(super) fn watch_tip(&self, group: GroupId) -> TipWatch {
-        let (Tips { checks, tasks }, since) = (&self.inner.tips, Instant::now());
+        let Tips { checks, tasks } = &self.inner.tips;
+        let since = Instant::now();
         let mut all = checks.lock();
         let checks =
             all.entry(group).and_modify(|it| it.wanted.notify_one()).or_insert_with(|| {

@@ -1,4 +1,5 @@
-//! The calls to other nodes that joins, moves, drains and remote replicas need. All of them may be repeated after any failure.
+//! The calls to other nodes that joins, moves, drains and remote replicas need. All of them may be
+//! repeated after any failure.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use tristream_proto::wire::refusal::Kind;
 use super::{AttemptError, Forward, bounded, peer_client, refused, refused_repeatable, repeatable};
 use crate::router::Error;
 
-/// How long a page may take to arrive while its bytes move. The largest record needs 9 s at 10 Mbit/s.
+/// How long a page may take to arrive while its bytes move. The largest record needs 9 s at 10
+/// Mbit/s.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl Forward {

@@ -1,7 +1,9 @@
-//! The one gRPC stream on which small puts for all shards go to a peer, which avoids the cost of an RPC for each put.
+//! The one gRPC stream on which small puts for all shards go to a peer, which avoids the cost of an
+//! RPC for each put.
 //!
-//! It opens in the background. Until then, or if the peer's release is too old, puts are separate RPCs. Invariant: a
-//! put is reported as not sent only if it never entered the stream. Must not know what a response means.
+//! It opens in the background. Until then, or if the peer's release is too old, puts are separate
+//! RPCs. Invariant: a put is reported as not sent only if it never entered the stream. Must not
+//! know what a response means.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,10 +38,11 @@ pub(super) struct PutStream {
 
 #[derive(Default)]
 struct State {
-    /// Whether a task is in charge of the stream: it is opening it, reading it, or pausing after a failure.
+    /// Whether a task is in charge of the stream: it is opening it, reading it, or pausing after a
+    /// failure.
     is_tended: bool,
-    /// The sender of puts, and when the stream's first message (`Hello`) was sent. It is `None` unless the stream is
-    /// open.
+    /// The sender of puts, and when the stream's first message (`Hello`) was sent. It is `None`
+    /// unless the stream is open.
     puts: Option<(mpsc::Sender<wire::ForwardedPut>, Instant)>,
     unanswered: BTreeMap<u64, oneshot::Sender<wire::PutResponse>>,
 }
@@ -61,14 +64,16 @@ impl PutStream {
         PutStream { client, hello, ids: AtomicU64::new(0), state: Mutex::default() }
     }
 
-    /// Returns a `Turn` for one put if the stream is open. Otherwise opens the stream in the background for later puts.
+    /// Returns a `Turn` for one put if the stream is open. Otherwise opens the stream in the
+    /// background for later puts.
     pub(super) fn turn(self: &Arc<Self>, tasks: &Tasks) -> Option<Turn<'_>> {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.is_tended, true) {
             tasks.spawn(Kind::Helper, self.clone().tend());
         }
         let (puts, began) = state.puts.clone()?;
-        let (id, (reply, answer)) = (self.ids.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        let id = self.ids.fetch_add(1, Ordering::Relaxed);
+        let (reply, answer) = oneshot::channel();
         state.unanswered.insert(id, reply);
         Some(Turn { stream: self, id, began, puts, answer })
     }
@@ -81,13 +86,15 @@ impl PutStream {
         self.state.lock().is_tended = false;
     }
 
-    /// Opens the stream, and passes each response to the put that waits for it, until the stream ends.
+    /// Opens the stream, and passes each response to the put that waits for it, until the stream
+    /// ends.
     async fn read(&self) -> Result<(), Status> {
         let (puts, outgoing) = mpsc::channel(WAITING_MAX);
         // This cannot fail, because the channel is new and empty.
         let _ = puts
             .try_send(wire::ForwardedPut { hello: Some(self.hello.clone()), ..Default::default() });
-        let (mut client, began) = (self.client.clone(), Instant::now());
+        let mut client = self.client.clone();
+        let began = Instant::now();
         let opened =
             timeout(OPEN_TIMEOUT, client.forward_puts(ReceiverStream::new(outgoing))).await;
         let mut answers =

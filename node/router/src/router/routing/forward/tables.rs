@@ -19,7 +19,8 @@ impl Forward {
         left: Duration,
     ) -> Result<Response, AttemptError> {
         let Call { account, region, operation, body, is_internal } = call.clone();
-        let (id, deadline_ms) = (Bytes::copy_from_slice(&id.0), leader_deadline_ms(left));
+        let id = Bytes::copy_from_slice(&id.0);
+        let deadline_ms = leader_deadline_ms(left);
         let request = wire::CallTablesRequest {
             account,
             region,

@@ -1,4 +1,5 @@
-//! Tests which failures of a forwarded call prove that the request reached no handler, over sockets in memory.
+//! Tests which failures of a forwarded call prove that the request reached no handler, over sockets
+//! in memory.
 
 use std::io;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ impl Net for Peer {
     }
 }
 
-/// Throttles a put after as many seconds as its group says, with that number as the reason. Group 0 breaks the stream.
+/// Throttles a put after as many seconds as its group says, with that number as the reason. Group 0
+/// breaks the stream.
 async fn serve(peer: Peer, connection: DuplexStream) {
     async fn answer(sent: wire::ForwardedPut) -> Result<wire::ForwardedAnswer, Status> {
         let group = sent.put.expect("a put").group;
@@ -95,7 +97,8 @@ async fn serve(peer: Peer, connection: DuplexStream) {
                     });
                 let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
                 let probe = tower::service_fn(|_: Request<wire::ProbeRequest>| {
-                    let (cluster, az) = ("test".to_owned(), "az-2".to_owned());
+                    let cluster = "test".to_owned();
+                    let az = "az-2".to_owned();
                     let identity = wire::ProbeResponse { cluster, az, ..Default::default() };
                     std::future::ready(Ok::<_, Status>(Response::new(identity)))
                 });
@@ -103,9 +106,10 @@ async fn serve(peer: Peer, connection: DuplexStream) {
                     let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
                     return Ok(grpc.unary(probe, request).await);
                 }
-                io::Result::Ok(match request.uri().path().ends_with("/ForwardPuts") {
-                    true => grpc.streaming(puts, request).await,
-                    false => Status::unimplemented("a call").into_http(),
+                io::Result::Ok(if request.uri().path().ends_with("/ForwardPuts") {
+                    grpc.streaming(puts, request).await
+                } else {
+                    Status::unimplemented("a call").into_http()
                 })
             }
         });
