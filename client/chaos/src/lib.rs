@@ -5,8 +5,8 @@
 //! those that it creates. The public items are shared with `tristream-lab`, and are not a stable
 //! API.
 //!
-//! A module imports only those before it in this table, and no files import each other in a circle.
-//! `xtask/tests/house.rs` checks both.
+//! A module imports only from its own row and earlier ones, and no files import each other in a
+//! circle. `xtask/tests/house/layers.rs` checks both.
 //!
 //! | part | modules |
 //! |---|---|

@@ -486,7 +486,7 @@ impl Cluster {
         }
         for ((from, to), until) in std::mem::take(&mut self.cuts) {
             if is_inside(from) || is_inside(to) {
-                drop(self.cuts.insert((from, to), until))
+                self.cuts.insert((from, to), until);
             } else {
                 self.sim.repair_oneway(self.host(from), self.host(to))
             }

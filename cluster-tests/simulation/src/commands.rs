@@ -140,7 +140,7 @@ fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
         let mut waited = 0;
         while seconds.saturating_sub(waited) < patience {
             thread::sleep(Duration::from_secs(1));
-            seconds = seconds + 1;
+            seconds += 1;
             waited = waited.max(time_without_a_core().as_secs());
         }
         complain(&format!("no end after {patience} s: a task runs on and on"));

@@ -25,7 +25,11 @@ pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
         let entry = entry?;
         let from = entry.path();
         let to = to.join(entry.file_name());
-        if from.is_dir() { copy(&from, &to)? } else { drop(std::fs::copy(from, to)?) }
+        if from.is_dir() {
+            copy(&from, &to)?
+        } else {
+            std::fs::copy(from, to)?;
+        }
     }
     Ok(())
 }

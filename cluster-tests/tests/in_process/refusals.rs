@@ -25,7 +25,7 @@ fn snapshot(dir: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
         if path.is_dir() {
             all.extend(snapshot(&path)?)
         } else {
-            drop(all.insert(path.clone(), std::fs::read(&path)?))
+            all.insert(path.clone(), std::fs::read(&path)?);
         }
     }
     Ok(all)
@@ -146,7 +146,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
         if entry.path().is_dir() {
             copy(&entry.path(), &target)?
         } else {
-            drop(std::fs::copy(entry.path(), target)?)
+            std::fs::copy(entry.path(), target)?;
         }
     }
     Ok(())

@@ -43,8 +43,8 @@ impl Bare {
             while left > 0 {
                 let len = left.min(self.stock.len() as u64);
                 self.file.write_all_at(&self.stock[..len as usize], self.at)?;
-                self.at = self.at + len;
-                left = left - len;
+                self.at += len;
+                left -= len;
             }
             self.file.sync_data()?;
         }

@@ -165,7 +165,7 @@ impl BenchFile {
                 if page != &ZEROS[..page.len()] {
                     self.raw.write_all_at(page, at)?;
                 }
-                at = at + page.len() as u64;
+                at += page.len() as u64;
                 left = rest;
             }
         }

@@ -4,7 +4,7 @@
 //!  AdmitNode (a successor) ---------------------------.
 //!                                                     v
 //!  steward: health, survey --> plan --> BeginMoves --> driver: learner, catch-up, joint, done --> FinishMoves
-//!                                                                 (raft/membership.rs)
+//!                                                                 (raft/group/membership.rs)
 //! ```
 //!
 //! Invariants: neither the steward nor the driver keeps any state that the view and the groups do not show, except for

@@ -12,7 +12,8 @@ use tristream_base::tasks::Tasks;
 use tristream_log::{self as log, Log};
 use tristream_proto::domain::NodeId;
 
-use super::{Config, Groups};
+use crate::config::Config;
+use crate::groups::Groups;
 
 /// Node 1, with its log open and no group yet.
 pub struct Alone {

@@ -15,7 +15,7 @@ use tristream_log::{Entry, EntryId, EntryKind};
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 
-use super::types::{Command, LeaderId, RaftEntry, RaftLogId, RaftMembership, RaftVote, Types};
+use crate::types::{Command, LeaderId, RaftEntry, RaftLogId, RaftMembership, RaftVote, Types};
 
 pub(super) fn bad(what: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_string())

@@ -4,6 +4,16 @@
 //! Invariant: a read shows only applied entries, and a quorum confirms every read barrier. Must not
 //! know other groups, or what a command means.
 
+pub(crate) mod dormancy;
+pub(crate) mod events;
+mod full_disk;
+pub(crate) mod leader_status;
+pub(crate) mod membership;
+pub(crate) mod prevote_lock;
+pub(crate) mod readers;
+pub(crate) mod replica;
+pub(crate) mod sample;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -28,17 +38,19 @@ use tristream_log::{Entry, EntryId, GroupLog};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire::GroupCheckpoint;
 
-use super::ack_tracker::Copies;
-use super::dormancy::{Dormancy, Retired, WakeReason};
-use super::leader_status::LeaderContact;
-use super::network::Transport;
-use super::readers::{Reader, Readers};
-use super::repairing_log::{READER_TIMEOUT, RepairingLog};
-use super::state_machine::{Shared, StateMachine};
-use super::takeover::Events;
-use super::takeover::PreVoteLock;
-use super::types::{Command, LeaderId, Types};
-use super::{Config, Leadership, Machine, ProposeError, Status, checkpoint_recovery, discard};
+use crate::config::Config;
+use crate::group::dormancy::{Dormancy, Retired, WakeReason};
+use crate::group::events::Events;
+use crate::group::leader_status::LeaderContact;
+use crate::group::prevote_lock::PreVoteLock;
+use crate::group::readers::{Reader, Readers};
+use crate::repair::checkpoint_recovery;
+use crate::repair::repairing_log::{READER_TIMEOUT, RepairingLog};
+use crate::replication::ack_tracker::Copies;
+use crate::replication::network::Transport;
+use crate::storage::state_machine::{Shared, StateMachine};
+use crate::types::{Command, LeaderId, Types};
+use crate::{Leadership, Machine, ProposeError, Status, floor};
 
 pub(super) type Raft = openraft::Raft<Types, StateMachine>;
 
@@ -67,7 +79,7 @@ pub(super) struct Inner {
     pub(super) events: Arc<Events>,
     /// Whether the group was opened to be moved here, so that this replica began as a learner.
     pub(super) is_incoming: bool,
-    /// See [`super::discard`].
+    /// See [`crate::floor`].
     pub(super) floor: Option<EntryId>,
     /// Held during a step of a move.
     pub(super) moving: tokio::sync::Mutex<()>,
@@ -137,7 +149,7 @@ impl<M: Machine> Group<M> {
                 Ok(Err(error)) => return Err(write_error(error)),
                 Err(_) => return Err(ProposeError::Unknown("the group stopped".to_owned())),
             };
-            let at = super::convert::entry_id(&written.log_id);
+            let at = crate::convert::entry_id(&written.log_id);
             let reply = written.data.into_inner().and_then(|reply| reply.downcast().ok());
             match reply {
                 Some(reply) => Ok((at, *reply)),
@@ -325,7 +337,7 @@ impl<M: Machine> Group<M> {
     pub async fn purge_trimmed(&self, deadline: Duration) -> io::Result<Option<u64>> {
         let Inner { raft, log, shared, .. } = &*self.inner;
         let purgeable = shared.purgeable();
-        let Some(upto) = super::snapshot::choose(log, purgeable).map(|id| id.index) else {
+        let Some(upto) = crate::snapshot::choose(log, purgeable).map(|id| id.index) else {
             return Ok(None);
         };
         if log.state().purged.is_some_and(|purged| purged.index >= upto) {
@@ -502,7 +514,7 @@ impl Inner {
     /// Its log has damaged entries, which it could not send to the others, or lacks entries that it
     /// once had.
     pub(super) fn check_candidacy(&self) -> Result<(), String> {
-        if discard::is_below(&self.log, self.floor) {
+        if floor::is_below(&self.log, self.floor) {
             return Err("it has yet to receive the entries that it had before".to_owned());
         }
         if self.log.is_damaged() { Err("its log is being repaired".to_owned()) } else { Ok(()) }

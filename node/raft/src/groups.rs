@@ -4,9 +4,14 @@
 //! starts only once every entry that may be uncommitted can be read; a group that was destroyed is
 //! never opened again. Must not know which group is for what.
 
+mod background_repair;
 mod drain;
 mod leadership;
+mod moves;
 mod observer;
+mod pair_barrier;
+mod retired;
+mod start;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,34 +28,35 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tristream_base::disk::FreeSpace;
-use tristream_base::entropy::Entropy;
 use tristream_base::metrics::Metrics;
 use tristream_base::net::Peers;
 use tristream_base::opaque::Opaque;
 use tristream_base::planted;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_base::warnings::Warnings;
 use tristream_boxed::boxed;
 use tristream_log::{GroupLog, Log};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
-use super::ack_tracker::Copies;
-use super::dormancy::{self, Retired};
-use super::group::{Group, Inner};
-use super::health::{Driver, Thresholds};
-use super::leader_status::{LeaderContact, ReplicaState};
-use super::log_store::LogStore;
-use super::network::{Factory, Transport};
-use super::peer::Peer;
-use super::peer_liveness::Neighbours;
-use super::readers::Readers;
-use super::repair::{self, Repair};
-use super::repairing_log::RepairingLog;
-use super::state_machine::{Shared, StateMachine};
-use super::takeover::{self, Events};
-use super::types::RaftVote;
-use super::{Config, Leadership, Machine, Status, convert, discard, founding, heartbeats, pulse};
+use crate::config::Config;
+use crate::group::dormancy::Retired;
+use crate::group::events::Events;
+use crate::group::leader_status::{LeaderContact, ReplicaState};
+use crate::group::readers::Readers;
+use crate::group::replica::Replica;
+use crate::group::{Group, Inner};
+use crate::health::peer_liveness::Neighbours;
+
+use crate::repair::Repair;
+use crate::repair::repairing_log::RepairingLog;
+use crate::replication::ack_tracker::Copies;
+use crate::replication::network::{Factory, Transport};
+use crate::storage::founding;
+use crate::storage::log_store::LogStore;
+use crate::storage::state_machine::{Shared, StateMachine};
+use crate::types::RaftVote;
+use crate::{Leadership, Machine, Status, convert, floor};
 
 /// How long a stopping node tries to transfer its leaderships.
 const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -89,7 +95,7 @@ struct Registry {
     metrics: Arc<Metrics>,
     room: FreeSpace,
     events: Arc<Events>,
-    open: RwLock<BTreeMap<GroupId, Arc<dyn Peer>>>,
+    open: RwLock<BTreeMap<GroupId, Arc<dyn Replica>>>,
     /// Groups that are being opened. The token of each ends its waits for repairs.
     opening: Mutex<BTreeMap<GroupId, CancellationToken>>,
     /// Counts the groups whose consensus has ended.
@@ -114,77 +120,6 @@ impl Drop for Opening<'_> {
 }
 
 impl Groups {
-    /// Starts the shared tasks. No group is open yet.
-    pub fn new(
-        config: &Config,
-        log: Log,
-        peers: &Peers,
-        entropy: &dyn Entropy,
-        tasks: Tasks,
-        metrics: Arc<Metrics>,
-    ) -> anyhow::Result<Groups> {
-        config.openraft(GroupId::META)?;
-        let room = FreeSpace::new();
-        let transport = Arc::new(Transport::new(
-            peers,
-            entropy.u64(),
-            Thresholds::of(config),
-            config.pulse(),
-            &room,
-            &tasks,
-        ));
-        let repair = Arc::new(Repair::new(log.clone(), transport.clone()));
-        let groups = Groups {
-            inner: Arc::new(Opaque::new(Registry {
-                config: config.clone(),
-                log,
-                me: peers.roster().now().me,
-                transport,
-                repair,
-                tasks,
-                metrics,
-                room,
-                events: Arc::default(),
-                open: RwLock::default(),
-                opening: Mutex::default(),
-                ends: watch::channel(0).0,
-                retired: Arc::default(),
-                drained_until: watch::channel(None).0,
-                voters_differ: AtomicBool::new(false),
-            })),
-        };
-        groups.spawn_tasks();
-        Ok(groups)
-    }
-
-    fn spawn_tasks(&self) {
-        let Registry { config, log, transport, repair, tasks, .. } = &**self.inner;
-        let weak = Arc::downgrade(&self.inner);
-        let here = move || weak.upgrade().map(|inner| Groups { inner });
-        tasks.spawn(Kind::Helper, observer::run(here.clone()));
-        tasks.spawn(Kind::Helper, repair::run(repair.clone(), tasks.clone(), here.clone()));
-        tasks.spawn(
-            Kind::Helper,
-            dormancy::run(self.inner.retired.clone(), tasks.clone(), here.clone()),
-        );
-        tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), here.clone()));
-        tasks.spawn(Kind::Helper, drain::run(self.inner.drained_until.subscribe(), here.clone()));
-        tasks.spawn(Kind::Failover, takeover::run(here));
-        let health = Driver {
-            peers: self.peers().clone(),
-            transport: transport.clone(),
-            log: log.clone(),
-            metrics: self.inner.metrics.clone(),
-            tasks: tasks.clone(),
-            sends_probes: config.knows_pulses,
-        };
-        tasks.spawn(Kind::Failover, health.run());
-        tasks.spawn(
-            Kind::Failover,
-            pulse::send_to_all(transport.clone(), log.clone(), config.clone(), tasks.clone()),
-        );
-    }
-
     /// Like [`Groups::open_from`], with [`Seed::Founders`].
     pub async fn open<M: Machine>(
         &self,
@@ -247,7 +182,7 @@ impl Groups {
         let copies = registry.transport.copies.clone();
         let store = LogStore::new(id, repairing_log.clone(), copies, stamp_ms, covered);
         let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
-        let floor = discard::floor(&log)?;
+        let floor = floor::of(&log)?;
         if planted!(ResumedLeadership)
             && let Some(vote) = vote
             && vote == RaftVote::new_committed(vote.leader_id().term, registry.me.0)
@@ -327,13 +262,13 @@ impl Groups {
 
     /// Status of an open group.
     pub fn status(&self, id: GroupId) -> Option<Status> {
-        self.peer(id).map(|group| group.status())
+        self.replica(id).map(|group| group.status())
     }
 
     /// A group's leader, if its lease is valid: see [`Status::led_by`]. Without a voting replica
     /// here, this is the peer that claims to lead the group.
     pub fn led_by(&self, id: GroupId) -> Option<NodeId> {
-        match self.peer(id) {
+        match self.replica(id) {
             Some(group) if id.is_meta() || !group.is_learner() => group.led_by(),
             _ => self.neighbours().claimed_leader(id),
         }
@@ -341,7 +276,7 @@ impl Groups {
 
     /// The leader of an open group.
     pub fn leadership(&self, id: GroupId) -> Option<watch::Receiver<Leadership>> {
-        self.peer(id).map(|group| group.leadership())
+        self.replica(id).map(|group| group.leadership())
     }
 
     /// How many groups are open.
@@ -429,7 +364,7 @@ impl Groups {
             tokio::time::sleep(Duration::from_millis(25)).await;
         }
         let preparing = futures::stream::iter(&ids).for_each_concurrent(16, |&id| async move {
-            if let Some(group) = self.peer(id) {
+            if let Some(group) = self.replica(id) {
                 group.prepare_restart().await;
             }
         });
@@ -460,7 +395,7 @@ impl Groups {
         self.inner.metrics.forget_group(id.0, &nodes.collect::<Vec<_>>());
     }
 
-    pub(super) fn peer(&self, id: GroupId) -> Option<Arc<dyn Peer>> {
+    pub(super) fn replica(&self, id: GroupId) -> Option<Arc<dyn Replica>> {
         self.inner.open.read().get(&id).cloned()
     }
 
@@ -519,12 +454,35 @@ impl Groups {
     /// Whether this node's links to the other two zones are much worse than the link between those.
     #[doc(hidden)]
     pub fn is_slow(&self) -> bool {
-        self.neighbours().monitor.machine().gives_way
+        self.neighbours().monitor.machine().is_slow
     }
 
     /// The group and index of each damaged entry that has not been repaired yet.
     pub fn damaged(&self) -> Vec<(GroupId, u64)> {
         self.inner.log.faulty()
+    }
+
+    /// What an operator must know if the history of any group here differs from its leader's.
+    pub fn divergence(&self) -> Option<String> {
+        self.transport().diverged.warning()
+    }
+
+    /// Sets whether every node can decline records. Until then one nearly full voter stops a
+    /// shard's puts, because an older release would store them until its disk is full.
+    pub fn allow_declining(&self, may: bool) {
+        self.transport().may_decline.store(may, Ordering::Relaxed);
+    }
+
+    /// See [`Groups::allow_declining`].
+    pub fn may_decline(&self) -> bool {
+        self.transport().may_decline()
+    }
+
+    /// Whether this node is exempt from storing a group's records, so that it should not lead the
+    /// group.
+    pub(crate) fn is_exempt(&self, id: GroupId) -> bool {
+        let open = self.replica(id).filter(|group| id.is_shard() && !group.is_retired());
+        open.is_some_and(|group| self.transport().is_exempt(&group.voters()))
     }
 
     /// The liveness and the leadership claims of this node's peers.
@@ -545,7 +503,7 @@ impl Groups {
         } else {
             to_check.extend(self.ids())
         }
-        let is_leaderless = |group: &Arc<dyn Peer>| {
+        let is_leaderless = |group: &Arc<dyn Replica>| {
             // The other nodes serve a group that has stopped here, and `replicas` opens it again.
             group.led_by().is_none()
                 && group.replica_state() != ReplicaState::Stopped
@@ -554,7 +512,7 @@ impl Groups {
         };
         to_check
             .into_iter()
-            .filter(|id| self.peer(*id).as_ref().is_some_and(is_leaderless))
+            .filter(|id| self.replica(*id).as_ref().is_some_and(is_leaderless))
             .collect()
     }
 
@@ -566,8 +524,8 @@ impl Groups {
         &self.inner.tasks
     }
 
-    fn get(&self, id: GroupId) -> anyhow::Result<Arc<dyn Peer>> {
-        self.peer(id).with_context(|| format!("group {id} is not open here"))
+    fn get(&self, id: GroupId) -> anyhow::Result<Arc<dyn Replica>> {
+        self.replica(id).with_context(|| format!("group {id} is not open here"))
     }
 }
 

@@ -1,19 +1,35 @@
 //! Health: one state machine decides how each peer is reached, and whether this node is in service.
 //!
 //! ```text
-//!  pulses, ticks, probes --Observation--> Machine::step --Action--> driver: routes, probes, reports
-//!                                              ^ read by elections, health checks, placement, moves and status
+//!  pulses, ticks, probes --Observation--> Machine::step --Action--> driver: routes and probes
+//!                                              ^
+//!                     read by elections, health checks, placement, moves and status
 //! ```
 //!
+//! | question | file |
+//! |---|---|
+//! | When does this node leave service, and return? | `machine/out_of_service` |
+//! | When is a link measured, relayed, and used again? | `link`, `measurement` |
+//! | Which links get attention, and which nodes can relay? | `machine/relays` |
+//! | When is a peer down? | `machine`, from the evidence in `contact` |
+//! | Was this process paused, or is it starved of CPU time? | `machine/own_process` |
+//! | What do nodes tell each other? | `pulse`, `claims`, `heartbeats` |
+//! | How does the rest of the node read all this? | `peer_liveness`, `monitor` |
+//!
 //! This file has the machine's inputs, outputs and thresholds, and docs/internals/failover.md
-//! explains its rules. Only `driver` has I/O or a clock. Invariant: no acknowledgment and no read
-//! depends on health, so a mistake here costs time but never a record. Must not know any group.
+//! explains its rules. The machine and its parts have no I/O and no clock. Invariant: no
+//! acknowledgment and no read depends on health, so a mistake here costs time but never a record.
 
+pub(crate) mod claims;
 mod contact;
-mod driver;
+pub(crate) mod driver;
+pub(crate) mod heartbeats;
 mod link;
 mod machine;
 mod measurement;
+mod monitor;
+pub(crate) mod peer_liveness;
+pub(crate) mod pulse;
 #[cfg(test)]
 mod tests;
 
@@ -23,10 +39,7 @@ use std::time::Duration;
 use tristream_base::members::Members;
 use tristream_proto::domain::NodeId;
 
-use crate::Config;
-pub(crate) use contact::Contact;
-pub(crate) use driver::{Driver, Monitor, time_for_peer};
-pub(crate) use machine::Machine;
+use crate::config::Config;
 
 /// A peer that has been silent for this many leases is lost: it gets no new replicas, and may be
 /// replaced.
@@ -131,20 +144,21 @@ pub(crate) enum Observation {
     },
     /// Whether this node lacks a commit of the metadata that it knows of.
     MetadataLags(bool),
-    Peer(NodeId, Sign),
-    Probe(NodeId, Finding),
+    Peer(NodeId, Signal),
+    Probe(NodeId, ProbeResult),
 }
 
 /// An observation of one peer.
 #[derive(Clone, Debug)]
-pub(crate) enum Sign {
+pub(crate) enum Signal {
     /// A request has arrived from it.
     Called,
     /// Its pulse has arrived. `delivered` counts the bytes that it has received on the direct link,
     /// unless it runs an older release.
     Pulse { delivered: Option<u64>, is_waiting: bool, is_starved: bool },
-    /// It has responded to a pulse.
-    Response { round_trip: Duration, reaches: Vec<u64>, gives_way: bool },
+    /// It has responded to a pulse, with the nodes to which it can relay, and whether it is out of
+    /// service because of its links.
+    Response { round_trip: Duration, reaches: Vec<u64>, is_slow: bool },
     /// The bytes that this node has received on the direct link, and the longest wait of data since
     /// the last tick.
     Traffic { received: u64, wait: Duration },
@@ -154,7 +168,7 @@ pub(crate) enum Sign {
 
 /// What a probe has found.
 #[derive(Clone, Debug)]
-pub(crate) enum Finding {
+pub(crate) enum ProbeResult {
     /// Whether a new connection on the direct link has reached the peer.
     Connected(Result<(), String>),
     /// The direct link has carried one probe.

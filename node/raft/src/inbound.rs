@@ -21,10 +21,15 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
-use super::groups::Groups;
-use super::peer_stream::{FORMAT, NO_SESSION};
-use super::snapshot::{SnapshotMetaOf, SnapshotOf};
-use super::{checkpoint_recovery, convert, health, peer, pieces, pulse, repair, takeover};
+use crate::elections::pre_vote;
+use crate::group::replica;
+use crate::groups::Groups;
+use crate::health::pulse;
+use crate::repair::checkpoint_recovery;
+use crate::replication::peer_stream::{FORMAT, NO_SESSION};
+use crate::replication::pieces;
+use crate::snapshot::{SnapshotMetaOf, SnapshotOf};
+use crate::{convert, health, repair};
 use sessions::Sessions;
 
 /// How many responses of one stream, of all its sessions, may wait to be sent.
@@ -129,33 +134,14 @@ impl Inbound {
             wire::ReplicateFrame { pulse: Some(pulse), .. }
                 if self.groups.config().knows_pulses =>
             {
-                let changed = |id| self.groups.events().changed(id);
-                let claims_version = self
-                    .groups
-                    .neighbours()
-                    .get(from)
-                    .map(|peer| peer.record_pulse(pulse, changed));
-                let reaches = self.groups.neighbours().monitor.machine().reaches(Instant::now());
-                Ok(wire::AppendAnswer {
-                    claims_version,
-                    knows_dormancy: true,
-                    mark: self.groups.mark(),
-                    drained_ms: self.groups.drained_for().as_millis() as u64,
-                    reaches,
-                    gives_way: self.groups.is_slow(),
-                    ..Default::default()
-                })
+                Ok(self.handle_pulse(from, pulse))
             }
             wire::ReplicateFrame { test_link_to: 1.., .. } => {
-                Ok(Box::pin(health::time_for_peer(&self.groups, &frame)).await)
+                Ok(Box::pin(health::driver::time_for_peer(&self.groups, &frame)).await)
             }
-            wire::ReplicateFrame { asks_for_sample: true, .. } => match self
-                .groups
-                .peer(GroupId(group))
-            {
-                Some(replica) => Ok(replica.sample(from).await.map(Into::into).unwrap_or_default()),
-                None => Ok(wire::AppendAnswer::default()),
-            },
+            wire::ReplicateFrame { asks_for_sample: true, .. } => {
+                Ok(self.sample(GroupId(group), from).await)
+            }
             wire::ReplicateFrame { vote: Some(vote), .. } => self.vote(vote).await.map(voted),
             wire::ReplicateFrame { pre_vote: Some(vote), .. } => {
                 self.pre_vote(vote).await.map(voted)
@@ -169,6 +155,31 @@ impl Inbound {
             session,
             response.unwrap_or_else(|status| unreachable_response(status.message())),
         )
+    }
+
+    fn handle_pulse(&self, from: NodeId, pulse: wire::Pulse) -> wire::AppendAnswer {
+        let neighbours = self.groups.neighbours();
+        let changed = |id| self.groups.events().changed(id);
+        let claims_version = neighbours.get(from).map(|peer| peer.record_pulse(pulse, changed));
+        let reaches = neighbours.monitor.machine().reaches(Instant::now());
+
+        wire::AppendAnswer {
+            claims_version,
+            knows_dormancy: true,
+            mark: self.groups.mark(),
+            drained_ms: self.groups.drained_for().as_millis() as u64,
+            reaches,
+            gives_way: self.groups.is_slow(),
+            ..Default::default()
+        }
+    }
+
+    /// This replica's part in a read barrier. The response is empty if it cannot take part.
+    async fn sample(&self, group: GroupId, partner: NodeId) -> wire::AppendAnswer {
+        let Some(replica) = self.groups.replica(group) else {
+            return wire::AppendAnswer::default();
+        };
+        replica.sample(partner).await.map(Into::into).unwrap_or_default()
     }
 
     async fn append(
@@ -278,8 +289,8 @@ impl Inbound {
         Ok(())
     }
 
-    fn group(&self, id: u64) -> Result<std::sync::Arc<dyn peer::Peer>, Status> {
-        let group = self.groups.peer(GroupId(id));
+    fn group(&self, id: u64) -> Result<std::sync::Arc<dyn replica::Replica>, Status> {
+        let group = self.groups.replica(GroupId(id));
         let awake = group.filter(|group| group.wake());
         awake.ok_or_else(|| Status::not_found(format!("group {id} is not open here")))
     }
@@ -295,7 +306,7 @@ impl Inbound {
         // An older release, or a leader that has restarted, sends an ordinary RequestVote. openraft
         // would always reject that, because its lease never expires in a group without timers.
         let ignores_lease =
-            message.leadership_transfer || takeover::has_lost_leader(&self.groups, &*group);
+            message.leadership_transfer || pre_vote::has_lost_leader(&self.groups, &*group);
         let asked = request.vote;
         let mut response = group.vote(request, ignores_lease).await.map_err(Status::unavailable)?;
         if planted!(ResumedLeadership) && response.vote.leader_id() == asked.leader_id() {
@@ -315,7 +326,7 @@ impl Inbound {
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
         let response =
-            takeover::handle_pre_vote(&self.groups, GroupId(message.group), group, request)
+            pre_vote::handle_pre_vote(&self.groups, GroupId(message.group), group, request)
                 .await
                 .map_err(Status::unavailable)?;
         Ok(convert::to_wire_vote_response(&response))
@@ -341,7 +352,7 @@ impl Inbound {
         }
         let from = convert::required_vote(message.from.as_ref()).map_err(bad)?;
         let last = message.last.as_ref().map(convert::from_wire_id);
-        let request = peer::transfer_request(from, message.to, last);
+        let request = replica::transfer_request(from, message.to, last);
         let group = self.group(message.group)?;
         let accepted = group.take_over(request).await.map_err(Status::unavailable)?;
         Ok(wire::TransferAnswer { accepted })
@@ -404,7 +415,7 @@ impl Inbound {
     ) -> Result<wire::GroupCheckpoint, Status> {
         self.check_cluster(&message.cluster)?;
         let id = GroupId(message.group);
-        let found = match self.groups.peer(id) {
+        let found = match self.groups.replica(id) {
             Some(group) => group.checkpoint_for(message.index).await,
             // Without the machine, only the purge point shows what is trimmed.
             None => checkpoint_recovery::serve(&self.groups.log(id), None, message.index).await,

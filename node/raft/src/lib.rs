@@ -13,66 +13,43 @@
 //!  Proposal resolves <---------------- StateMachine::apply <---------- committed
 //! ```
 //!
-//! | topic | file |
+//! The modules form layers, lowest first. Each imports only from its own row and earlier ones,
+//! which a test checks.
+//!
+//! | modules | job |
 //! |---|---|
-//! | proposals, read barrier (ReadIndex) | `group`, `pair_barrier` |
-//! | open and close groups, leadership transfer | `groups` |
-//! | who counts toward a quorum | `quorum` |
-//! | moving a replica to another node, its rate, and what stays of it | `membership`, `intake`, `discard` |
-//! | timeouts, settings of openraft | `config` |
-//! | liveness messages between nodes: sending, receiving | `pulse`, `heartbeats`; `peer_liveness` |
-//! | which peers are down or relayed, and whether this node is in service | `health` |
-//! | elections, failover | `takeover` |
-//! | closed shards, which need no consensus | `dormancy` |
-//! | followers that need not learn of commits at once | `readers` |
-//! | openraft's channels | `runtime` |
-//! | replication: sending, receiving | `network`, `peer_stream`; `inbound`, `peer` |
-//! | snapshots, purges | `snapshot`, `state_machine`; on the wire: `network/checkpoints`, `pieces` |
-//! | a peer that has lost acknowledged entries | `lost_memory` |
-//! | a leader that lacks what was committed | `divergence` |
-//! | whether a group has a leader, as far as this node knows | `leader_status` |
-//! | which nodes have an entry, and since when: receipts, lower durability | `ack_tracker` |
-//! | backup, restore, recovery | `export`, `rebuild`, `salvage` |
-//! | damaged entries | `repair`, `repairing_log`, `checkpoint_recovery` |
+//! | `config`, `quorum` | the timeouts, and who counts toward a quorum |
+//! | `runtime`, `types`, `convert`, `any_machine` | openraft's types, and their stored and wire forms |
+//! | `snapshot`, `floor` | the checkpoint that serves as a snapshot; what a discarded replica keeps |
+//! | `health` | which peers are down or relayed, and whether this node is in service |
+//! | `replication` | sending entries, votes and checkpoints to peers |
+//! | `repair` | replacing damaged entries with those of peers |
+//! | `storage` | writing entries to the log, and applying committed ones |
+//! | `group` | one open group: proposals, reads, its leader's lease, membership, dormancy |
+//! | `groups` | all groups of the node: opening, closing, leadership transfers, drains, moves |
+//! | `elections` | failover: finding the groups without a leader, pre-votes |
+//! | `health::pulse`, `health::heartbeats`, `health::driver` | the tasks that feed health |
+//! | `inbound` | serving the requests of peers |
+//! | `backup` | backup, restore, and the recovery of a lost majority |
+//! | `groups::start`, `alone` | starting all of this |
 
-mod ack_tracker;
 mod alone;
-mod checkpoint_recovery;
+mod any_machine;
+mod backup;
 mod config;
 mod convert;
-mod discard;
-mod divergence;
-mod dormancy;
-mod export;
-mod founding;
-mod full_disk;
+mod elections;
+mod floor;
 mod group;
 mod groups;
 mod health;
-mod heartbeats;
 mod inbound;
-mod intake;
-mod leader_status;
-mod log_store;
-mod lost_memory;
-mod membership;
-mod network;
-mod pair_barrier;
-mod peer;
-mod peer_liveness;
-mod peer_stream;
-mod pieces;
-mod pulse;
 mod quorum;
-mod readers;
-mod rebuild;
 mod repair;
-mod repairing_log;
+mod replication;
 mod runtime;
-pub mod salvage;
 mod snapshot;
-mod state_machine;
-mod takeover;
+mod storage;
 #[cfg(test)]
 mod testing;
 mod types;
@@ -81,20 +58,21 @@ use bytes::Bytes;
 use tristream_log::EntryId;
 use tristream_proto::domain::NodeId;
 
-pub use ack_tracker::{Copies, Levels, RECEIPTS_MAX};
 #[doc(hidden)]
 pub use alone::Alone;
+pub use backup::rebuild::{Piece, Pieces, Rebuild};
+pub use backup::salvage;
 pub use config::{Config, Renewal};
+pub use group::membership::{MoveStep, Stage};
+pub use group::readers::Reader;
 pub use group::{Group, Proposal};
 pub use groups::{Groups, Seed};
+pub use health::peer_liveness::Neighbours;
 #[doc(hidden)]
 pub use health::{LOST_LEASES, Outage};
 pub use inbound::Inbound;
-pub use membership::{MoveStep, Stage};
-pub use peer_liveness::Neighbours;
 pub use quorum::Voters;
-pub use readers::Reader;
-pub use rebuild::{Piece, Pieces, Rebuild};
+pub use replication::ack_tracker::{Copies, Levels, RECEIPTS_MAX};
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for
 /// each group.

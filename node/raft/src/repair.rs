@@ -3,53 +3,31 @@
 //! Owns the requests to peers, and the responses to theirs. Invariant: an entry is written back
 //! only if it matches the id and the checksum that this node's log has of it, so an outdated peer
 //! does no harm. Must not know what is in an entry, nor who waits for it (`repairing_log`).
-//!
-//! A replica that has damaged entries of a group
-//! - does not start an election: it could not send these entries to the others;
-//! - stays leader if they are committed: a majority holds them, and the other replicas may be
-//!   damaged too;
-//! - gives up leadership if one of them may be uncommitted: no other replica may hold it;
-//! - gives up leadership, too, if a follower may still need an entry that one peer has purged and
-//!   no peer that responds holds: the peer that has purged it can lead without it.
+
+pub(crate) mod checkpoint_recovery;
+pub(crate) mod repairing_log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
-use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
 use tristream_log::{Entry, EntryId, GroupLog, Log};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
-use super::checkpoint_recovery::Replay;
-use super::groups::Groups;
-use super::network::{Connection, Transport};
-use super::{Status, checkpoint_recovery, convert};
+use crate::convert;
+use crate::replication::network::{Connection, Fetched, Transport};
+use checkpoint_recovery::Replay;
 
-/// How often the damaged entries are looked up. Scrubbing finds them at about this pace.
-pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// How many entries are asked of a peer in one call.
 pub(super) const ENTRIES_MAX: usize = 64;
 /// How long to wait for a peer's entries.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a peer's checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many groups are repaired at a time.
-const GROUPS_AT_ONCE: usize = 8;
-
-/// A peer's response to a request for entries.
-pub(super) struct Fetched {
-    /// The entries that are intact there, as many as fit into one response.
-    pub(super) entries: Vec<Entry>,
-    /// The ids of all entries that its log has, intact or not.
-    pub(super) ids: Vec<EntryId>,
-    /// The newest entry that it knows to be committed.
-    pub(super) committed: Option<EntryId>,
-}
 
 impl Fetched {
     /// Whether the peer has purged this entry: it is committed, and not in the peer's log.
@@ -69,7 +47,7 @@ pub(super) struct Outcome {
     pub(super) repaired: usize,
     /// The entries that a peer has purged, if no peer could supply any. (A peer that lags never had
     /// them, or has others in their place.)
-    purged: Vec<u64>,
+    pub(super) purged: Vec<u64>,
 }
 
 /// Repairs the damaged entries of all groups.
@@ -242,28 +220,7 @@ impl Repair {
         }
     }
 
-    /// Sets which groups may start an election here, and which may stay leader. Returns those that
-    /// may not stay leader.
-    fn restrict_leadership(
-        &self,
-        here: &Groups,
-        damaged: &Indexes,
-        purged: &Indexes,
-    ) -> Vec<GroupId> {
-        here.allow_candidacy(|group| !damaged.contains_key(&group));
-        let must_step_down = |group: GroupId, at: &[u64]| {
-            let gone = purged.get(&group).and_then(|gone| gone.last());
-            let status = gone.and_then(|_| here.status(group));
-            let needed = |gone: &u64| status.is_some_and(|status| is_needed(&status, *gone));
-            !self.are_committed(group, at) || gone.is_some_and(needed)
-        };
-        let stepping_down = damaged.iter().filter(|(group, at)| must_step_down(**group, at));
-        let stepping_down: Vec<GroupId> = stepping_down.map(|(group, _)| *group).collect();
-        here.allow_leading(|group| !stepping_down.contains(&group));
-        stepping_down
-    }
-
-    fn are_committed(&self, group: GroupId, indexes: &[u64]) -> bool {
+    pub(super) fn are_committed(&self, group: GroupId, indexes: &[u64]) -> bool {
         let committed = self.log.group(group).state().committed.map(|id| id.index);
         indexes.iter().all(|index| committed >= Some(*index))
     }
@@ -292,67 +249,6 @@ fn was_never_committed(here: EntryId, there: Option<EntryId>, committed: Option<
     } else {
         (here.term, here.node) < (committed.term, committed.node)
     }
-}
-
-/// Repairs damaged entries in the background, until `groups` returns `None`: the node has closed
-/// its groups.
-pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> Option<Groups>) {
-    // The damaged entries that a peer has purged.
-    let mut purged = Indexes::new();
-    let mut restricts = false;
-    for round in 0.. {
-        tasks.tick(INTERVAL).await;
-        let damaged = repair.damaged();
-        let Some(here) = groups() else { return };
-        // Skip the pass over all groups. Only groups with timers need it, because they may have
-        // been damaged when they opened.
-        if !std::mem::replace(&mut restricts, !damaged.is_empty())
-            && damaged.is_empty()
-            && here.config().knows_pulses
-        {
-            here.peer(GroupId::META).inspect(|metadata| metadata.allow_candidacy(true));
-            continue;
-        }
-        here.allow_candidacy(|group| !damaged.contains_key(&group));
-        let fetch = |(group, indexes)| {
-            let fetch = repair.fetch(group, next_to_ask(indexes, round));
-            async move { (group, fetch.await.purged) }
-        };
-        let asked = futures::stream::iter(damaged).map(fetch).buffer_unordered(GROUPS_AT_ONCE);
-        let asked: Vec<(GroupId, Vec<u64>)> = asked.collect().await;
-        let still = repair.damaged();
-        restricts |= !still.is_empty();
-        asked.into_iter().for_each(|(group, gone)| purged.entry(group).or_default().extend(gone));
-        for (group, gone) in &mut purged {
-            gone.retain(|index| {
-                still.get(group).is_some_and(|still| still.binary_search(index).is_ok())
-            });
-            gone.sort_unstable();
-            gone.dedup();
-        }
-        purged.retain(|_, gone| !gone.is_empty());
-        let stepping_down =
-            futures::stream::iter(repair.restrict_leadership(&here, &still, &purged));
-        let stepping_down = stepping_down.for_each_concurrent(GROUPS_AT_ONCE, |group| {
-            // A replica that lacks a committed entry would accept leadership, and not be elected.
-            here.transfer_to_best_peer(group, repair.log.group(group).state().committed)
-        });
-        stepping_down.await;
-    }
-}
-
-/// Whether a leader may have to send this entry: a follower is not known to have it.
-fn is_needed(status: &Status, index: u64) -> bool {
-    status.leader.is_some() && status.matched.iter().any(|(_, matched)| *matched < Some(index))
-}
-
-/// The entries to ask for next, as many as one call takes. Each round asks for others, because no
-/// peer may hold the first ones.
-fn next_to_ask(mut indexes: Vec<u64>, round: usize) -> Vec<u64> {
-    let begin = round.wrapping_mul(ENTRIES_MAX) % indexes.len().max(1);
-    indexes.rotate_left(begin);
-    indexes.truncate(ENTRIES_MAX);
-    indexes
 }
 
 /// Responds to a peer's request for entries: those that are intact here, up to about the size of
@@ -416,15 +312,5 @@ mod tests {
             !was_never_committed(here, None, Some(id(3, 1, 9))),
             "its own leader may commit it yet"
         );
-    }
-
-    #[test]
-    fn other_entries_are_requested_in_each_round() {
-        assert_eq!(next_to_ask(vec![], 3), [0; 0]);
-        assert_eq!(next_to_ask(vec![7, 9], 3), [7, 9]);
-        let many: Vec<u64> = (0..150).collect();
-        let asked: Vec<u64> = (0..3).flat_map(|round| next_to_ask(many.clone(), round)).collect();
-        assert!(many.iter().all(|index| asked.contains(index)));
-        assert!((0..3).all(|round| next_to_ask(many.clone(), round).len() == ENTRIES_MAX));
     }
 }

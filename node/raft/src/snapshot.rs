@@ -7,16 +7,13 @@
 //! in a state.
 
 use std::io;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::storage::RaftSnapshotBuilder;
 use tristream_base::planted;
 use tristream_log::{EntryId, GroupLog};
 
-use super::convert;
-use super::state_machine::Shared;
-use super::types::Types;
+use crate::convert;
+use crate::types::Types;
 
 pub(super) type SnapshotMetaOf = openraft::alias::SnapshotMetaOf<Types>;
 pub(super) type SnapshotOf = openraft::alias::SnapshotOf<Types, Bytes>;
@@ -60,20 +57,4 @@ pub(super) async fn is_readable(log: &GroupLog, purgeable: Option<u64>) -> io::R
         }
     }
     Ok(false)
-}
-
-/// "Builds" a snapshot for openraft by choosing a checkpoint that is already in the log.
-pub(super) struct Builder {
-    pub(super) log: GroupLog,
-    pub(super) shared: Arc<Shared>,
-}
-
-impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = Bytes;
-
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
-        let purgeable = self.shared.purgeable();
-        let missing = || convert::bad("the log was purged and has no checkpoint to start from");
-        read(&self.log, purgeable).await?.ok_or_else(missing)
-    }
 }

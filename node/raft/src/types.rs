@@ -43,7 +43,7 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = (),
-        AsyncRuntime = super::runtime::Runtime,
+        AsyncRuntime = crate::runtime::Runtime,
 );
 
 pub(crate) type RaftEntry = EntryOf<Types>;

@@ -163,7 +163,7 @@ fn resolve(
         && let Ok(target) = path.read_link()
     {
         path = path.with_file_name(target);
-        links = links + 1;
+        links += 1;
         file = if links < LINKS_MAX { path.symlink_metadata() } else { path.metadata() };
     }
     if let Some((parent, name)) = path.parent().zip(path.file_name()) {

@@ -133,7 +133,7 @@ impl Sink {
                 Err(Failure::Lasting(error) | Failure::Passing(error)) => error,
             };
             metrics.send_errors.inc();
-            if failures % 30 == 0 {
+            if failures.is_multiple_of(30) {
                 notice(format!("cannot send; retrying until it works: {error:#}"));
             }
             tokio::time::sleep(PAUSE_MAX.min(PAUSE_MIN * (1 << failures.min(8)))).await;

@@ -183,7 +183,7 @@ impl Splitter {
                 }
                 text.push(b'\n');
                 text.extend(line);
-                used = used + bytes;
+                used += bytes;
                 within = next;
             }
         }

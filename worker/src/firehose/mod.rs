@@ -166,8 +166,8 @@ impl Firehose {
         let (records, strays) = crate::unpack(batch, !self.job.is_direct_put());
         let strays: Vec<_> = strays.iter().map(|it| Rejected::new(it, crate::stray())).collect();
         let at = batch.records[0].sequence_number;
-        let mut counts = Counts::default();
-        counts.set_aside = self.set_aside(batch, "processing-failed", &strays, turn).await;
+        let set_aside = self.set_aside(batch, "processing-failed", &strays, turn).await;
+        let mut counts = Counts { set_aside, ..Counts::default() };
         if let Some(backup) = &self.backup {
             let (key, body) =
                 backup.joined(batch, &Place::backup(), records.clone(), &self.delimiter).await;

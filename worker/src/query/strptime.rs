@@ -110,7 +110,7 @@ fn number(text: &str, min: i32, max: i32) -> Option<(i32, &str)> {
     for digit in text.bytes().take_while(u8::is_ascii_digit).take(max.ilog10() as usize + 1) {
         if value * 10 <= max {
             value = value * 10 + i32::from(digit - b'0');
-            length = length + 1;
+            length += 1;
         }
     }
     (length > 0 && (min..=max).contains(&value)).then(|| (value, &text[length..]))

@@ -29,7 +29,7 @@ impl Retries {
         if attempt >= ATTEMPTS || self.spent + cost > TOKENS {
             return None;
         }
-        self.spent = self.spent + cost;
+        self.spent += cost;
         self.last_cost = cost;
         let drawn = (first * (1 << (attempt - 1))).mul_f64(rand::random());
         let asked = response.and_then(|it| it.retry_after).unwrap_or_default();

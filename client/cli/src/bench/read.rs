@@ -124,7 +124,7 @@ async fn read(ground: &Ground<'_>, records: usize) -> anyhow::Result<(Duration, 
         let event =
             event.with_context(|| format!("only {read} of {records} records were received"))??;
         if !event.records.is_empty() {
-            read = read + event.records.len();
+            read += event.records.len();
             newest = Instant::now();
         }
     }

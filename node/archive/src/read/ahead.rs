@@ -72,8 +72,8 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
             let fetch =
                 known.unwrap_or_else(|| archive.cached_block(group, &place, Need::UntilPassed));
             small.extend(fetch.downgrade().filter(|_| is_small));
-            bytes = bytes + size;
-            blocks = blocks + 1;
+            bytes += size;
+            blocks += 1;
             last = place;
             if last.1.blocks() > 1 {
                 break;

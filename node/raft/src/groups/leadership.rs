@@ -11,8 +11,8 @@ use tristream_base::tasks::Kind;
 
 use super::Groups;
 use crate::Leadership;
-use crate::dormancy::WakeReason;
 use crate::group::Inner;
+use crate::group::dormancy::WakeReason;
 use crate::types::{RaftLogId, RaftVote, Types};
 
 impl Groups {

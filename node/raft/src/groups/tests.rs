@@ -189,18 +189,16 @@ async fn what_is_no_checkpoint_is_not_let_near_a_group() {
     let group = groups.open(GroupId(7), Counter::default(), &[]).await.expect("opens");
     let inbound = crate::Inbound::new(groups.clone(), "c".to_owned());
     let good = snapshot(7);
-    let mut bad = vec![];
-    bad.push((
-        wire::GroupSnapshot { cluster: "d".to_owned(), ..good.clone() },
-        Code::FailedPrecondition,
-    ));
-    bad.push((wire::GroupSnapshot { vote: None, ..good.clone() }, Code::InvalidArgument));
-    bad.push((wire::GroupSnapshot { last: None, ..good.clone() }, Code::InvalidArgument));
-    bad.push((
-        wire::GroupSnapshot { state: good.state.slice(..9), ..good.clone() },
-        Code::InvalidArgument,
-    ));
-    bad.push((snapshot(8), Code::NotFound));
+    let bad = [
+        (wire::GroupSnapshot { cluster: "d".to_owned(), ..good.clone() }, Code::FailedPrecondition),
+        (wire::GroupSnapshot { vote: None, ..good.clone() }, Code::InvalidArgument),
+        (wire::GroupSnapshot { last: None, ..good.clone() }, Code::InvalidArgument),
+        (
+            wire::GroupSnapshot { state: good.state.slice(..9), ..good.clone() },
+            Code::InvalidArgument,
+        ),
+        (snapshot(8), Code::NotFound),
+    ];
     for (message, code) in bad {
         let refused = inbound.install_snapshot(message).await;
         assert_eq!(refused.map_err(|status| status.code()), Err(code));
@@ -300,7 +298,7 @@ async fn an_entry_that_another_leader_replaced_is_never_applied() {
     let groups = groups(&tasks).await;
     let founders = [2, 1, 3].map(NodeId);
     let group = groups.open(id, Counter::default(), &founders).await.expect("opens");
-    let replica = groups.peer(id).expect("open");
+    let replica = groups.replica(id).expect("open");
     let first = append(1, at(0, 2, 0), &[(at(1, 2, 1), "good")], at(1, 2, 1));
     // The machine stops the group if it is given this entry.
     let late = append(1, at(1, 2, 1), &[(at(1, 2, 2), "bad")], at(3, 2, 4));
@@ -325,7 +323,7 @@ async fn a_checkpoint_with_nothing_new_is_not_acknowledged_before_the_sync() {
     let groups = groups_on(&disk, &tasks).await;
     let founders = [2, 1, 3].map(NodeId);
     let group = groups.open(id, Counter::default(), &founders).await.expect("opens");
-    let replica = groups.peer(id).expect("open");
+    let replica = groups.replica(id).expect("open");
     let first = append(1, at(0, 2, 0), &[(at(1, 2, 1), "good")], at(1, 2, 1));
     replica.append(first).await.expect("runs").expect("appended");
     disk.hold_syncs();

@@ -11,7 +11,7 @@ use tristream_log::EntryId;
 use tristream_proto::domain::{GroupId, NodeId};
 
 use super::Groups;
-use crate::network::Connection;
+use crate::replication::network::Connection;
 
 /// How long to wait for a peer to say whether it would take over leadership.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);

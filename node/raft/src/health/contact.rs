@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Sign, Thresholds};
+use super::{Signal, Thresholds};
 
 /// The newest sample has a weight of `1 / SMOOTHING` in a moving average.
 const SMOOTHING: u32 = 8;
@@ -20,32 +20,41 @@ pub(super) fn is_within(at: Option<Instant>, time: Duration, now: Instant) -> bo
     at.is_some_and(|at| now - at <= time)
 }
 
-/// A reading of a link's byte counters: toward this node, and toward the peer.
+/// A reading of a link's byte counters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) at: Instant,
-    bytes: [u64; 2],
+    /// The bytes that have reached this node.
+    received: u64,
+    /// The bytes that have reached the peer.
+    delivered: u64,
 }
 
 impl Reading {
-    /// For each direction, the time that a probe's bytes take at the rate between `earlier` and
-    /// this reading.
-    pub(super) fn times_since(self, earlier: Reading) -> [Duration; 2] {
-        [0, 1].map(|way| {
-            let bytes = self.bytes[way].saturating_sub(earlier.bytes[way]).max(1);
-            (self.at - earlier.at).mul_f64(Thresholds::PROBE_BYTES as f64 / bytes as f64)
-        })
+    /// The time that a probe's bytes take toward this node, at the rate since `earlier`.
+    pub(super) fn download_time_since(self, earlier: Reading) -> Duration {
+        probe_time(self.received.saturating_sub(earlier.received), self.at - earlier.at)
+    }
+
+    /// The same toward the peer.
+    pub(super) fn upload_time_since(self, earlier: Reading) -> Duration {
+        probe_time(self.delivered.saturating_sub(earlier.delivered), self.at - earlier.at)
     }
 
     /// The same for the busier direction.
     pub(super) fn best_time_since(self, earlier: Reading) -> Duration {
-        let [down, up] = self.times_since(earlier);
-        down.min(up)
+        self.download_time_since(earlier).min(self.upload_time_since(earlier))
     }
+}
+
+/// The time that a probe's bytes take at the rate of so many `bytes` in this `time`.
+fn probe_time(bytes: u64, time: Duration) -> Duration {
+    time.mul_f64(Thresholds::PROBE_BYTES as f64 / bytes.max(1) as f64)
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
+    /// When its last request arrived.
     pub(crate) called: Option<Instant>,
     /// When its present process last responded to a pulse.
     pub(crate) responded: Option<Instant>,
@@ -53,60 +62,102 @@ pub(crate) struct Contact {
     /// The moving average.
     pub(crate) round_trip: Duration,
     /// It has said that it is out of service because of its links.
-    pub(crate) gives_way: bool,
-    /// When this node's data last waited on a link that delivered little, and when the peer said so
-    /// of its own.
-    pub(crate) stuck: [Option<Instant>; 2],
+    pub(crate) is_peer_slow: bool,
+    /// When this node's data last waited on a link that delivered little.
+    pub(crate) upload_stuck: Option<Instant>,
+    /// When the peer last said so of its own data.
+    download_stuck: Option<Instant>,
     /// The longest wait of data during the last tick.
     pub(super) wait: Duration,
     /// The nodes that it reaches directly and promptly.
     pub(super) reaches: Vec<u64>,
     pub(super) is_starved: bool,
     /// Since when its round trips have been too long.
-    pub(super) slow: Option<Reading>,
+    pub(super) slow_since: Option<Reading>,
+    /// The bytes that this node has received on the direct link.
     received: u64,
+    /// The bytes that the peer has received on it, as its last pulse said.
     delivered: Option<u64>,
     /// When the link last completed half of a probe's bytes toward the peer.
     flowed: Option<Instant>,
 }
 
 impl Contact {
-    pub(super) fn note(&mut self, sign: Sign, limits: &Thresholds, now: Instant) {
-        match sign {
-            Sign::Called => self.called = Some(now),
-            Sign::Pulse { delivered, is_waiting, is_starved } => {
-                let strides = |bytes: Option<u64>| Some(bytes? / (Thresholds::PROBE_BYTES / 2));
-                if strides(delivered) != strides(self.delivered) {
-                    self.flowed = Some(now);
-                }
-                self.delivered = delivered;
+    pub(super) fn note(&mut self, signal: Signal, limits: &Thresholds, now: Instant) {
+        match signal {
+            Signal::Called => self.called = Some(now),
+            Signal::Pulse { delivered, is_waiting, is_starved } => {
+                self.note_delivered(delivered, now);
                 self.is_starved = is_starved;
-                self.stuck[1] = is_waiting.then_some(now).or(self.stuck[1]);
+                if is_waiting {
+                    self.download_stuck = Some(now);
+                }
             }
-            Sign::Response { round_trip, reaches, gives_way } => {
+            Signal::Response { round_trip, reaches, is_slow } => {
                 self.responded = Some(now);
                 self.reaches = reaches;
-                self.gives_way = gives_way;
-                self.round_trip = smoothed(self.round_trip, round_trip);
-                let tenths = if self.slow.is_some() { 9 } else { 10 };
-                self.slow = (self.round_trip > limits.round_trip_max * tenths / 10)
-                    .then(|| self.slow.unwrap_or(self.reading(now)));
+                self.is_peer_slow = is_slow;
+                self.note_round_trip(round_trip, limits, now);
             }
-            Sign::Traffic { received, wait } => {
+            Signal::Traffic { received, wait } => {
                 self.received = received;
-                self.wait = wait;
-                // Data also waits on a link that is only busy, but such a link keeps delivering.
-                let is_stuck = wait > limits.late + 2 * self.round_trip
-                    && !is_within(self.flowed, limits.late, now)
-                    && self.has_responded(limits.late, now);
-                self.stuck[0] = is_stuck.then_some(now).or(self.stuck[0]);
+                self.note_wait(wait, limits, now);
             }
-            Sign::Died => {
-                let called = self.called;
-                let received = self.received;
-                *self = Contact { called, received, died: Some(now), ..Contact::default() };
+            Signal::Died => {
+                // What the dead process said no longer holds. This node's own records do.
+                *self = Contact {
+                    called: self.called,
+                    received: self.received,
+                    died: Some(now),
+                    ..Contact::default()
+                };
             }
         }
+    }
+
+    fn note_delivered(&mut self, delivered: Option<u64>, now: Instant) {
+        let half_probes = |bytes: u64| bytes / (Thresholds::PROBE_BYTES / 2);
+        if delivered.map(half_probes) != self.delivered.map(half_probes) {
+            self.flowed = Some(now);
+        }
+        self.delivered = delivered;
+    }
+
+    fn note_round_trip(&mut self, round_trip: Duration, limits: &Thresholds, now: Instant) {
+        self.round_trip = smoothed(self.round_trip, round_trip);
+
+        // A slow link must get a tenth below the limit, so that it does not flap around it.
+        let round_trip_max =
+            if self.is_slow() { limits.round_trip_max * 9 / 10 } else { limits.round_trip_max };
+        if self.round_trip <= round_trip_max {
+            self.slow_since = None;
+        } else if self.slow_since.is_none() {
+            self.slow_since = Some(self.reading(now));
+        }
+    }
+
+    fn note_wait(&mut self, wait: Duration, limits: &Thresholds, now: Instant) {
+        self.wait = wait;
+
+        let waits_long = wait > limits.late + 2 * self.round_trip;
+        // Data also waits on a link that is only busy, but such a link keeps delivering.
+        let keeps_delivering = is_within(self.flowed, limits.late, now);
+        // It also waits for a peer that is silent, which is another matter.
+        let responds = self.has_responded(limits.late, now);
+
+        if waits_long && !keeps_delivering && responds {
+            self.upload_stuck = Some(now);
+        }
+    }
+
+    /// When the peer last called or responded.
+    pub(crate) fn last_heard(&self) -> Option<Instant> {
+        self.called.max(self.responded)
+    }
+
+    /// Whether the round trips are too long.
+    pub(super) fn is_slow(&self) -> bool {
+        self.slow_since.is_some()
     }
 
     pub(crate) fn has_responded(&self, within: Duration, now: Instant) -> bool {
@@ -115,11 +166,11 @@ impl Contact {
 
     /// Whether data in either direction was stuck `within` this time.
     pub(crate) fn was_stuck(&self, within: Duration, now: Instant) -> bool {
-        is_within(self.stuck[0].max(self.stuck[1]), within, now)
+        is_within(self.upload_stuck.max(self.download_stuck), within, now)
     }
 
     pub(super) fn is_prompt(&self, limits: &Thresholds, now: Instant) -> bool {
-        self.has_responded(limits.late, now) && self.slow.is_none()
+        self.has_responded(limits.late, now) && !self.is_slow()
     }
 
     /// Whether the counters are complete. They are not with a peer of an older release.
@@ -128,6 +179,6 @@ impl Contact {
     }
 
     pub(super) fn reading(&self, at: Instant) -> Reading {
-        Reading { at, bytes: [self.received, self.delivered.unwrap_or(0)] }
+        Reading { at, received: self.received, delivered: self.delivered.unwrap_or(0) }
     }
 }

@@ -1,9 +1,14 @@
-//! The rules for the direct link to one peer: when it is measured, when it is left, and when it is
-//! good again.
+//! The rules for the direct link to one peer: when it is measured, when it is left for a relay, and
+//! when it is good again.
 //!
-//! Pure. Invariants: a link gets a *flaw* only when another path has just been much better, and
-//! loses it once it has been good for its hold. A relay is used only after a connection through it
-//! has reached the peer. Must not know other links.
+//! A link that looks suspect is *measured*: probes load it, and if it does not prove good, the
+//! other paths are timed too. The measure of a path is its *time*, in which it delivers
+//! [`Thresholds::PROBE_BYTES`] in each direction. A link gets a *flaw* when another path has just
+//! been much better, and is relayed if that path is a relay. It is then measured again and again,
+//! and loses the flaw once it has been good for its *hold*.
+//!
+//! Pure. Invariant: a relay is used only after a connection through it has reached the peer. Must
+//! not know other links.
 
 use std::time::Duration;
 
@@ -12,7 +17,7 @@ use tristream_base::planted;
 use tristream_proto::domain::NodeId;
 
 use super::contact::{Contact, is_within};
-use super::measurement::{Measurement, Rival};
+use super::measurement::{Alternative, Estimate, Measurement};
 use super::{Action, Path, Thresholds};
 
 /// What is wrong with a direct link.
@@ -20,12 +25,14 @@ use super::{Action, Path, Thresholds};
 pub(super) enum Flaw {
     /// No new connection reaches the peer, with this error.
     Cut(String),
+    /// Its round trips are too long.
     Slow,
+    /// Its bandwidth is too low.
     Narrow,
 }
 
 /// What the rules need to know beyond the link.
-pub(super) struct Scene<'a> {
+pub(super) struct LinkContext<'a> {
     pub(super) peer: NodeId,
     pub(super) limits: &'a Thresholds,
     pub(super) now: Instant,
@@ -33,232 +40,389 @@ pub(super) struct Scene<'a> {
     pub(super) paths: Vec<Path>,
     /// The longest round trip of the other prompt links.
     pub(super) usual_round_trip: Duration,
-    /// The measured time of the link to the present relay. `None` if that node is down, or has
-    /// given way.
+    /// The measured time of the link to the present relay. `None` if that node is down or slow.
     pub(super) relay_time: Option<Duration>,
     /// Another link has a flaw that no relay avoids, so this node may be the cause.
     pub(super) is_node_suspect: bool,
     /// Data is stuck on another link, so a hold would keep a good link out of use for a bad one.
     pub(super) is_another_stuck: bool,
     /// Most zones are starved of CPU time, so times say little about links.
-    pub(super) is_starved: bool,
+    pub(super) are_most_starved: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) contact: Contact,
+    /// The node through which the peer is reached instead.
     pub(super) relay: Option<NodeId>,
     pub(super) flaw: Option<Flaw>,
     /// The time of the path that was better. It is not measured again, because that path now has
     /// this link's load.
-    rival_time: Duration,
+    better_time: Duration,
     /// The result of the last measurement.
     pub(super) time: Duration,
+    /// Since when every measurement has found the link good.
     pub(super) good_since: Option<Instant>,
+    /// How long the link must be good before it loses its flaw.
     pub(super) hold: Duration,
+    /// When it last lost a flaw.
     returned: Option<Instant>,
     pub(super) measurement: Option<Measurement>,
+    /// When the last measurement ended, and how long the next one waits.
     measured: Option<Instant>,
     pause: Duration,
     /// How many other paths the last measurement had. A further one ends the pause.
-    paths: usize,
+    path_count: usize,
 }
 
 /// How a measurement ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Good,
-    /// The link is not good, but no other route is better.
+    /// The link is not good, but the route stays as it is.
     Poor,
     /// The link is to be left for this relay.
-    Relay(NodeId),
+    UseRelay(NodeId),
     /// The relay has failed, and the link at least reaches the peer.
     Return,
 }
 
+/// What a measurement has shown of the direct link so far.
+struct Findings {
+    /// A new connection has failed, or takes too long.
+    is_cut: bool,
+    /// The round trips of its pulses are too long.
+    is_slow: bool,
+    /// It has delivered a probe's bytes within `time_max`.
+    is_wide: bool,
+    time: Estimate,
+    /// The longest time of a good link.
+    time_max: Duration,
+    /// Its bytes have been counted for long enough to call it narrow.
+    is_counted: bool,
+    /// The measurement has taken too long, and ends whatever it has shown.
+    is_overdue: bool,
+}
+
+impl Findings {
+    /// Whether more time would not change what is known of the bandwidth.
+    fn is_bandwidth_known(&self) -> bool {
+        self.is_wide || (self.is_counted && self.time.known().is_some())
+    }
+}
+
 impl Link {
     /// Whether nothing about the link needs attention.
-    pub(super) fn is_calm(&self, limits: &Thresholds, now: Instant) -> bool {
+    pub(super) fn is_healthy(&self, limits: &Thresholds, now: Instant) -> bool {
         self.contact.is_prompt(limits, now)
             && !self.contact.was_stuck(limits.late, now)
             && self.flaw.is_none()
             && self.measurement.is_none()
     }
 
-    pub(super) fn tick(&mut self, scene: &Scene, actions: &mut Vec<Action>) {
-        let Scene { peer, limits, now, .. } = *scene;
-        let patience = if scene.is_starved { limits.lasting } else { limits.late };
-        let is_silent = !self.contact.has_responded(patience, now);
-        let is_urgent = is_silent || self.relay.is_some() && scene.relay_time.is_none();
-        // A peer that no other node reaches is down, and costs no probes.
-        let has_choice = self.relay.is_some()
-            || scene.paths.iter().any(|it| !is_silent || matches!(it, Path::Relay(_)));
-        if self.measurement.as_ref().is_some_and(|it| is_urgent && !(it.is_urgent && has_choice)) {
-            self.abandon(peer, actions);
+    /// Begins, advances or ends a measurement.
+    pub(super) fn tick(&mut self, context: &LinkContext, actions: &mut Vec<Action>) {
+        let LinkContext { peer, limits, now, .. } = *context;
+
+        // The matter is urgent if the present route, direct or relayed, does not work at all.
+        let silence_max = if context.are_most_starved { limits.lasting } else { limits.late };
+        let is_silent = !self.contact.has_responded(silence_max, now);
+        let has_relay_failed = self.relay.is_some() && context.relay_time.is_none();
+        let is_urgent = is_silent || has_relay_failed;
+
+        // A silent peer that no other node reaches is down, and costs no probes.
+        let could_help = |path: &Path| !is_silent || matches!(path, Path::Relay(_));
+        let has_choice = self.relay.is_some() || context.paths.iter().any(could_help);
+
+        // What was measured while the route still worked is outdated now.
+        let began_as_urgent = self.measurement.as_ref().is_some_and(|it| it.is_urgent);
+        if is_urgent && !(began_as_urgent && has_choice) {
+            self.abandon_measurement(peer, actions);
         }
+
         if let Some(mut measurement) = self.measurement.take() {
-            match self.judge(&mut measurement, is_urgent, scene, actions) {
-                Some(verdict) => self.conclude(verdict, is_urgent, scene, actions),
+            match self.advance(&mut measurement, is_urgent, context, actions) {
+                Some(verdict) => self.conclude(verdict, is_urgent, context, actions),
                 None => self.measurement = Some(measurement),
             }
-            return;
-        }
-        let is_suspect = is_urgent
-            || self.flaw.is_some()
-            || scene.is_node_suspect
-            || self.contact.slow.is_some() && !scene.is_starved
-            || self.contact.was_stuck(limits.late, now) && !planted!(ProgressUnchecked);
-        let pause = if is_urgent || scene.paths.len() > self.paths {
-            Thresholds::PAUSE_MIN
-        } else {
-            self.pause
-        };
-        if is_suspect && has_choice && !is_within(self.measured, pause, now) {
-            let round_trip =
-                if self.relay.is_none() { self.contact.round_trip } else { Duration::ZERO };
-            let enough = (limits.down * 2 / 3).max(2 * round_trip);
-            self.measurement = Some(Measurement::new(self.contact.reading(now), is_urgent, enough));
-            actions.push(Action::Load { peer, enough });
+        } else if has_choice && self.is_measurement_due(is_urgent, context) {
+            self.begin_measurement(is_urgent, context, actions);
         }
     }
 
-    pub(super) fn abandon(&mut self, peer: NodeId, actions: &mut Vec<Action>) {
-        actions.extend(self.measurement.take().map(|_| Action::EndProbes(peer)));
+    pub(super) fn abandon_measurement(&mut self, peer: NodeId, actions: &mut Vec<Action>) {
+        if self.measurement.take().is_some() {
+            actions.push(Action::EndProbes(peer));
+        }
+    }
+
+    fn is_measurement_due(&self, is_urgent: bool, context: &LinkContext) -> bool {
+        let LinkContext { limits, now, .. } = *context;
+
+        let is_slow = self.contact.is_slow() && !context.are_most_starved;
+        let is_stuck = self.contact.was_stuck(limits.late, now) && !planted!(ProgressUnchecked);
+        let is_suspect =
+            is_urgent || is_slow || is_stuck || self.flaw.is_some() || context.is_node_suspect;
+
+        let has_new_path = context.paths.len() > self.path_count;
+        let pause = if is_urgent || has_new_path { Thresholds::PAUSE_MIN } else { self.pause };
+
+        is_suspect && !is_within(self.measured, pause, now)
+    }
+
+    fn begin_measurement(
+        &mut self,
+        is_urgent: bool,
+        context: &LinkContext,
+        actions: &mut Vec<Action>,
+    ) {
+        let LinkContext { peer, limits, now, .. } = *context;
+
+        // The pulses of a relayed peer say nothing about its direct link.
+        let round_trip =
+            if self.relay.is_none() { self.contact.round_trip } else { Duration::ZERO };
+        // Probes go on until one is clearly quicker than a good link must be.
+        let enough = (limits.down * 2 / 3).max(2 * round_trip);
+
+        self.measurement = Some(Measurement::new(self.contact.reading(now), is_urgent, enough));
+        actions.push(Action::Load { peer, enough });
     }
 
     /// Advances a measurement. `None` while it goes on.
-    fn judge(
+    fn advance(
         &mut self,
-        it: &mut Measurement,
+        measurement: &mut Measurement,
         is_urgent: bool,
-        scene: &Scene,
+        context: &LinkContext,
         actions: &mut Vec<Action>,
     ) -> Option<Verdict> {
-        let Scene { limits, now, .. } = *scene;
-        // The pulses of a relayed peer say nothing about its direct link.
-        let (round_trip, is_slow) = match self.relay {
-            None => (self.contact.round_trip, self.contact.slow.is_some() && !scene.is_starved),
-            Some(_) => (it.connect_time().unwrap_or_default() / 2, false),
-        };
-        let age = now - it.began.at;
-        let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;
-        it.warm = (age >= warm_up).then(|| it.warm.unwrap_or(self.contact.reading(now)));
-        let connect_max = limits.down + 2 * scene.usual_round_trip;
-        let is_cut =
-            matches!(it.connected, Some(Err(_))) || it.connect_time().unwrap_or(age) > connect_max;
-
-        let time_max = it.enough.max(2 * round_trip).max(match self.flaw {
-            None => limits.down,
-            Some(_) => {
-                self.rival_time.max(scene.relay_time.unwrap_or_default()) * Thresholds::RATIO / 2
-            }
-        });
-        let time = it.time(&self.contact, 2 * limits.down, now);
-        let is_counted = it.window(now) >= 2 * limits.down;
-        let is_wide = time.is_ok_and(|time| time <= time_max);
-        if is_wide || is_counted {
-            self.time = time.unwrap_or_else(|least| least);
+        let findings = self.read(measurement, context);
+        if findings.is_wide || findings.is_counted {
+            self.time = findings.time.lower_bound();
         }
-        if is_wide && !is_slow && !(is_cut && (is_urgent || self.relay.is_some())) {
+
+        // A slow handshake is harmless on a link that is in use and works.
+        let is_relayed = self.relay.is_some();
+        let is_unreachable = findings.is_cut && (is_urgent || is_relayed);
+        if findings.is_wide && !findings.is_slow && !is_unreachable {
             return Some(Verdict::Good);
         }
-        if is_urgent || self.relay.is_none() && (is_slow || it.window(now) >= limits.down) {
-            self.start_rivals(it, is_urgent, scene, actions);
+
+        // Other paths are timed only once the link has had its chance, because probes load them.
+        let has_had_its_chance =
+            findings.is_slow || measurement.window(context.now) >= context.limits.down;
+        if is_urgent || (!is_relayed && has_had_its_chance) {
+            self.time_alternatives(measurement, is_urgent, context, actions);
         }
-        let is_over = age > limits.lost + 2 * warm_up;
-        let have_ended =
-            it.rivals.iter().all(|it| it.ended.is_some_and(|at| now - at >= limits.late));
-        let is_complete = is_wide || is_counted && time.is_ok();
-        if self.relay.is_some() {
-            let verdict = is_urgent.then(|| self.replace_relay(it, scene)).flatten();
-            // A slow connection is still better than a relay that has failed.
-            let has_failed = is_cut && (!is_urgent || it.connected.is_some()) || is_complete;
-            return verdict.or((has_failed && have_ended || is_over).then_some(Verdict::Poor));
+
+        if is_relayed {
+            self.judge_relayed(measurement, &findings, is_urgent, context)
+        } else {
+            self.judge_direct(measurement, &findings, is_urgent, context)
         }
-        // A saturated link may lose pulses and handshakes for a moment.
-        let delivers = self.contact.reading(now).best_time_since(it.began) < limits.lost / 2
+    }
+
+    /// Notes when the probes have warmed up, and returns what they have shown.
+    fn read(&self, measurement: &mut Measurement, context: &LinkContext) -> Findings {
+        let LinkContext { limits, now, .. } = *context;
+        let age = now - measurement.began.at;
+
+        // The pulses of a relayed peer say nothing about its direct link, so the round trip is
+        // estimated from the handshakes of a new connection, which take two.
+        let round_trip = match self.relay {
+            None => self.contact.round_trip,
+            Some(_) => measurement.connect_time().unwrap_or_default() / 2,
+        };
+        let is_slow = self.relay.is_none() && self.contact.is_slow() && !context.are_most_starved;
+
+        let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;
+        if age < warm_up {
+            measurement.warm = None;
+        } else if measurement.warm.is_none() {
+            measurement.warm = Some(self.contact.reading(now));
+        }
+
+        let connect_time_max = limits.down + 2 * context.usual_round_trip;
+        let has_connect_failed = matches!(measurement.connected, Some(Err(_)));
+        let is_connect_late = measurement.connect_time().unwrap_or(age) > connect_time_max;
+
+        let window_min = 2 * limits.down;
+        let time = measurement.time(&self.contact, window_min, now);
+        let time_max = self.good_time(context).max(measurement.enough).max(2 * round_trip);
+
+        Findings {
+            is_cut: has_connect_failed || is_connect_late,
+            is_slow,
+            is_wide: time.known().is_some_and(|time| time <= time_max),
+            time,
+            time_max,
+            is_counted: measurement.window(now) >= window_min,
+            is_overdue: age > limits.lost + 2 * warm_up,
+        }
+    }
+
+    /// The time within which the link counts as good. With a flaw, it must come within half of the
+    /// ratio for which it was left, so that it does not flap at the threshold.
+    fn good_time(&self, context: &LinkContext) -> Duration {
+        if self.flaw.is_none() {
+            return context.limits.down;
+        }
+
+        let replacement_time = self.better_time.max(context.relay_time.unwrap_or_default());
+        replacement_time * Thresholds::RATIO / 2
+    }
+
+    /// Judges a link that is in use and has not proved good.
+    fn judge_direct(
+        &mut self,
+        measurement: &Measurement,
+        findings: &Findings,
+        is_urgent: bool,
+        context: &LinkContext,
+    ) -> Option<Verdict> {
+        let LinkContext { limits, now, .. } = *context;
+        let reading = self.contact.reading(now);
+
+        // Cut: the first relay that reaches the peer will do. But a saturated link may lose pulses
+        // and handshakes for a moment, so a link that still delivers is not cut.
+        let still_delivers = reading.best_time_since(measurement.began) < limits.lost / 2
             && self.contact.has_responded(limits.lasting, now);
-        if let Some(relay) = working_relay(it).filter(|_| is_urgent && is_cut && !delivers) {
-            self.set_flaw(cut(it), limits.lost / 4, now);
-            return Some(Verdict::Relay(relay));
+        let is_cut = is_urgent && findings.is_cut && !still_delivers;
+        if is_cut && let Some(relay) = measurement.working_relay() {
+            // The relay was not timed. Assuming a long time lets even a narrow link return.
+            self.set_flaw(cut(measurement), limits.lost / 4, now);
+            return Some(Verdict::UseRelay(relay));
         }
-        let slow = self.contact.slow.filter(|it| is_slow && now - it.at >= limits.lasting);
-        let slow_time = slow.map(|since| self.contact.reading(now).best_time_since(since));
-        let narrow_time = Some(self.time).filter(|time| is_counted && *time > time_max);
-        let is_decided = if is_slow { slow.is_some() } else { is_complete };
-        let verdict = self.compare(it, slow_time, narrow_time, scene);
-        verdict.or((is_decided && have_ended || is_over).then_some(Verdict::Poor))
+
+        // Slow or narrow: another path must be much better.
+        let lasting_slowness = self
+            .contact
+            .slow_since
+            .filter(|since| findings.is_slow && now - since.at >= limits.lasting);
+        let slow_time = lasting_slowness.map(|since| reading.best_time_since(since));
+        let is_narrow = findings.is_counted && self.time > findings.time_max;
+        let narrow_time = is_narrow.then_some(self.time);
+        if let Some(relay) = self.compare(measurement, slow_time, narrow_time, context) {
+            return Some(Verdict::UseRelay(relay));
+        }
+
+        let is_link_judged = if findings.is_slow {
+            lasting_slowness.is_some()
+        } else {
+            findings.is_bandwidth_known()
+        };
+        let is_complete = is_link_judged && measurement.have_alternatives_ended(limits.late, now);
+        (is_complete || findings.is_overdue).then_some(Verdict::Poor)
+    }
+
+    /// Judges a link that was left for a relay and has not proved good.
+    fn judge_relayed(
+        &self,
+        measurement: &Measurement,
+        findings: &Findings,
+        is_urgent: bool,
+        context: &LinkContext,
+    ) -> Option<Verdict> {
+        if is_urgent && let Some(verdict) = self.replace_relay(measurement, context) {
+            return Some(verdict);
+        }
+
+        // A slow connection is still better than a relay that has failed, so it gets more time.
+        let awaits_connection = is_urgent && measurement.connected.is_none();
+        let is_link_judged =
+            (findings.is_cut && !awaits_connection) || findings.is_bandwidth_known();
+        let is_complete =
+            is_link_judged && measurement.have_alternatives_ended(context.limits.late, context.now);
+        (is_complete || findings.is_overdue).then_some(Verdict::Poor)
     }
 
     /// Times the other paths, for as long as one of them could still turn out much better.
-    fn start_rivals(
+    fn time_alternatives(
         &self,
-        it: &mut Measurement,
+        measurement: &mut Measurement,
         is_urgent: bool,
-        scene: &Scene,
+        context: &LinkContext,
         actions: &mut Vec<Action>,
     ) {
-        let Scene { peer, limits, now, .. } = *scene;
-        let within = match it.time(&self.contact, limits.down, now) {
-            _ if self.contact.slow.is_some() && !is_urgent => limits.down,
-            Ok(time) => (time / Thresholds::RATIO).min(limits.lost / 2),
-            Err(_) => limits.lost / 2,
+        let LinkContext { peer, limits, now, .. } = *context;
+
+        let within = if self.contact.is_slow() && !is_urgent {
+            limits.down
+        } else {
+            match measurement.time(&self.contact, limits.down, now) {
+                Estimate::Known(time) => (time / Thresholds::RATIO).min(limits.lost / 2),
+                Estimate::AtLeast(_) => limits.lost / 2,
+            }
         };
-        // A path may appear meanwhile, when a peer ends its hold.
-        for &path in &scene.paths {
-            if it.rivals.iter().all(|it| it.path != path) {
-                it.rivals.push(Rival { path, is_reached: false, ended: None, time: None });
+
+        // This runs at each tick, because a path may appear when a peer ends its hold.
+        for &path in &context.paths {
+            if measurement.add_alternative(path) {
                 actions.push(Action::Time { peer, path, within });
             }
         }
     }
 
-    /// Gives a link that is slow or narrow, and delivers a probe's bytes in that time, a flaw if a
-    /// rival is much better.
+    /// Gives the link a flaw if another path is much better. Returns the first such relay.
+    ///
+    /// `slow_time` is the link's time if it is slow, and `narrow_time` if it is narrow.
     fn compare(
         &mut self,
-        it: &Measurement,
+        measurement: &Measurement,
         slow_time: Option<Duration>,
         narrow_time: Option<Duration>,
-        scene: &Scene,
-    ) -> Option<Verdict> {
-        let Scene { limits, now, .. } = *scene;
-        let ratio = Thresholds::RATIO.pow(if scene.is_starved { 2 } else { 1 });
-        // A pause of the peer may have ended just before a rival did, so the link gets a moment
-        // more.
-        for rival in it.rivals.iter().filter(|it| !is_within(it.ended, limits.late / 2, now)) {
-            let Some(time) = rival.time else { continue };
-            let flaw = if slow_time > Some(time * ratio / 2) {
-                Flaw::Slow
-            } else if narrow_time > Some(time * ratio) && !planted!(ProgressUnchecked) {
-                if it.connect_time().is_some() { Flaw::Narrow } else { cut(it) }
-            } else {
+        context: &LinkContext,
+    ) -> Option<NodeId> {
+        let LinkContext { limits, now, .. } = *context;
+        let ratio =
+            if context.are_most_starved { Thresholds::RATIO.pow(2) } else { Thresholds::RATIO };
+
+        for &Alternative { path, ended, time, .. } in &measurement.alternatives {
+            let Some(time) = time else { continue };
+            // A pause of the peer may have ended just before the other path was timed, so the link
+            // gets a moment more.
+            if is_within(ended, limits.late / 2, now) {
                 continue;
+            }
+
+            let is_much_slower = slow_time.is_some_and(|own| own > time * ratio / 2);
+            let is_much_narrower =
+                narrow_time.is_some_and(|own| own > time * ratio) && !planted!(ProgressUnchecked);
+            let flaw = if is_much_slower {
+                Flaw::Slow
+            } else if !is_much_narrower {
+                continue;
+            } else if measurement.connect_time().is_some() {
+                Flaw::Narrow
+            } else {
+                cut(measurement)
             };
+
             self.set_flaw(flaw, time, now);
-            if let Path::Relay(relay) = rival.path {
-                return Some(Verdict::Relay(relay));
+            if let Path::Relay(relay) = path {
+                return Some(relay);
             }
         }
         None
     }
 
     /// Chooses a route while the present relay does not work.
-    fn replace_relay(&self, it: &Measurement, scene: &Scene) -> Option<Verdict> {
-        if let Some(relay) = working_relay(it) {
-            return Some(if self.relay == Some(relay) {
-                Verdict::Poor
-            } else {
-                Verdict::Relay(relay)
-            });
+    fn replace_relay(&self, measurement: &Measurement, context: &LinkContext) -> Option<Verdict> {
+        if let Some(relay) = measurement.working_relay() {
+            let is_present_relay = self.relay == Some(relay);
+            return Some(if is_present_relay { Verdict::Poor } else { Verdict::UseRelay(relay) });
         }
-        let is_lost = scene.relay_time.is_none()
-            || !self.contact.has_responded(scene.limits.lasting, scene.now);
-        let has_no_other = it.rivals.iter().all(|it| it.ended.is_some());
-        (is_lost && has_no_other && it.connect_time().is_some()).then_some(Verdict::Return)
+
+        let is_relay_lost = context.relay_time.is_none()
+            || !self.contact.has_responded(context.limits.lasting, context.now);
+        let has_no_other_relay = measurement.alternatives.iter().all(|it| it.ended.is_some());
+        let link_connects = measurement.connect_time().is_some();
+        (is_relay_lost && has_no_other_relay && link_connects).then_some(Verdict::Return)
     }
 
-    pub(super) fn set_flaw(&mut self, flaw: Flaw, rival_time: Duration, now: Instant) {
-        if self.flaw.replace(flaw).is_none() {
+    pub(super) fn set_flaw(&mut self, flaw: Flaw, better_time: Duration, now: Instant) {
+        // The hold doubles with each relapse, so that a flapping link seldom moves the traffic.
+        if self.flaw.is_none() {
             let is_relapse = is_within(self.returned, Thresholds::STABLE_AFTER, now);
             self.hold = if is_relapse {
                 Thresholds::HOLD_MAX.min(2 * self.hold)
@@ -266,57 +430,78 @@ impl Link {
                 Thresholds::HOLD_MIN
             };
         }
-        self.rival_time = rival_time;
+
+        self.flaw = Some(flaw);
+        self.better_time = better_time;
         self.good_since = None;
     }
 
+    /// Ends a measurement, and changes the route if its verdict asks for that.
     fn conclude(
         &mut self,
         verdict: Verdict,
         is_urgent: bool,
-        scene: &Scene,
+        context: &LinkContext,
         actions: &mut Vec<Action>,
     ) {
-        let peer = scene.peer;
-        let now = scene.now;
-        let before = self.relay;
-        let is_good = matches!(verdict, Verdict::Good);
-        self.good_since = is_good.then(|| self.good_since.unwrap_or(now));
-        let has_held = self.good_since.is_some_and(|since| {
-            now - since >= self.hold || is_urgent || since < now && scene.is_another_stuck
-        });
-        if let Verdict::Relay(relay) = verdict {
+        let LinkContext { peer, now, .. } = *context;
+        let relay_before = self.relay;
+
+        if verdict == Verdict::Good {
+            self.good_since.get_or_insert(now);
+        } else {
+            self.good_since = None;
+        }
+
+        let may_return = verdict == Verdict::Return || self.is_hold_over(is_urgent, context);
+        if let Verdict::UseRelay(relay) = verdict {
             self.relay = Some(relay);
-        } else if self.flaw.is_some() && (has_held || matches!(verdict, Verdict::Return)) {
+        } else if self.flaw.is_some() && may_return {
             self.flaw = None;
             self.relay = None;
             self.returned = Some(now);
         }
+
         self.measured = Some(now);
-        self.paths = scene.paths.len();
-        self.pause = match self.flaw {
-            None if !is_good => {
+        self.path_count = context.paths.len();
+        self.pause = self.next_pause(verdict);
+        actions.push(Action::EndProbes(peer));
+
+        if self.relay != relay_before {
+            // The round trips so far were those of the former route.
+            self.contact.slow_since = None;
+            actions.push(Action::Route { peer, via: self.relay });
+        }
+    }
+
+    /// Whether the link has been good for long enough. The hold is cut short if the relay has
+    /// failed, or if the link has been good twice while another one is stuck.
+    fn is_hold_over(&self, is_urgent: bool, context: &LinkContext) -> bool {
+        let Some(since) = self.good_since else { return false };
+        let was_good_before = since < context.now;
+
+        context.now - since >= self.hold
+            || is_urgent
+            || (was_good_before && context.is_another_stuck)
+    }
+
+    fn next_pause(&self, verdict: Verdict) -> Duration {
+        match self.flaw {
+            // No path is better, and probes only add load, so they become rarer.
+            None if verdict != Verdict::Good => {
                 (2 * self.pause).clamp(4 * Thresholds::PAUSE_MIN, Thresholds::PAUSE_MAX)
             }
+            // Probing a cut link costs nothing.
             Some(Flaw::Cut(_)) => Thresholds::PAUSE_MIN,
             _ => 2 * Thresholds::PAUSE_MIN,
-        };
-        actions.push(Action::EndProbes(peer));
-        if self.relay != before {
-            self.contact.slow = None;
-            actions.push(Action::Route { peer, via: self.relay });
         }
     }
 }
 
-/// The preferred relay among those that have not failed, once it has reached the peer.
-fn working_relay(it: &Measurement) -> Option<NodeId> {
-    match it.rivals.iter().find(|it| it.is_reached || it.ended.is_none())? {
-        Rival { path: Path::Relay(relay), is_reached: true, .. } => Some(*relay),
-        _ => None,
+/// The flaw of a link on which no new connection has succeeded.
+fn cut(measurement: &Measurement) -> Flaw {
+    match &measurement.connected {
+        Some(Err(error)) => Flaw::Cut(error.clone()),
+        _ => Flaw::Cut("timed out".to_owned()),
     }
-}
-
-fn cut(it: &Measurement) -> Flaw {
-    Flaw::Cut(it.connected.clone().and_then(Result::err).unwrap_or_else(|| "timed out".to_owned()))
 }

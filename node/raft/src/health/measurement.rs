@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tristream_proto::domain::NodeId;
 
 use super::contact::{Contact, Reading};
-use super::{Finding, Path};
+use super::{Path, ProbeResult};
 
 /// Without counters, a probe is assumed to share its link with other connections, so many in all.
 const UNMETERED_SHARES: u32 = 3;
@@ -25,53 +26,115 @@ pub(super) struct Measurement {
     pub(super) connected: Option<Result<Duration, String>>,
     /// The reading at which the probes had warmed up.
     pub(super) warm: Option<Reading>,
-    /// The quickest probe toward this node, and toward the peer.
-    probes: [Option<Duration>; 2],
-    pub(super) rivals: Vec<Rival>,
+    /// The time of the quickest probe toward this node.
+    best_download: Option<Duration>,
+    /// The same toward the peer.
+    best_upload: Option<Duration>,
+    pub(super) alternatives: Vec<Alternative>,
 }
 
 /// Another path that is being timed.
 #[derive(Debug)]
-pub(super) struct Rival {
+pub(super) struct Alternative {
     pub(super) path: Path,
-    pub(super) is_reached: bool,
+    /// Whether a connection on this path has reached the peer.
+    is_reached: bool,
     pub(super) ended: Option<Instant>,
+    /// `None` until it has ended, and if it has failed.
     pub(super) time: Option<Duration>,
+}
+
+/// The time that a link needs for a probe's bytes in its worse direction.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Estimate {
+    Known(Duration),
+    /// In one direction, nothing has arrived yet.
+    AtLeast(Duration),
+}
+
+impl Estimate {
+    pub(super) fn known(self) -> Option<Duration> {
+        match self {
+            Estimate::Known(time) => Some(time),
+            Estimate::AtLeast(_) => None,
+        }
+    }
+
+    pub(super) fn lower_bound(self) -> Duration {
+        let (Estimate::Known(time) | Estimate::AtLeast(time)) = self;
+        time
+    }
 }
 
 impl Measurement {
     pub(super) fn new(began: Reading, is_urgent: bool, enough: Duration) -> Measurement {
-        let probes = [None; 2];
         Measurement {
             began,
             is_urgent,
             enough,
             connected: None,
             warm: None,
-            probes,
-            rivals: Vec::new(),
+            best_download: None,
+            best_upload: None,
+            alternatives: Vec::new(),
         }
     }
 
-    pub(super) fn note(&mut self, finding: Finding, now: Instant) {
-        let rivals = self.rivals.iter_mut();
-        match finding {
-            Finding::Connected(_) if matches!(self.connected, Some(Ok(_))) => {}
-            Finding::Connected(result) => {
-                self.connected = Some(result.map(|()| now - self.began.at))
+    pub(super) fn note(&mut self, result: ProbeResult, now: Instant) {
+        match result {
+            ProbeResult::Connected(_) if matches!(self.connected, Some(Ok(_))) => {}
+            ProbeResult::Connected(result) => {
+                self.connected = Some(result.map(|()| now - self.began.at));
             }
-            Finding::Carried { is_upload, time } => {
-                let best = self.probes[usize::from(is_upload)].get_or_insert(time);
-                *best = time.min(*best);
+            ProbeResult::Carried { is_upload, time } => {
+                let best = if is_upload { &mut self.best_upload } else { &mut self.best_download };
+                *best = shorter(*best, Some(time));
             }
-            Finding::Reached(path) => {
-                rivals.filter(|it| it.path == path).for_each(|it| it.is_reached = true);
+            ProbeResult::Reached(path) => {
+                if let Some(alternative) = self.alternative(path) {
+                    alternative.is_reached = true;
+                }
             }
-            Finding::Timed(path, time) => {
-                rivals
-                    .filter(|it| it.path == path)
-                    .for_each(|it| (it.ended, it.time) = (Some(now), time));
+            ProbeResult::Timed(path, time) => {
+                if let Some(alternative) = self.alternative(path) {
+                    alternative.ended = Some(now);
+                    alternative.time = time;
+                }
             }
+        }
+    }
+
+    fn alternative(&mut self, path: Path) -> Option<&mut Alternative> {
+        self.alternatives.iter_mut().find(|alternative| alternative.path == path)
+    }
+
+    /// Returns whether the path is new to this measurement.
+    pub(super) fn add_alternative(&mut self, path: Path) -> bool {
+        let is_new = self.alternative(path).is_none();
+        if is_new {
+            self.alternatives.push(Alternative {
+                path,
+                is_reached: false,
+                ended: None,
+                time: None,
+            });
+        }
+        is_new
+    }
+
+    /// Whether the timing of every other path ended at least `time` ago.
+    pub(super) fn have_alternatives_ended(&self, time: Duration, now: Instant) -> bool {
+        self.alternatives
+            .iter()
+            .all(|alternative| alternative.ended.is_some_and(|at| now - at >= time))
+    }
+
+    /// The preferred relay among those that have not failed, once it has reached the peer.
+    pub(super) fn working_relay(&self) -> Option<NodeId> {
+        let has_not_failed = |it: &&Alternative| it.is_reached || it.ended.is_none();
+        match self.alternatives.iter().find(has_not_failed)? {
+            Alternative { path: Path::Relay(relay), is_reached: true, .. } => Some(*relay),
+            _ => None,
         }
     }
 
@@ -79,24 +142,33 @@ impl Measurement {
         self.connected.as_ref()?.as_ref().ok().copied()
     }
 
-    /// For how long the link has been counted.
+    /// For how long the link's bytes have been counted.
     pub(super) fn window(&self, now: Instant) -> Duration {
         self.warm.map_or(Duration::ZERO, |warm| now - warm.at)
     }
 
-    /// The time that the link needs for a probe's bytes in its worse direction. The counters are
-    /// used once they cover `window_min`. `Err` has a lower bound, while nothing more is known.
-    pub(super) fn time(
-        &self,
-        contact: &Contact,
-        window_min: Duration,
-        now: Instant,
-    ) -> Result<Duration, Duration> {
+    /// The link's time, by its quickest probes, or by its byte counters once they cover
+    /// `window_min`.
+    pub(super) fn time(&self, contact: &Contact, window_min: Duration, now: Instant) -> Estimate {
+        let mut download = self.best_download;
+        let mut upload = self.best_upload;
+
+        let can_count = contact.is_metered() && self.window(now) >= window_min;
+        if can_count && let Some(warm) = self.warm {
+            let reading = contact.reading(now);
+            download = shorter(download, Some(reading.download_time_since(warm)));
+            upload = shorter(upload, Some(reading.upload_time_since(warm)));
+        }
+
         let shares = if contact.is_metered() { 1 } else { UNMETERED_SHARES };
-        let warm = self.warm.filter(|_| contact.is_metered() && self.window(now) >= window_min);
-        let counted = warm.map(|warm| contact.reading(now).times_since(warm));
-        let [down, up] =
-            [0, 1].map(|way| self.probes[way].into_iter().chain(counted.map(|it| it[way])).min());
-        down.zip(up).map(|(down, up)| down.max(up) / shares).ok_or(self.window(now) / shares)
+        match (download, upload) {
+            (Some(download), Some(upload)) => Estimate::Known(download.max(upload) / shares),
+            _ => Estimate::AtLeast(self.window(now) / shares),
+        }
     }
+}
+
+/// The shorter of the times that are known.
+fn shorter(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
+    one.into_iter().chain(other).min()
 }

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use tristream_proto::domain::NodeId;
 
-use super::{Observation, Outage, Sign, Thresholds};
-use crate::Config;
+use super::{Observation, Outage, Signal, Thresholds};
+use crate::config::Config;
 use world::{BETWEEN, Wire, World};
 
 const FAST: Wire = Wire { kbits: [1_000_000; 2], round_trip_ms: 1, queue_ms: 0, is_cut: false };
@@ -216,7 +216,7 @@ fn a_fault_that_moves_to_another_node_ends_any_hold() {
             world.wires = [FAST; 3];
             world.run(if left > 0 { 90_000 } else { 1_000 });
         }
-        assert!(world.is_relayed[0] || world.machine.gives_way);
+        assert!(world.is_relayed[0] || world.machine.is_slow);
         world.wires = [FAST, GRAY, GRAY];
         world.run(2_000);
         assert_eq!(
@@ -271,7 +271,7 @@ fn a_node_that_was_paused_waits_for_pulses_before_it_detects_failures() {
 fn every_change_has_its_reason() {
     let mut world = World::new(FAST);
     world.wires = [CUT; 3];
-    world.observe(Observation::Peer(NodeId(2), Sign::Died));
+    world.observe(Observation::Peer(NodeId(2), Signal::Died));
     world.run(1_000);
     assert_eq!(world.machine.outage, Some(Outage::Isolated));
     world.wires = [GRAY, FAST, FAST];

@@ -16,10 +16,11 @@ use tristream_base::tasks::Kind;
 use tristream_proto::wire;
 
 use super::{Inbound, Responses, unreachable_response};
-use crate::convert::{self, Appended};
-use crate::peer::Peer;
-use crate::peer_stream::{IN_FLIGHT_MAX, NO_SESSION};
-use crate::readers::Readers;
+use crate::convert;
+use crate::convert::Appended;
+use crate::group::readers::Readers;
+use crate::group::replica::Replica;
+use crate::replication::peer_stream::{IN_FLIGHT_MAX, NO_SESSION};
 use crate::runtime::queue;
 use crate::types::Types;
 
@@ -95,7 +96,7 @@ struct Session {
     responses: Responses,
     group: u64,
     id: u64,
-    peer: Weak<dyn Peer>,
+    peer: Weak<dyn Replica>,
     readers: Readers,
 }
 

@@ -14,8 +14,8 @@ fn check(text: &[u8]) -> (u64, u64) {
     for line in std::str::from_utf8(text).unwrap().lines() {
         if let Some(notice) = line.strip_prefix("tristream: dropped ") {
             let count: u64 = notice.split(' ').next().unwrap().parse().unwrap();
-            next = next + count;
-            reported = reported + count;
+            next += count;
+            reported += count;
         } else {
             assert_eq!(line.trim_end(), next.to_string());
             next += 1;

@@ -4,7 +4,7 @@
 use super::trio::{Trio, Words, collect, in_time, pause};
 use super::*;
 use crate::Inbound;
-use crate::takeover::PreVoteLock;
+use crate::group::prevote_lock::PreVoteLock;
 use crate::types::Command;
 
 /// Longer than the lease.

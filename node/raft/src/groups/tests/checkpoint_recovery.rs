@@ -164,7 +164,7 @@ async fn a_leader_that_has_sent_what_it_cannot_read_any_more_leads_on() {
         trio.words_rot_on_the_third().await;
         trio.third_notices().await;
         // Long enough for a round of repair.
-        tokio::time::sleep(3 * repair::INTERVAL).await;
+        tokio::time::sleep(3 * crate::groups::background_repair::INTERVAL).await;
         assert!(
             !trio.groups[2].inner.is_resigning.load(std::sync::atomic::Ordering::Relaxed),
             "it leads on"

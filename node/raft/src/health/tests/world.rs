@@ -8,7 +8,8 @@ use tokio::time::Instant;
 use tristream_base::members::{Members, Roster};
 use tristream_proto::domain::NodeId;
 
-use crate::health::{Action, Finding, Machine, Observation, Path, Sign, Thresholds};
+use crate::health::machine::Machine;
+use crate::health::{Action, Observation, Path, ProbeResult, Signal, Thresholds};
 
 const STEP_MS: u64 = 10;
 /// The links to the nodes 2 and 3 have the indexes 0 and 1. This is the one between those nodes.
@@ -110,7 +111,7 @@ impl World {
     pub(super) fn pulses(&mut self) {
         for (index, peer) in [NodeId(2), NodeId(3)].into_iter().enumerate() {
             let wait = ms(if self.connections(index, 1) > 0 { 2_000 } else { 0 });
-            let mut signs = vec![Sign::Traffic { received: self.bytes[index][0], wait }];
+            let mut signs = vec![Signal::Traffic { received: self.bytes[index][0], wait }];
             if let Some(round_trip) = self.round_trip(&self.route(index)).filter(|it| *it <= 1_000)
             {
                 let is_prompt = self.round_trip(&[BETWEEN]).is_some_and(|it| it <= 360);
@@ -120,9 +121,9 @@ impl World {
                     self.connections(index, 0) > 0 && self.wires[index].kbits[0] < 1_000_000;
                 let is_starved = self.are_peers_starved;
                 signs.extend([
-                    Sign::Called,
-                    Sign::Pulse { delivered, is_waiting, is_starved },
-                    Sign::Response { round_trip: ms(round_trip), reaches, gives_way: false },
+                    Signal::Called,
+                    Signal::Pulse { delivered, is_waiting, is_starved },
+                    Signal::Response { round_trip: ms(round_trip), reaches, is_slow: false },
                 ]);
             }
             signs.into_iter().for_each(|sign| self.observe(Observation::Peer(peer, sign)));
@@ -210,13 +211,13 @@ impl World {
             let mut found = |finding| findings.push((it.peer, finding));
             match it.path {
                 None if time.is_zero() => {
-                    found(Finding::Connected(is_open.then_some(()).ok_or("timed out".into())))
+                    found(ProbeResult::Connected(is_open.then_some(()).ok_or("timed out".into())))
                 }
                 Some(path @ Path::Relay(_)) if time.is_zero() && is_open => {
-                    found(Finding::Reached(path))
+                    found(ProbeResult::Reached(path))
                 }
                 None if it.left == 0 => {
-                    found(Finding::Carried { is_upload: it.way == 1, time });
+                    found(ProbeResult::Carried { is_upload: it.way == 1, time });
                     if time > it.time {
                         it.from = self.ms;
                         it.left = Thresholds::PROBE_BYTES;
@@ -224,7 +225,7 @@ impl World {
                     }
                 }
                 Some(path) if it.left == 0 || time > it.time || !is_open => {
-                    found(Finding::Timed(
+                    found(ProbeResult::Timed(
                         path,
                         (std::mem::take(&mut it.left) == 0).then_some(time),
                     ));
@@ -235,7 +236,7 @@ impl World {
         flows.retain(|it| it.left > 0);
         // Another path reports once both of its directions have ended.
         findings.retain(|(peer, finding)| match finding {
-            Finding::Timed(path, _) => {
+            ProbeResult::Timed(path, _) => {
                 !flows.iter().any(|it| (it.peer, it.path) == (*peer, Some(*path)))
             }
             _ => true,
