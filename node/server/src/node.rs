@@ -1,8 +1,9 @@
-//! Start and graceful shutdown of a node: starts the floors from the bottom up, stops them from the top down.
+//! Start and graceful shutdown of a node: starts the layers from the bottom up, and stops them from
+//! the top down. [`Node::start_with`] opens the ports, and `boot` starts the layers behind them.
 //!
-//! Owns the order of starting and stopping. Invariants: all ports are bound before the data folder is touched;
-//! the peer port serves before the cluster exists, because founding needs it; a service refuses calls until the
-//! floor below it runs. Must not know what any floor does.
+//! Owns the order of starting and stopping. Invariants: all ports are bound before the data
+//! directory is touched; the peer port serves before the cluster exists, because founding needs it;
+//! a service refuses calls until the layer below it runs. Must not know what any layer does.
 
 mod audit;
 mod boot;
@@ -10,6 +11,7 @@ mod console;
 mod damage;
 mod entry;
 mod inspector;
+mod listeners;
 mod loopback;
 mod readiness;
 mod security;
@@ -29,14 +31,15 @@ use tristream_base::faults::{Faults, FaultyNet, Processes};
 use tristream_base::identity::Folder;
 use tristream_base::memory::Budgets;
 use tristream_base::metrics::Metrics;
-use tristream_base::net::{Acceptor, Admission, Listener, Net, Port, Ports, SecuredNet};
+use tristream_base::net::{Admission, Listener, Net, Port, SecuredNet};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Trust;
 use tristream_base::world::World;
 use tristream_boxed::boxed;
-use tristream_control::founding::SelfPortrait;
+use tristream_control::founding::{Arrival, SelfPortrait};
 use tristream_control::securing::{self, Keeper};
 
+use self::listeners::{Acceptors, Addresses, OptionalListeners};
 use crate::config::Config;
 use crate::rpc;
 
@@ -110,7 +113,7 @@ pub struct Node {
     tasks: Tasks,
     /// The tasks of the HTTP server, which stops first.
     http_tasks: Tasks,
-    floors: Arc<OnceLock<boot::Floors>>,
+    layers: Arc<OnceLock<boot::Layers>>,
     ready: watch::Receiver<Result<(), String>>,
     kinesis: SocketAddr,
     peer: SocketAddr,
@@ -150,88 +153,65 @@ impl Node {
             zone_delay,
         } = options;
         config.validate()?;
-        let (tasks, http_tasks, metrics) = (Tasks::new(), Tasks::new(), Arc::new(Metrics::new()));
-        let own = config.own().clone();
-        let peer_at = config.peer_listen.clone().unwrap_or(own.peer);
-        let kinesis_at = config.kinesis_listen.clone().unwrap_or(own.kinesis);
+
+        let tasks = Tasks::new();
+        let http_tasks = Tasks::new();
+        let metrics = Arc::new(Metrics::new());
         let descriptors_max = world.net.descriptors_max();
         let admission = Admission::new(descriptors_max);
-        // Before the net is wrapped: faults between nodes must not touch clients.
+
+        // Clients use the plain network, because faults between nodes must not affect them.
         let clients_net = world.net.clone();
-        let kinesis_listener = bind(&*clients_net, &kinesis_at, "Kinesis").await?;
-        let faults = config.enable_faults.then(|| faults(&config, &world, &metrics, &tasks));
-        let faults = faults.map(|faults| faults.with_zone_delay(zone_delay));
-        if let Some(faults) = &faults {
-            tracing::warn!("fault injection is enabled on this node: POST /admin/v1/faults");
-            world.disk = faults.on_disk(world.disk.clone());
-            world.net = Arc::new(FaultyNet::new(world.net.clone(), faults.clone()));
-        }
-        let archive = archive.map(|it| it.with_faults(faults.as_ref()));
+        let kinesis_at = config.kinesis_listen.as_ref().unwrap_or(&config.own().kinesis);
+        let kinesis_listener = bind(&*clients_net, kinesis_at, "Kinesis").await?;
+
+        // Peers use a network that is wrapped in fault injection and in TLS.
+        let faults = enable_faults(&config, &mut world, zone_delay, &metrics, &tasks);
+        let archive = archive.map(|settings| settings.with_faults(faults.as_ref()));
         let trust = Trust::default();
         world.net = Arc::new(SecuredNet(world.net.clone(), trust.clone()));
-        let peer_listener = bind(&*world.net, &peer_at, "peers").await?;
-        let proxy_port = match proxy_port {
-            Some((at, proxies)) => Some((bind(&*clients_net, &at, "proxies").await?, proxies)),
-            None => None,
-        };
-        // The last, so that a port that the node can do without takes none that it needs.
-        let (tls_port, certificate) = tls_port::open(&config, &*clients_net, &world.clock).await?;
-        let (peer, kinesis) = (peer_listener.local_addr()?, kinesis_listener.local_addr()?);
-        let tls = tls_port.as_ref().map(|listener| listener.local_addr()).transpose()?;
-        let ports =
-            Ports { kinesis: kinesis.port(), tls: tls.map(|tls| tls.port()), peer: peer.port() };
-        let (folder, identity) =
-            Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
-        let is_new = identity.founding.is_none();
-        let (portrait, arrival) = entry::arrive(&config, &world, &folder, identity).await?;
-        let (zone, secret_file) = (config.az.clone(), config.secret_file.clone());
-        let settings = securing::Settings { zone, secret_file, secure: config.secure };
-        let folder = Arc::new(folder);
-        let keeper = Keeper::open(
-            settings,
-            (folder.clone(), is_new),
-            trust.clone(),
-            &world,
-            metrics.clone(),
-        );
-        let keeper = Arc::new(keeper.await?);
-        let (audit, copier) = match core_only {
-            true => Default::default(),
-            false => audit::start(&config, &metrics, &tasks),
-        };
+        let peer_at = config.peer_listen.as_ref().unwrap_or(&config.own().peer);
+        let peer_listener = bind(&*world.net, peer_at, "peers").await?;
+
+        let optional_listeners =
+            OptionalListeners::bind(&config, proxy_port, &*clients_net, &world.clock).await?;
+        let addresses = Addresses::of(&*peer_listener, &*kinesis_listener, &optional_listeners)?;
+        let Addresses { peer, kinesis, tls } = addresses;
+        let acceptors = Acceptors { admission, metrics: metrics.clone(), ports: addresses.ports() };
+
+        // All ports are bound, so a port that is in use has left the data directory untouched.
+        let DataDirectory { keeper, folder, arrival, portrait } =
+            DataDirectory::open(&config, &world, &trust, &metrics).await?;
+
+        // All ports share the guard, which admits and audits requests, and the memory budgets.
+        let (audit, audit_copier) =
+            if core_only { Default::default() } else { audit::start(&config, &metrics, &tasks) };
         let guard = security::guard(&config, &world, trust.clone(), audit);
-        let put_deadline = Duration::from_millis(config.put_deadline_ms);
         let budgets = Budgets::within(config.memory_limit_bytes);
-        let responses = budgets.responses.clone();
-        metrics.register_collector(responses.clone());
-        let (services, slots) =
-            rpc::services(portrait.clone(), put_deadline, responses.clone(), &world, &tasks);
+        metrics.register_collector(budgets.responses.clone());
+
+        // Serve the peer port. Its services refuse calls until `Boot` fills their slots.
+        let (services, slots) = peer_services(&config, &world, &portrait, &budgets, &tasks);
         let (ready_tx, ready) = watch::channel(Err(readiness::STARTING.to_owned()));
         let (api_tx, api) = watch::channel(None);
-        let door = |listener, port, clients_max| {
-            Acceptor::new(listener, port, clients_max, &admission, &metrics).beside(ports)
-        };
-        let others: Vec<String> = config.others().map(|node| node.peer.clone()).collect();
-        let peer_door = door(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
-        let services =
-            services.at_home(&config.account, &config.region).guarded(guard.clone(), ports.tls);
-        if let Some(copier) = copier {
+        let peer_acceptor = acceptors.on(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
+        let services = services.guarded(guard.clone(), acceptors.ports.tls);
+        if let Some(copier) = audit_copier {
             tasks.spawn(Kind::Helper, copier.run(slots.router.subscribe(), world.entropy.clone()));
         }
         let recovery = services.recovery.clone();
-        rpc::serve(peer_door, services, &others, faults.clone(), &tasks);
-        let net = clients_net.clone();
-        tasks.spawn(
-            Kind::Helper,
-            loopback::warn(config.clone(), kinesis, peer, net, metrics.clone()),
-        );
-        let entropy = world.entropy.clone();
-        let idle_wait = Duration::from_secs(config.http_idle_seconds);
-        let bodies_bytes_max = budgets.requests_bytes;
-        let limits =
-            http::Limits { idle_wait, bodies_bytes_max, responses, ..http::Limits::default() };
+        let others: Vec<String> = config.others().map(|node| node.peer.clone()).collect();
+        rpc::serve(peer_acceptor, services, &others, faults.clone(), &tasks);
+
+        let warn_of_loopback =
+            loopback::warn(config.clone(), kinesis, peer, clients_net.clone(), metrics.clone());
+        tasks.spawn(Kind::Helper, warn_of_loopback);
+
+        // Prepare the HTTP server and its ports.
+        let limits = http_limits(&config, &budgets);
         let clients_max = limits.connections_max;
         let reported = reported.unwrap_or_else(|| ready.clone());
+        let entropy = world.entropy.clone();
         let mut server = http::Server::new(api, reported.clone(), metrics.clone(), entropy, limits)
             .with_descriptors(descriptors_max)
             .trusting_all_sdks(trusts_all_sdks)
@@ -240,18 +220,16 @@ impl Node {
         if let Some(faults) = &faults {
             server = server.with_faults(faults.clone(), config.fault_token.clone());
         }
-        // The clients of all these ports share one limit.
-        let door = |listener| door(listener, Port::Kinesis, clients_max);
-        let relayed_tls = certificate.clone().filter(|_| keyed_proxy.is_some());
-        let mut doors = vec![(door(kinesis_listener), relayed_tls, keyed_proxy)];
-        doors.extend(tls_port.map(|port| (door(port), certificate.clone(), None)));
-        doors.extend(proxy_port.map(|(port, from)| (door(port), certificate.clone(), Some(from))));
+        let certificate = optional_listeners.certificate.clone();
+        let http_ports =
+            acceptors.for_http(kinesis_listener, keyed_proxy, optional_listeners, clients_max);
         if let Some(certificate) = certificate {
             tasks.spawn(Kind::Helper, certificate.follow(metrics.clone()));
         }
 
-        let floors = Arc::new(OnceLock::new());
-        let archive = archive.map(|it| Archive::new(it, config.memory_limit_bytes, tasks.clone()));
+        let layers = Arc::new(OnceLock::new());
+        let archive = archive
+            .map(|settings| Archive::new(settings, config.memory_limit_bytes, tasks.clone()));
         let boot = boot::Boot {
             archive,
             config,
@@ -269,9 +247,11 @@ impl Node {
             recovery,
             api: api_tx,
             ready: ready_tx,
-            floors: floors.clone(),
+            layers: layers.clone(),
             core_only,
         };
+
+        // Attach the parts that wait for the layers that `Boot` starts, and serve HTTP.
         damage::attach(&boot, faults.clone());
         let processes = Arc::new(OnceLock::new());
         let is_stopping = Arc::new(AtomicBool::new(false));
@@ -281,17 +261,14 @@ impl Node {
             let net = Arc::new(tristream_base::net::KnownNames::new(clients_net, names));
             server = console::attach(server, &boot, net, faults.clone(), processes.clone());
         }
-        server.open_behind(doors, &http_tasks);
-        let (failing, own) = (tasks.clone(), portrait.clone());
-        tasks.spawn(Kind::Boot, async move {
-            if let Err(error) = boot.run().await {
-                own.fail(&failing, &error);
-            }
-        });
+        server.open_behind(http_ports, &http_tasks);
+
+        // The rest runs in the background, because it may have to wait for the other nodes.
+        boot.spawn();
         Ok(Node {
             tasks,
             http_tasks,
-            floors,
+            layers,
             ready,
             kinesis,
             peer,
@@ -372,20 +349,96 @@ impl Node {
             // A node that has failed must not keep its leaderships any longer.
             _ = self.tasks.failure() => {}
         }
-        if let Some(floors) = self.floors.get() {
-            floors.shutdown().await;
+
+        if let Some(layers) = self.layers.get() {
+            layers.shutdown().await;
         }
+
         tracing::debug!("groups and log are closed; ending tasks");
         self.tasks.shutdown().await;
         self.http_tasks.shutdown().await;
     }
 }
 
-/// The switchboard for faults between this node and its peers.
-fn faults(config: &Config, world: &World, metrics: &Arc<Metrics>, tasks: &Tasks) -> Faults {
-    let peers = config.nodes.iter().filter(|node| node.az != config.az);
-    let peers = peers.map(|node| (node.peer.clone(), node.az.clone()));
-    Faults::new(peers, world.entropy.clone(), metrics.clone(), tasks.clone())
+/// The locked data directory, and what it says about this node.
+struct DataDirectory {
+    keeper: Arc<Keeper>,
+    folder: Arc<Folder>,
+    arrival: Arrival,
+    portrait: SelfPortrait,
+}
+
+impl DataDirectory {
+    /// Locks the directory, checks its identity, and loads the cluster secret.
+    async fn open(
+        config: &Config,
+        world: &World,
+        trust: &Trust,
+        metrics: &Arc<Metrics>,
+    ) -> anyhow::Result<DataDirectory> {
+        let (folder, identity) =
+            Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
+        let is_new = identity.founding.is_none();
+        let (portrait, arrival) = entry::arrive(config, world, &folder, identity).await?;
+        let folder = Arc::new(folder);
+
+        let settings = securing::Settings {
+            zone: config.az.clone(),
+            secret_file: config.secret_file.clone(),
+            secure: config.secure,
+        };
+        let opening =
+            Keeper::open(settings, (folder.clone(), is_new), trust.clone(), world, metrics.clone());
+        let keeper = Arc::new(opening.await?);
+
+        Ok(DataDirectory { keeper, folder, arrival, portrait })
+    }
+}
+
+/// If the settings enable fault injection, wraps the disk and the network of `world` in it.
+fn enable_faults(
+    config: &Config,
+    world: &mut World,
+    zone_delay: Duration,
+    metrics: &Arc<Metrics>,
+    tasks: &Tasks,
+) -> Option<Faults> {
+    if !config.enable_faults {
+        return None;
+    }
+
+    let in_other_zones = config.nodes.iter().filter(|node| node.az != config.az);
+    let peers = in_other_zones.map(|node| (node.peer.clone(), node.az.clone()));
+    let faults = Faults::new(peers, world.entropy.clone(), metrics.clone(), tasks.clone())
+        .with_zone_delay(zone_delay);
+    tracing::warn!("fault injection is enabled on this node: POST /admin/v1/faults");
+
+    world.disk = faults.on_disk(world.disk.clone());
+    world.net = Arc::new(FaultyNet::new(world.net.clone(), faults.clone()));
+    Some(faults)
+}
+
+/// The gRPC services of the peer port, and the slots through which they get the lower layers.
+fn peer_services(
+    config: &Config,
+    world: &World,
+    portrait: &SelfPortrait,
+    budgets: &Budgets,
+    tasks: &Tasks,
+) -> (rpc::Services, rpc::Slots) {
+    let put_deadline = Duration::from_millis(config.put_deadline_ms);
+    let (services, slots) =
+        rpc::services(portrait.clone(), put_deadline, budgets.responses.clone(), world, tasks);
+    (services.at_home(&config.account, &config.region), slots)
+}
+
+fn http_limits(config: &Config, budgets: &Budgets) -> http::Limits {
+    http::Limits {
+        idle_wait: Duration::from_secs(config.http_idle_seconds),
+        bodies_bytes_max: budgets.requests_bytes,
+        responses: budgets.responses.clone(),
+        ..http::Limits::default()
+    }
 }
 
 /// The context of the error with which a node does not start because it cannot open a port.

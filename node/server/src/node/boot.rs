@@ -1,5 +1,6 @@
-//! The second half of a start, once the ports are open: founding or joining the cluster, log, metadata group, shard
-//! groups, router, API, in this order.
+//! The second half of a start, once the ports are open. In this order, the node founds or joins the
+//! cluster, and starts the log, the metadata group, the shard groups, the router, the background
+//! controllers and the API.
 
 use std::io;
 use std::path::Path;
@@ -11,8 +12,10 @@ use tristream_api::services::kinesis::Api;
 use tristream_base::clock::steps;
 use tristream_base::disk::{Disk, Reserve};
 use tristream_base::identity::Folder;
+use tristream_base::members::Members;
 use tristream_base::memory::Budgets;
 use tristream_base::metrics::Metrics;
+use tristream_base::net::Peers;
 use tristream_base::quotas::Calls;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Trust;
@@ -37,7 +40,7 @@ use tristream_router::router::{Keys, MoveMetrics, Router, ShardMetrics};
 use tristream_state::metadata;
 use tristream_state::shard::Shards;
 
-use super::entry::log_dir;
+use super::entry::{WATERMARK, log_dir};
 use super::readiness;
 use crate::config::Config;
 use crate::rpc;
@@ -70,12 +73,12 @@ pub(super) struct Boot {
     pub(super) recovery: rpc::RecoveryService,
     pub(super) api: watch::Sender<Option<Arc<Api>>>,
     pub(super) ready: watch::Sender<Result<(), String>>,
-    pub(super) floors: Arc<OnceLock<Floors>>,
+    pub(super) layers: Arc<OnceLock<Layers>>,
     pub(super) core_only: bool,
 }
 
-/// What a shutdown closes, in this order.
-pub(super) struct Floors {
+/// The lower layers of a running node. A shutdown closes the groups first, and then the log.
+pub(super) struct Layers {
     pub(super) groups: Groups,
     pub(super) log: Log,
     pub(super) witness: Witness,
@@ -83,7 +86,7 @@ pub(super) struct Floors {
     pub(super) view: OnceLock<(NodeId, watch::Receiver<Arc<metadata::View>>)>,
 }
 
-impl Floors {
+impl Layers {
     pub(super) async fn shutdown(&self) {
         self.groups.close_all().await;
         tracing::debug!("groups are closed");
@@ -109,102 +112,45 @@ fn remove_old_tables(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
 }
 
 impl Boot {
-    /// Starts the floors one after the other, then watches readiness until the node stops.
-    pub(super) async fn run(self) -> anyhow::Result<()> {
+    /// Runs the start in a task of its own. An error there makes the node fail.
+    pub(super) fn spawn(self) {
+        let tasks = self.tasks.clone();
+        let portrait = self.portrait.clone();
+        tasks.clone().spawn(Kind::Boot, async move {
+            if let Err(error) = self.run().await {
+                portrait.fail(&tasks, &error);
+            }
+        });
+    }
+
+    /// Starts the layers from the bottom up, then watches readiness until the node stops.
+    async fn run(self) -> anyhow::Result<()> {
         let is_new = self.portrait.identity().founding.is_none();
-        // Only programs that keep ages write a watermark. Beside one, missing ages were lost, and timestamps must not
-        // replace them: the clocks may have been wrong. Opening the log creates the watermark, so this comes first.
-        let files = self.world.disk.list(&self.config.data_dir);
-        let is_older = files.is_ok_and(|all| !all.iter().any(|it| it == super::entry::WATERMARK));
+        // Opening the log creates the watermark, so this check must come first.
+        let predates_ages = self.predates_ages();
+
+        // Found or join the cluster, and open the log.
         let (peers, log) = self.enter().await?;
         let members = peers.roster().now();
-        let in_log = log.groups();
-        let groups = Groups::new(
-            &raft::Config {
-                knows_pulses: self.config.cluster_version_max >= metadata::cluster_version::PULSES,
-                heartbeat: Duration::from_millis(self.config.raft.heartbeat_ms),
-                election_timeout_min: Duration::from_millis(
-                    self.config.raft.election_timeout_ms_min,
-                ),
-                election_timeout_max: Duration::from_millis(
-                    self.config.raft.election_timeout_ms_max,
-                ),
-                renewal: None,
-            },
-            log.clone(),
-            &peers,
-            &*self.world.entropy,
-            self.tasks.clone(),
-            self.metrics.clone(),
-        )?;
-        self.watch_free_space(&groups);
-        let fresh = log.group(GroupId::META).state().last.is_none();
-        // From here on a shutdown closes the groups and the log.
-        let (witness, view) = (self.portrait.witness().clone(), OnceLock::new());
-        let _ = self.floors.set(Floors { groups: groups.clone(), log, witness, view });
-        // Before any group opens: a peer may need an entry of this log to repair its own before its group can open.
-        let inbound = Inbound::new(groups.clone(), members.cluster.clone());
-        self.rpc.inbound.send_replace(Some(inbound));
-        if let Err(error) = remove_old_tables(&*self.world.disk, &self.config.data_dir) {
-            tracing::warn!(%error, "cannot remove the unused metadata tables of an older version");
-        }
-        let newest = self.config.cluster_version_max;
-        let founding = self.portrait.identity().founding;
-        let founders = founding.iter().filter(|it| !it.is_restored).flat_map(|it| &it.founders);
-        let founders: Vec<NodeId> = founders.map(|founder| founder.node).collect();
-        let seed = match members.is_successor(members.me) {
-            true => Seed::Incoming,
-            false => Seed::Founders(&founders),
-        };
-        let metadata = metadata::Handle::open_from(&groups, seed, newest).await?;
-        if let Some(stored) = &metadata.view().shared {
-            stored.check_member(&self.config.shared()).map_err(anyhow::Error::msg)?;
-        }
-        if let Some(floors) = self.floors.get() {
-            let _ = floors.view.set((members.me, metadata.watch()));
-        }
-        if fresh && founders.first() == Some(&members.me) {
-            self.elect_first_leader(&groups);
-        }
-        let kms = self.config.kms_endpoint.as_ref();
-        let kms = kms.map(|url| tristream_base::kms::client(url, &self.config.region, &self.world));
-        let entropy = self.world.entropy.clone();
-        let keys = Keys::new(metadata.watch(), self.trust.clone(), entropy, kms.transpose()?);
-        let shards = Shards::new(
-            groups.clone(),
-            members.me,
-            self.world.clock.clone(),
-            self.tasks.clone(),
-            self.metrics.clone(),
-            &self.config.quotas,
-            Duration::from_secs(self.config.on_demand_window_seconds),
-            &self.budgets,
-            keys.clone(),
-        )
-        .with_archive(self.archive.clone());
-        let placement = replicas::start(
-            replicas::Parts {
-                me: members.me,
-                metadata: metadata.clone(),
-                shards: shards.clone(),
-                groups: groups.clone(),
-                logged: in_log.clone(),
-                confirm: self.confirm(),
-                rebalance_after: Duration::from_millis(self.config.raft.rebalance_after_ms),
-            },
-            &self.tasks,
-        );
-        let (disk, rows_dir) = (self.world.disk.clone(), self.config.data_dir.join(ROWS_DIR));
-        let tables = replicas::Tables {
-            metadata: metadata.clone(),
-            groups: groups.clone(),
-            open_store: Arc::new(move || disk.open_rows(&rows_dir)),
-            clock: self.world.clock.clone(),
-            metrics: self.metrics.clone(),
-            confirm: self.confirm(),
-            tasks: self.tasks.clone(),
-        };
-        let (ages, without_ages) = self.ages(if is_older { in_log } else { vec![] }).await;
+        let groups_in_log = log.groups();
+
+        // Start Raft and the metadata group.
+        let groups = self.start_raft(&log, &peers)?;
+        let is_metadata_empty = log.group(GroupId::META).state().last.is_none();
+        self.close_at_shutdown(&groups, log);
+        self.serve_raft_messages(&groups, &members);
+        let metadata = self.open_metadata(&groups, &members, is_metadata_empty).await?;
+
+        // Start the shard groups that the metadata places on this node.
+        let keys = self.keys(&metadata)?;
+        let shards = self.shards(&groups, members.me, keys.clone());
+        let placement =
+            self.start_placement(members.me, &metadata, &shards, &groups, groups_in_log.clone());
+
+        // Start the lease tables and the router.
+        let tables = self.tables(&metadata, &groups);
+        let filled_without_ages = if predates_ages { groups_in_log } else { vec![] };
+        let (ages, without_ages) = self.ages(filled_without_ages).await;
         let router = Router::new(
             metadata.clone(),
             shards,
@@ -218,69 +164,290 @@ impl Boot {
             keys,
             self.tasks.clone(),
         );
-        let (room, metrics) = (groups.room().clone(), self.metrics.clone());
+        self.start_archive(&router, &metadata, &groups)?;
+        self.start_durability(&router, &groups);
+
+        // The guard must know the permissions before the node serves its first client.
+        self.secure(&router).await?;
+        self.serve_native_clients(&router);
+        self.start_controllers(&router, &metadata, &groups, without_ages);
+        self.serve_aws_clients(is_new, &router, &metadata);
+
+        let groups_open = placement.groups_open;
+        let watcher = readiness::Watcher { groups, metadata, groups_open, router };
+        watcher.run(&self.ready, &self.tasks).await;
+        Ok(())
+    }
+
+    /// Whether the data directory was never used by a release that keeps the ages of entries.
+    ///
+    /// Only those releases write a watermark. If there is one, missing ages were lost, and
+    /// timestamps must not replace them, because the clocks may have been wrong.
+    fn predates_ages(&self) -> bool {
+        let names = self.world.disk.list(&self.config.data_dir);
+        names.is_ok_and(|names| !names.iter().any(|name| name == WATERMARK))
+    }
+
+    /// Starts the Raft layer, with no group open yet.
+    fn start_raft(&self, log: &Log, peers: &Peers) -> anyhow::Result<Groups> {
+        let timing = &self.config.raft;
+        let config = raft::Config {
+            knows_pulses: self.config.cluster_version_max >= metadata::cluster_version::PULSES,
+            heartbeat: Duration::from_millis(timing.heartbeat_ms),
+            election_timeout_min: Duration::from_millis(timing.election_timeout_ms_min),
+            election_timeout_max: Duration::from_millis(timing.election_timeout_ms_max),
+            renewal: None,
+        };
+        let groups = Groups::new(
+            &config,
+            log.clone(),
+            peers,
+            &*self.world.entropy,
+            self.tasks.clone(),
+            self.metrics.clone(),
+        )?;
+
+        self.watch_free_space(&groups);
+        Ok(groups)
+    }
+
+    /// From this call on, a shutdown closes the groups and the log.
+    fn close_at_shutdown(&self, groups: &Groups, log: Log) {
+        let witness = self.portrait.witness().clone();
+        let layers = Layers { groups: groups.clone(), log, witness, view: OnceLock::new() };
+        let _ = self.layers.set(layers);
+    }
+
+    /// Lets the peer port pass messages to Raft. This must happen before any group opens, because a
+    /// peer may need an entry of this log to repair its own before its group can open.
+    fn serve_raft_messages(&self, groups: &Groups, members: &Members) {
+        let inbound = Inbound::new(groups.clone(), members.cluster.clone());
+        self.rpc.inbound.send_replace(Some(inbound));
+    }
+
+    /// Opens the metadata group. `is_empty` tells whether this node's log has no entry of it.
+    async fn open_metadata(
+        &self,
+        groups: &Groups,
+        members: &Members,
+        is_empty: bool,
+    ) -> anyhow::Result<metadata::Handle> {
+        if let Err(error) = remove_old_tables(&*self.world.disk, &self.config.data_dir) {
+            tracing::warn!(%error, "cannot remove the unused metadata tables of an older version");
+        }
+
+        let founders = self.founders();
+        let seed = if members.is_successor(members.me) {
+            Seed::Incoming
+        } else {
+            Seed::Founders(&founders)
+        };
+        let newest_version = self.config.cluster_version_max;
+        let metadata = metadata::Handle::open_from(groups, seed, newest_version).await?;
+
+        if let Some(stored) = &metadata.view().shared {
+            stored.check_member(&self.config.shared()).map_err(anyhow::Error::msg)?;
+        }
+        if let Some(layers) = self.layers.get() {
+            let _ = layers.view.set((members.me, metadata.watch()));
+        }
+
+        let is_first_founder = founders.first() == Some(&members.me);
+        if is_empty && is_first_founder {
+            self.elect_first_leader(groups);
+        }
+        Ok(metadata)
+    }
+
+    /// The nodes that founded the cluster. The list is empty if the cluster was restored.
+    fn founders(&self) -> Vec<NodeId> {
+        match self.portrait.identity().founding {
+            Some(founding) if !founding.is_restored => {
+                founding.founders.iter().map(|founder| founder.node).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The keys that encrypt records.
+    fn keys(&self, metadata: &metadata::Handle) -> anyhow::Result<Arc<Keys>> {
+        let kms = match &self.config.kms_endpoint {
+            Some(url) => Some(tristream_base::kms::client(url, &self.config.region, &self.world)?),
+            None => None,
+        };
+        Ok(Keys::new(metadata.watch(), self.trust.clone(), self.world.entropy.clone(), kms))
+    }
+
+    /// The registry of this node's shards, with no shard open yet.
+    fn shards(&self, groups: &Groups, me: NodeId, keys: Arc<Keys>) -> Shards {
+        let shards = Shards::new(
+            groups.clone(),
+            me,
+            self.world.clock.clone(),
+            self.tasks.clone(),
+            self.metrics.clone(),
+            &self.config.quotas,
+            Duration::from_secs(self.config.on_demand_window_seconds),
+            &self.budgets,
+            keys,
+        );
+        shards.with_archive(self.archive.clone())
+    }
+
+    /// Starts the controller that opens and closes this node's shard groups.
+    fn start_placement(
+        &self,
+        me: NodeId,
+        metadata: &metadata::Handle,
+        shards: &Shards,
+        groups: &Groups,
+        groups_in_log: Vec<GroupId>,
+    ) -> replicas::Handle {
+        let parts = replicas::Parts {
+            me,
+            metadata: metadata.clone(),
+            shards: shards.clone(),
+            groups: groups.clone(),
+            logged: groups_in_log,
+            confirm: self.confirm(),
+            rebalance_after: Duration::from_millis(self.config.raft.rebalance_after_ms),
+        };
+        replicas::start(parts, &self.tasks)
+    }
+
+    /// The controller of this node's replica of the lease tables, not started yet.
+    fn tables(&self, metadata: &metadata::Handle, groups: &Groups) -> replicas::Tables {
+        let disk = self.world.disk.clone();
+        let rows_dir = self.config.data_dir.join(ROWS_DIR);
+        replicas::Tables {
+            metadata: metadata.clone(),
+            groups: groups.clone(),
+            open_store: Arc::new(move || disk.open_rows(&rows_dir)),
+            clock: self.world.clock.clone(),
+            metrics: self.metrics.clone(),
+            confirm: self.confirm(),
+            tasks: self.tasks.clone(),
+        }
+    }
+
+    fn start_archive(
+        &self,
+        router: &Router,
+        metadata: &metadata::Handle,
+        groups: &Groups,
+    ) -> anyhow::Result<()> {
         archive::start(
             router.clone(),
             metadata.clone(),
-            room,
-            metrics,
+            groups.room().clone(),
+            self.metrics.clone(),
             &*self.world.entropy,
             &self.tasks,
         )?;
-        let (set, metrics) = (self.config.durability, self.metrics.clone());
-        durability::start(set, router.clone(), groups.clone(), metrics, &self.tasks);
-        self.secure(&router).await?;
+        Ok(())
+    }
+
+    fn start_durability(&self, router: &Router, groups: &Groups) {
+        let level = self.config.durability;
+        durability::start(level, router.clone(), groups.clone(), self.metrics.clone(), &self.tasks);
+    }
+
+    /// Gives the router to the peer port, and starts the consumer groups and the queues.
+    fn serve_native_clients(&self, router: &Router) {
         self.rpc.router.send_replace(Some(router.clone()));
+
         let home = (self.config.account.clone(), self.config.region.clone());
         let consumer_groups =
             ConsumerGroups::start(router.clone(), self.world.entropy.clone(), home, &self.tasks);
         self.rpc.groups.send_replace(Some(consumer_groups));
         router.start_queues(&self.metrics, &self.tasks);
-        self.metrics.register_collector(ShardMetrics::of(&router));
-        self.metrics.register_collector(MoveMetrics::of(&router));
-        moves::start(
-            moves::Parts {
-                router: router.clone(),
-                metadata: metadata.clone(),
-                groups: groups.clone(),
-                failpoints: self.world.failpoints.clone(),
-                repair_after: Some(self.config.placement.repair_after_seconds)
-                    .filter(|seconds| *seconds > 0)
-                    .map(Duration::from_secs),
-                balances: self.config.placement.balance,
-            },
-            &self.tasks,
-        );
+
+        self.metrics.register_collector(ShardMetrics::of(router));
+        self.metrics.register_collector(MoveMetrics::of(router));
+    }
+
+    /// Starts the background work: moves, reshards, consumer lag, the detection of clock steps,
+    /// encryption and retention. `without_ages` is the second result of [`Boot::ages`].
+    fn start_controllers(
+        &self,
+        router: &Router,
+        metadata: &metadata::Handle,
+        groups: &Groups,
+        without_ages: Vec<GroupId>,
+    ) {
+        let repair_after = match self.config.placement.repair_after_seconds {
+            0 => None,
+            seconds => Some(Duration::from_secs(seconds)),
+        };
+        let moves = moves::Parts {
+            router: router.clone(),
+            metadata: metadata.clone(),
+            groups: groups.clone(),
+            failpoints: self.world.failpoints.clone(),
+            repair_after,
+            balances: self.config.placement.balance,
+        };
+        moves::start(moves, &self.tasks);
+
         let retention_day = self.config.retention_override_seconds.map(Duration::from_secs);
-        reshard::start(
-            reshard::Parts {
-                metadata: metadata.clone(),
-                router: router.clone(),
-                groups: groups.clone(),
-                clock: self.world.clock.clone(),
-                failpoints: self.world.failpoints.clone(),
-                metrics: self.metrics.clone(),
-                retention_day,
-                on_demand_window: Duration::from_secs(self.config.on_demand_window_seconds),
-            },
-            &self.tasks,
-        );
+        let reshard = reshard::Parts {
+            metadata: metadata.clone(),
+            router: router.clone(),
+            groups: groups.clone(),
+            clock: self.world.clock.clone(),
+            failpoints: self.world.failpoints.clone(),
+            metrics: self.metrics.clone(),
+            retention_day,
+            on_demand_window: Duration::from_secs(self.config.on_demand_window_seconds),
+        };
+        reshard::start(reshard, &self.tasks);
+
         if !self.core_only {
             self.start_lag(router.clone(), retention_day);
         }
         steps::watch(self.world.clock.clone(), self.metrics.clone(), &self.tasks);
         self.tasks.spawn(Kind::Helper, router.clone().keep_encrypted());
-        retention::start(
-            retention::Parts {
-                router: router.clone(),
-                metadata: metadata.clone(),
-                metrics: self.metrics.clone(),
-                day: retention_day,
-                without_ages,
-            },
-            &self.tasks,
+
+        let retention = retention::Parts {
+            router: router.clone(),
+            metadata: metadata.clone(),
+            metrics: self.metrics.clone(),
+            day: retention_day,
+            without_ages,
+        };
+        retention::start(retention, &self.tasks);
+    }
+
+    /// Opens the API, with the cluster's account and region in place of the node's. `is_new` tells
+    /// whether the node has entered its cluster at this start.
+    fn serve_aws_clients(&self, is_new: bool, router: &Router, metadata: &metadata::Handle) {
+        let api = self.kinesis_api(router);
+        let slot = self.api.clone();
+        let adopt = move |shared: &metadata::SharedSettings| {
+            let account = shared.account.clone();
+            let region = shared.region.clone();
+            slot.send_replace(Some(Arc::new(Api { account, region, ..api.clone() })));
+        };
+
+        let members = router.members();
+        let has_joined = is_new && members.is_successor(members.me);
+        let has_founded = is_new && !has_joined;
+        let founding = self.portrait.identity().founding;
+        let is_restored = has_founded && founding.is_some_and(|founding| founding.is_restored);
+
+        let agreement = upgrade::Agreement::new(
+            self.config.shared(),
+            has_joined,
+            is_restored,
+            self.metrics.clone(),
         );
-        let api = Api {
+        agreement.start(router.clone(), metadata.clone(), adopt, &self.tasks);
+    }
+
+    /// The Kinesis API according to this node's settings.
+    fn kinesis_api(&self, router: &Router) -> Api {
+        let quotas = &self.config.quotas;
+        Api {
             token_key: TokenKey::derived_from(&router.members().cluster),
             streams: Arc::new(router.clone()),
             clock: self.world.clock.clone(),
@@ -292,49 +459,31 @@ impl Boot {
             put_deadline: Duration::from_millis(self.config.put_deadline_ms),
             deduplicate: self.config.deduplicate,
             aws_quirks: self.config.aws_quirks,
-            calls: Arc::new(Calls::new(self.config.quotas.figures())),
-            consumer_bytes_per_second: (self.config.quotas.figures())
+            calls: Arc::new(Calls::new(quotas.figures())),
+            consumer_bytes_per_second: quotas
+                .figures()
                 .map(|figures| figures.consumer_bytes_per_second),
-        };
-        self.serve(api, is_new, &router, &metadata);
-        let groups_open = placement.groups_open;
-        readiness::Watcher { groups, metadata, groups_open, router }
-            .run(&self.ready, &self.tasks)
-            .await;
-        Ok(())
+        }
     }
 
-    /// Opens the API, with the cluster's account and region in place of the node's. `is_new` tells whether the node has
-    /// entered its cluster at this start.
-    fn serve(&self, api: Api, is_new: bool, router: &Router, metadata: &metadata::Handle) {
-        let (slot, members) = (self.api.clone(), router.members());
-        let adopt = move |shared: &metadata::SharedSettings| {
-            let (account, region) = (shared.account.clone(), shared.region.clone());
-            slot.send_replace(Some(Arc::new(Api { account, region, ..api.clone() })));
-        };
-        let has_joined = is_new && members.is_successor(members.me);
-        let founding = self.portrait.identity().founding.filter(|_| is_new && !has_joined);
-        let is_restored = founding.is_some_and(|it| it.is_restored);
-        upgrade::Agreement::new(
-            self.config.shared(),
-            has_joined,
-            is_restored,
-            self.metrics.clone(),
-        )
-        .start(router.clone(), metadata.clone(), adopt, &self.tasks);
-    }
-
+    /// Starts measuring how far consumers are behind.
     fn start_lag(&self, router: Router, day: Option<Duration>) {
         use tristream_router::consumer_groups::lag::{Lag, Parts};
-        let (clock, entropy) = (self.world.clock.clone(), self.world.entropy.clone());
-        let home = (self.config.account.clone(), self.config.region.clone());
+
         let Some(groups) = self.rpc.groups.borrow().clone() else { return };
-        let jobs = tristream_router::consumer_groups::jobs::Jobs::new(groups);
-        let parts = Parts { router, jobs, clock, entropy, home, day };
+        let parts = Parts {
+            router,
+            jobs: tristream_router::consumer_groups::jobs::Jobs::new(groups),
+            clock: self.world.clock.clone(),
+            entropy: self.world.entropy.clone(),
+            home: (self.config.account.clone(), self.config.region.clone()),
+            day,
+        };
         self.rpc.lag.send_replace(Some(Lag::start(parts, &self.metrics, &self.tasks)));
     }
 
-    /// Placement starts before the router, which it needs for this.
+    /// A function that fetches a confirmed view. It looks up the router at each call, because
+    /// placement starts before the router exists.
     fn confirm(&self) -> replicas::Confirm {
         let routers = self.rpc.router.subscribe();
         Arc::new(move || {

@@ -47,12 +47,12 @@ impl Drop for Announced {
 /// Lends the node's data to its faults, if it has any, once the router runs.
 pub(super) fn attach(boot: &Boot, faults: Option<Faults>) {
     let Some(faults) = faults else { return };
-    let (mut routers, floors) = (boot.rpc.router.subscribe(), boot.floors.clone());
+    let (mut routers, layers) = (boot.rpc.router.subscribe(), boot.layers.clone());
     let metrics = boot.metrics.clone();
     boot.tasks.spawn(Kind::Helper, async move {
         let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        let (Some(router), Some(floors)) = (router, floors.get()) else { return };
-        let (log, turn) = (floors.log.clone(), Arc::default());
+        let (Some(router), Some(layers)) = (router, layers.get()) else { return };
+        let (log, turn) = (layers.log.clone(), Arc::default());
         let data = Arc::new(Damage { faults, router, log, metrics, turn });
         data.faults.lend_data(Arc::<Damage>::downgrade(&data));
         std::future::pending().await

@@ -11,48 +11,48 @@ use tristream_raft::Status;
 use tristream_state::metadata::View;
 
 use super::Node;
-use super::boot::Floors;
+use super::boot::Layers;
 
 /// Shows what a node knows.
 #[derive(Clone, Default)]
-pub struct Window(Weak<OnceLock<Floors>>);
+pub struct Window(Weak<OnceLock<Layers>>);
 
 impl Node {
     /// A window into this node.
     pub fn window(&self) -> Window {
-        Window(Arc::downgrade(&self.floors))
+        Window(Arc::downgrade(&self.layers))
     }
 }
 
 impl Window {
     /// `None` unless the node runs and has opened its log.
-    fn look<T>(&self, at: impl FnOnce(&Floors) -> Option<T>) -> Option<T> {
+    fn look<T>(&self, at: impl FnOnce(&Layers) -> Option<T>) -> Option<T> {
         at(self.0.upgrade()?.get()?)
     }
 
     /// The node's id, and the block number with which it responds to pulses.
     pub fn mark(&self) -> Option<(NodeId, u64)> {
-        self.look(|floors| Some((floors.groups.me(), floors.log.durable_block())))
+        self.look(|layers| Some((layers.groups.me(), layers.log.durable_block())))
     }
 
     /// The block number that the node remembers of `peer`.
     pub fn remembered(&self, peer: NodeId) -> Option<u64> {
-        self.look(|floors| Some(floors.witness.remembered(peer)?.block))
+        self.look(|layers| Some(layers.witness.remembered(peer)?.block))
     }
 
     /// Whether the node has exchanged a pulse with a peer.
     pub fn has_met_a_peer(&self) -> bool {
-        self.look(|floors| Some(floors.groups.neighbours().has_heard_any())) == Some(true)
+        self.look(|layers| Some(layers.groups.neighbours().has_heard_any())) == Some(true)
     }
 
     /// The node's view of the metadata.
     pub fn view(&self) -> Option<Arc<View>> {
-        self.look(|floors| Some(floors.view.get()?.1.borrow().clone()))
+        self.look(|layers| Some(layers.view.get()?.1.borrow().clone()))
     }
 
     /// The groups that are open on the node.
     pub fn replicas(&self) -> Vec<(GroupId, Status)> {
-        let replicas = self.look(|Floors { groups, .. }| {
+        let replicas = self.look(|Layers { groups, .. }| {
             Some(groups.ids().into_iter().filter_map(|id| Some((id, groups.status(id)?))).collect())
         });
         replicas.unwrap_or_default()
@@ -60,8 +60,8 @@ impl Window {
 
     /// The stream as this node, which is in `zone`, sees it; `None` if the node does not run or does not know it.
     pub fn sight(&self, zone: &str, stream: &StreamName) -> Option<Sight> {
-        let floors = self.0.upgrade()?;
-        let Floors { groups, view, .. } = floors.get()?;
+        let layers = self.0.upgrade()?;
+        let Layers { groups, view, .. } = layers.get()?;
         let (node, view) = view.get()?;
         let map = view.borrow().stream(stream)?.map.clone();
         let leader = |shard: &Shard| Some((shard.id, groups.led_by(shard.group)?));

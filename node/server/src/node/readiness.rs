@@ -1,6 +1,9 @@
 //! Readiness, as `/readyz` and the `ready` line report it: the node can complete every put and every read of the shards
 //! that it holds, through whatever node leads.
 //!
+//! Readiness does not decide whether the node leaves service. That decision is made in
+//! `raft/src/health/machine.rs`, and `standing.rs` reports it.
+//!
 //! Owns what is told while it cannot: the text of `/readyz`, one line in the log when it begins and one when it is
 //! over, and the warnings of `tristream status`. Streams in CREATING and the children of reshards under way do not count:
 //! no client uses them yet. Nor does a full disk: it refuses puts, and whoever makes room needs the node.
@@ -106,51 +109,82 @@ pub(super) struct Watcher {
 impl Watcher {
     /// Publishes the readiness until the node stops.
     pub(super) async fn run(self, ready: &watch::Sender<Result<(), String>>, tasks: &Tasks) {
-        let (mut verdict, mut lag) = (Verdict::default(), Lag::default());
-        let (mut news, mut looking) = (News::default(), None::<BoxFuture<'_, ()>>);
+        let mut verdict = Verdict::default();
+        let mut lag = Lag::default();
+        let mut news = News::default();
+        let mut looking: Option<BoxFuture<'_, ()>> = None;
         let mut looked = Instant::now();
+
         loop {
+            // Find out what the node lacks.
             let now = Instant::now();
             let view = self.metadata.view();
             let lags = lag.lasts(view.applied, self.metadata.leader_committed());
             self.groups.neighbours().note_metadata_lag(lags);
-            let lack = lack(&self.groups, &view, *self.groups_open.borrow())
-                .or(self.groups.is_stalled().then_some(Lack::Disk))
-                .or(self.is_cut_off().then_some(Lack::Peers))
-                .or(lags.then_some(Lack::Metadata))
-                .or(self.router.is_starting().then_some(Lack::Version));
+            let lack =
+                lack(&self.groups, &view, *self.groups_open.borrow()).or(self.lack_of_node(lags));
             drop(view);
+
+            // While something is wrong, ask the other nodes, so that the report can name the cause.
             let is_unled = matches!(lack, Some(Lack::Leaders { .. }));
             let peers = self.groups.neighbours();
-            if !is_unled && !peers.is_one_quiet() && !peers.is_one_unfit() {
-                (looking, looked) = (None, now);
+            let is_all_well = !is_unled && !peers.is_one_quiet() && !peers.is_one_unfit();
+            if is_all_well {
+                looking = None;
+                looked = now;
                 self.router.forget_absent();
             } else if looking.is_none() && now - looked >= LOOK_EVERY {
                 looked = now;
                 let is_lasting = is_unled && !verdict.is_ready;
                 looking = Some(Box::pin(self.router.look_around(is_lasting)));
             }
-            let told = match (verdict.look(lack.is_some(), now), lack) {
-                (false, Some(lack)) => Err(self.told(lack)),
+
+            // Publish the text of `/readyz`.
+            let is_ready = verdict.look(lack.is_some(), now);
+            let mut told = match lack {
+                Some(lack) if !is_ready => Err(self.told(lack)),
                 _ => Ok(()),
             };
-            let told =
-                self.groups.divergence().map_or(told, |why| Err(format!("put=no read=no: {why}")));
+            if let Some(why) = self.groups.divergence() {
+                told = Err(format!("put=no read=no: {why}"));
+            }
             ready.send_if_modified(|old| {
                 let changed = *old != told;
                 *old = told;
                 changed
             });
-            // A log file on a stalled disk would block the node, which then could not report that disk.
+
+            // Writing to a log file on a stalled disk would block the node, which then could not
+            // report that disk.
             if !self.groups.is_stalled()
                 && let Some(lasted) = news.look(self.trouble(is_unled, lags), now)
             {
                 self.tell(&news.told, lasted);
             }
+
             tokio::select! {
                 () = tasks.tick(INTERVAL) => {}
                 () = done(&mut looking) => looking = None,
             }
+        }
+    }
+
+    /// The most serious lack that concerns the node as a whole, and not single groups.
+    fn lack_of_node(&self, metadata_lags: bool) -> Option<Lack> {
+        let is_stalled = self.groups.is_stalled();
+        let is_cut_off = self.is_cut_off();
+        let awaits_version = self.router.is_starting();
+
+        if is_stalled {
+            Some(Lack::Disk)
+        } else if is_cut_off {
+            Some(Lack::Peers)
+        } else if metadata_lags {
+            Some(Lack::Metadata)
+        } else if awaits_version {
+            Some(Lack::Version)
+        } else {
+            None
         }
     }
 
@@ -214,11 +248,13 @@ impl Watcher {
             let names: Vec<&str> = absent.iter().map(|absent| absent.name.as_str()).collect();
             texts = vec![format!("{} nodes do not respond: {}", names.len(), names.join(", "))];
         }
+
         if trouble.is_unled {
             let lack = lack(&self.groups, &self.metadata.view(), true);
             texts.extend(lack.map(|lack| self.why(lack)));
         }
         texts.extend(trouble.lags.then(|| self.lag()));
+
         for place in 0..SUBJECTS_MAX {
             let subject = format!("nodes that do not answer {place}");
             match texts.get(place) {
@@ -226,6 +262,7 @@ impl Watcher {
                 None => warnings.clear(&subject),
             }
         }
+
         match texts.is_empty() {
             true => tracing::info!("all nodes are responding again, and all groups have a leader"),
             false => tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; ")),

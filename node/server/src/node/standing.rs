@@ -1,6 +1,11 @@
-//! The state that `/readyz?node` reports: whether this node is starting, isolated, stalled, slow, behind or stopping.
+//! The state that `/readyz?node` reports: whether this node is starting, isolated, stalled, slow,
+//! behind or stopping.
 //!
-//! Invariant: the state of a shard never keeps a node out, because it would keep out all of them. Must not know who asks.
+//! This file only reports. The decision that a running node leaves service, and that it returns, is
+//! made in `raft/src/health/machine.rs`.
+//!
+//! Invariant: the state of a shard never takes a node out of service, because it would take out all
+//! of them. Must not know who asks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -31,13 +36,14 @@ pub(super) fn watch(
             slot.get_or_init(|| ());
         }
     });
-    let floors = boot.floors.clone();
+
+    let layers = boot.layers.clone();
     move || {
         if is_stopping.load(Ordering::Relaxed) {
             return Standing::Stopping;
         }
-        let Some(floors) = started.get().and(floors.get()) else { return Standing::Starting };
-        match floors.groups.neighbours().outage() {
+        let Some(layers) = started.get().and(layers.get()) else { return Standing::Starting };
+        match layers.groups.neighbours().outage() {
             None => Standing::Serving,
             Some(Outage::Isolated) => Standing::Isolated,
             Some(Outage::Stalled) => Standing::Stalled,

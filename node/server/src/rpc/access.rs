@@ -44,6 +44,37 @@ enum Rule {
     ByMessage,
 }
 
+/// A gRPC method, who may call it, and how it is audited.
+#[derive(Clone, Copy)]
+struct Method {
+    /// `Service/Method`.
+    path: &'static str,
+    rule: Rule,
+    class: Class,
+}
+
+impl Method {
+    /// Looks up the method that a request calls.
+    fn of(request: &Request<Body>) -> Method {
+        let called = request.uri().path().strip_prefix("/tristream.v1.").unwrap_or_default();
+        let listed = METHODS.iter().find(|(path, ..)| *path == called);
+        match listed {
+            Some(&(path, rule, class)) => Method { path, rule, class },
+            None => FOR_NODES,
+        }
+    }
+
+    /// The path without the service.
+    fn name(self) -> &'static str {
+        self.path.split_once('/').map_or(self.path, |(_, name)| name)
+    }
+
+    /// Whether the guard checks every call, even one from a node or on an open cluster.
+    fn is_strict(self) -> bool {
+        self.path.starts_with("Security/")
+    }
+}
+
 /// The methods that are not only for nodes. The search is linear, so the put comes first.
 const METHODS: &[(&str, Rule, Class)] = &[
     ("Tristream/Put", ByMessage, Data),
@@ -87,7 +118,7 @@ const METHODS: &[(&str, Rule, Class)] = &[
 ];
 
 /// Stands for every method that is only for nodes.
-const FOR_NODES: (&str, Rule, Class) = ("Peer/NodeCall", Rule::Nobody, Data);
+const FOR_NODES: Method = Method { path: "Peer/NodeCall", rule: Rule::Nobody, class: Data };
 
 /// Whether a request comes from a node. Until the cluster is enforced, nodes may connect in the clear, and
 /// then all such connections are closed.
@@ -120,66 +151,85 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let path = request.uri().path().strip_prefix("/tristream.v1.").unwrap_or_default();
-        let method @ (path, rule, class) =
-            *METHODS.iter().find(|it| it.0 == path).unwrap_or(&FOR_NODES);
+        let method = Method::of(&request);
         let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
-        let (posture, is_strict) = (self.guard.parts.trust.now(), path.starts_with("Security/"));
+        let posture = self.guard.parts.trust.now();
         let agent = request.headers().get(USER_AGENT).and_then(|agent| agent.to_str().ok());
-        let is_moot = posture.held.is_none() && !self.guard.parts.audit.wants(class);
-        if !is_strict && (is_moot || is_node(agent, &caller, posture.stage)) {
+
+        // Without a cluster secret and without auditing, the guard has nothing to do.
+        let is_unguarded = posture.held.is_none() && !self.guard.parts.audit.wants(method.class);
+        let bypasses_guard =
+            !method.is_strict() && (is_unguarded || is_node(agent, &caller, posture.stage));
+        if bypasses_guard {
             return Either::Left(self.inner.call(request));
         }
 
-        // `poll_ready` was called on this instance, so it responds, and the clone gets the next request.
-        let (next, guard) = (self.inner.clone(), self.guard.clone());
+        // `poll_ready` was called on this instance, so it responds, and the clone gets the next
+        // request.
+        let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
+        let guard = self.guard.clone();
         Either::Right(Box::pin(async move {
             let (mut parts, body) = request.into_parts();
             let remote =
                 Remote { ip: caller.from, is_over_tls: caller.transport != Transport::Clear };
-            match admit(&guard, (&parts, body), remote, method, is_strict).await {
-                Ok((call, body)) => {
-                    let grant = Grant::new(call);
-                    parts.extensions.insert(grant.clone());
-                    let response = inner.call(Request::from_parts(parts, body)).await?;
-                    let failure = Status::from_header_map(response.headers())
-                        .filter(|it| it.code() != Code::Ok);
-                    if failure.is_some() || !matches!(rule, ByMessage) {
-                        grant.finish(Value::Null, failure.as_ref().map(refusal_in).as_ref());
-                    }
-                    Ok(response)
-                }
-                Err(exception) => Ok(status_of(&exception).into_http()),
+            let (call, body) = match admit(&guard, &parts, body, remote, method).await {
+                Ok(admitted) => admitted,
+                Err(exception) => return Ok(status_of(&exception).into_http()),
+            };
+
+            let grant = Grant::new(call);
+            parts.extensions.insert(grant.clone());
+            let response = inner.call(Request::from_parts(parts, body)).await?;
+
+            let status = Status::from_header_map(response.headers());
+            let failure = status.filter(|status| status.code() != Code::Ok);
+            let audits_itself = matches!(method.rule, ByMessage);
+            if failure.is_some() || !audits_itself {
+                grant.finish(Value::Null, failure.as_ref().map(refusal_in).as_ref());
             }
+            Ok(response)
         }))
     }
 }
 
+/// Authenticates a call, and applies its method's rule. Returns the body too, because the check may
+/// have to read it.
 async fn admit(
     guard: &Arc<Guard>,
-    (parts, mut body): (&http::request::Parts, Body),
+    parts: &http::request::Parts,
+    mut body: Body,
     remote: Remote,
-    (path, rule, class): (&'static str, Rule, Class),
-    is_strict: bool,
+    method: Method,
 ) -> Result<(Call, Body), Exception> {
-    let name = path.split_once('/').map_or(path, |(_, name)| name);
-    let attempt =
-        Attempt { parts, remote, request_id: "", service: NATIVE_SERVICE, name, class, is_strict };
+    let attempt = Attempt {
+        parts,
+        remote,
+        request_id: "",
+        service: NATIVE_SERVICE,
+        name: method.name(),
+        class: method.class,
+        is_strict: method.is_strict(),
+    };
     let call = guard.admit(attempt, Proof::Native).await?;
-    match rule {
+
+    match method.rule {
         Rule::Nobody if call.is_enforced() || remote.is_over_tls => {
             return Err(call.refuse("Only nodes may call this method."));
         }
         Rule::Nobody | ByMessage => {}
         Action(_) | AnyKey => {
-            // The message comes first, so that a caller cannot hold it back until after a revocation.
+            // Read the message before checking the permission, so that a caller cannot hold it
+            // back until after a revocation.
             let message = Limited::new(body, MESSAGE_BYTES_MAX).collect().await;
             let too_large =
                 |_| Exception::too_large().with_message("the request is incomplete or too large");
             body = Body::new(Full::new(message.map_err(too_large)?.to_bytes()));
-            let need =
-                if let Action(action) = rule { Some(Need::of_cluster(action)) } else { None };
+
+            let need = match method.rule {
+                Action(action) => Some(Need::of_cluster(action)),
+                _ => None,
+            };
             call.permit(need.as_slice()).await?;
         }
     }

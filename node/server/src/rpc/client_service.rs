@@ -49,9 +49,6 @@ const DESCRIBE_MAP_TIME: Duration = Duration::from_secs(2);
 /// The action of everything that shows records.
 const READ: &str = "kinesis:GetRecords";
 
-/// A call, and the action that it needs on its stream.
-type Right<'a> = (&'a Grant, &'static str);
-
 /// The service.
 #[derive(Clone)]
 pub struct ClientService {
@@ -92,10 +89,12 @@ impl ClientService {
     ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
         let age = Age::Since(MapVersion(request.map_version_min), DESCRIBE_MAP_TIME);
         let (router, stream) =
-            self.streams.find((grant, DESCRIBE), &request.name, age).await?.resource;
-        // A client that has resolved the name before, or that does not say, would take another spelling for another stream.
+            self.streams.find(grant, DESCRIBE, &request.name, age).await?.resource;
+
+        // A client that has resolved the name before, or that does not say whether it has, would
+        // mistake another spelling of the name for another stream.
         let exact = if is_first { exact_name(grant, &stream.name) } else { stream.name.clone() };
-        let full_name = exact.scope().map(|_| exact.to_string()).unwrap_or_default();
+        let full_name = if exact.scope().is_some() { exact.to_string() } else { String::new() };
         Ok((wire::Stream { full_name, ..describe(&router, &stream) }, nodes(&router)))
     }
 
@@ -107,19 +106,23 @@ impl ClientService {
         let number = request.sequence_number.parse::<SequenceNumber>();
         let number = number.map_err(|error| status::refusal(Kind::Invalid, error))?;
         let (router, mut stream) =
-            self.streams.find((grant, READ), &request.stream, Age::Any).await?.resource;
+            self.streams.find(grant, READ, &request.stream, Age::Any).await?.resource;
         if stream.map.get(number.shard).is_none() {
             // The shard may be newer than this node's map.
-            (_, stream) = self.newest((grant, READ), &request.stream).await?;
+            (_, stream) = self.newest(grant, READ, &request.stream).await?;
         }
         router.receipt(&stream, number).await.map_err(|e| status::of_router(&e))
     }
 
+    /// Stores a put and audits its outcome. A refusal is part of the response, not a gRPC error.
     async fn answer(&self, grant: &Grant, put: Put) -> wire::PutResponse {
-        let refused = |refusal| wire::PutResponse { refusal: Some(refusal), ..Default::default() };
-        grant.audit(self.store(grant, put).await).unwrap_or_else(refused)
+        match grant.audit(self.store(grant, put).await) {
+            Ok(response) => response,
+            Err(refusal) => wire::PutResponse { refusal: Some(refusal), ..Default::default() },
+        }
     }
 
+    /// Checks a put, and appends its records to the shard, which this node must lead.
     async fn store(
         &self,
         grant: &Grant,
@@ -129,38 +132,50 @@ impl ClientService {
             0 => self.deadline_default,
             millis => Duration::from_millis(u64::from(millis)).min(DEADLINE_MAX),
         };
-        let (until, routed) = (Instant::now() + deadline, Routed::from(&request));
-        let (name, age) =
-            (&request.stream, Age::Since(routed.map_version, PUT_MAP_TIME.min(deadline)));
+        let until = Instant::now() + deadline;
+
+        // Find the stream. The sender may have routed the put by a newer shard map than this node
+        // has, so wait briefly for that map.
+        let routed = Routed::from(&request);
+        let name = &request.stream;
+        let age = Age::Since(routed.map_version, PUT_MAP_TIME.min(deadline));
         let (router, stream) =
-            self.streams.find((grant, "kinesis:PutRecords"), name, age).await?.resource;
-        if let Some(refusal) = another(&router, &stream, name, routed.incarnation).await {
+            self.streams.find(grant, "kinesis:PutRecords", name, age).await?.resource;
+        if let Some(refusal) = refusal_if_gone(&router, &stream, name, routed.incarnation).await {
             return Err(refusal);
         }
+
+        // Check the records, and that they belong to the shard that the sender chose.
         let records = valid(records)?;
         let stream = with_newest_settings(&router, stream, &records).await;
         let shard = match find_shard(&stream, &routed) {
             Ok(shard) => shard,
             Err(refusal) => {
-                let left = until.saturating_duration_since(Instant::now());
-                return Err(confirmed(&router, &stream, refusal, left).await);
+                let time_left = until.saturating_duration_since(Instant::now());
+                return Err(confirmed(&router, &stream, refusal, time_left).await);
             }
         };
         check_records(&stream, shard, &records)?;
-        let handle = open_here(&router, shard)?;
-        let (count, left) = (records.len(), until.saturating_duration_since(Instant::now()));
+
+        // Pass the records to the shard's appender, and wait until they are acknowledged.
+        let replica = open_here(&router, shard)?;
+        let sent_count = records.len();
+        let time_left = until.saturating_duration_since(Instant::now());
         if request.throttles_new {
-            handle.throttle_if_new(&records).map_err(|error| not_stored(&stream, &error))?;
+            replica.throttle_if_new(&records).map_err(|error| not_stored(&stream, &error))?;
         }
-        let numbers = match request.takes_part {
-            true => handle.append_some(records, left).await,
-            false => handle.append(records, left).await,
+        let appended = if request.takes_part {
+            replica.append_some(records, time_left).await
+        } else {
+            replica.append(records, time_left).await
         };
         let numbers =
-            numbers.map_err(|error| explained(&router, shard, not_stored(&stream, &error)))?;
-        let part = if numbers.len() < count { numbers.len() as u32 } else { 0 };
+            appended.map_err(|error| explained(&router, shard, not_stored(&stream, &error)))?;
+
+        // On the wire, a count of 0 means that all records were stored.
+        let is_partial = numbers.len() < sent_count;
         Ok(wire::PutResponse {
-            stored: part,
+            stored: if is_partial { numbers.len() as u32 } else { 0 },
             is_busy: self.clock.are_cores_busy(),
             ..stored(&numbers)
         })
@@ -198,7 +213,9 @@ impl Tristream for ClientService {
         let grant = Grant::of(&request);
         let need = Need::new("kinesis:ListStreams", Resource::Account);
         let router = grant.audit(self.streams.router.open(&grant, need).await).map_err(failed)?;
-        let user = grant.call().filter(|it| it.is_enforced()).and_then(|it| it.principal());
+
+        // If permissions are enforced, a user other than root sees only the streams of its account.
+        let user = grant.call().filter(|call| call.is_enforced()).and_then(|call| call.principal());
         let view = router.fresh_view().await.view;
         let is_visible = |stream: &&Arc<Stream>| {
             let (owner, _) = stream.name.scope().unwrap_or(self.streams.home(&view));
@@ -309,21 +326,25 @@ impl Tristream for ClientService {
     }
 }
 
-/// The answer to a put: only the first number, if the others are consecutive.
+/// The response to a put. It has only the first sequence number if the others are consecutive.
 fn stored(numbers: &[SequenceNumber]) -> wire::PutResponse {
-    let follows = |pair: &[SequenceNumber]| {
-        pair[1] == SequenceNumber { counter: pair[0].counter + 1, ..pair[0] }
-    };
-    let text = SequenceNumber::to_string;
-    match numbers.first() {
-        Some(first) if numbers.windows(2).all(follows) => {
-            wire::PutResponse { first_sequence_number: text(first), ..Default::default() }
-        }
-        _ => wire::PutResponse {
-            sequence_numbers: numbers.iter().map(text).collect(),
+    if let Some(first) = numbers.first()
+        && are_consecutive(numbers)
+    {
+        return wire::PutResponse {
+            first_sequence_number: first.to_string(),
             ..Default::default()
-        },
+        };
     }
+
+    let sequence_numbers = numbers.iter().map(SequenceNumber::to_string).collect();
+    wire::PutResponse { sequence_numbers, ..Default::default() }
+}
+
+fn are_consecutive(numbers: &[SequenceNumber]) -> bool {
+    numbers
+        .windows(2)
+        .all(|pair| pair[1] == SequenceNumber { counter: pair[0].counter + 1, ..pair[0] })
 }
 
 /// For the methods whose responses have no refusal.
@@ -334,27 +355,29 @@ fn failed(refusal: wire::Refusal) -> Status {
     }
 }
 
-/// The refusal of a put to a stream that is gone, while its plain name now means the stream of another region. A stream of
-/// the same region that was created anew is none.
-async fn another(
+/// Refuses a put to a stream that is gone, if its plain name now resolves to `stream`, which is in
+/// another region. A stream that was created again in the same region is not refused here.
+async fn refusal_if_gone(
     router: &Router,
     stream: &Stream,
     name: &str,
     routed: Incarnation,
 ) -> Option<wire::Refusal> {
-    if stream.name.as_str() == name || stream.name.plain() != name || stream.incarnation >= routed {
+    let is_in_another_scope = stream.name.as_str() != name && stream.name.plain() == name;
+    let is_older_than_routed = stream.incarnation < routed;
+    if !is_in_another_scope || !is_older_than_routed {
         return None;
     }
+
     // Either this node has yet to learn of the stream, or it was deleted.
-    let (fresh, name) = (router.fresh_view().await, stream.name.at_home());
-    let is_new = |now: &Arc<Stream>| now.incarnation >= routed;
-    let lives = fresh
-        .view
-        .stream_meant(&name)
-        .into_iter()
-        .chain(fresh.view.stream(&stream.name))
-        .any(is_new);
-    (fresh.is_confirmed && !lives).then(|| status::stream_not_found(&name))
+    let fresh = router.fresh_view().await;
+    let name = stream.name.at_home();
+    let mut candidates =
+        fresh.view.stream_meant(&name).into_iter().chain(fresh.view.stream(&stream.name));
+    let exists = candidates.any(|candidate| candidate.incarnation >= routed);
+
+    let is_certainly_gone = fresh.is_confirmed && !exists;
+    is_certainly_gone.then(|| status::stream_not_found(&name))
 }
 
 /// The stream with its newest settings, if those that this node knows would refuse a record.

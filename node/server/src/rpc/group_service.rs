@@ -45,8 +45,13 @@ impl GroupService {
         };
         let session = async {
             let join = first.join.unwrap_or_default();
-            let stream = (&*join.stream, join.incarnation);
-            let claim = Claim { stream, group: &join.group, id: &join.member, is_cursor: false };
+            let claim = Claim {
+                stream: &join.stream,
+                incarnation: join.incarnation,
+                group: &join.group,
+                id: &join.member,
+                is_cursor: false,
+            };
             let refusal = match self.groups.member(&grant, claim).await {
                 Err(refusal) => refusal,
                 Ok(permit) => tokio::select! {
@@ -136,8 +141,13 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
         request: Request<wire::StepRequest>,
     ) -> Result<Response<wire::StepResponse>, Status> {
         let (grant, step) = (Grant::of(&request), request.into_inner());
-        let stream = (&*step.stream, step.incarnation);
-        let claim = Claim { stream, group: &step.group, id: &step.member, is_cursor: false };
+        let claim = Claim {
+            stream: &step.stream,
+            incarnation: step.incarnation,
+            group: &step.group,
+            id: &step.member,
+            is_cursor: false,
+        };
         let taken = async {
             let permit = self.groups.member(&grant, claim).await?;
             Self::take_step(permit.resource, &step).await.map_err(|error| refusal_of(&error))

@@ -65,8 +65,13 @@ impl JobService {
         grant: &Grant,
         join: &wire::GroupJoin,
     ) -> Result<(ConsumerGroups, Member), Refusal> {
-        let stream = (&*join.stream, join.incarnation);
-        let claim = Claim { stream, group: &join.group, id: &join.member, is_cursor: true };
+        let claim = Claim {
+            stream: &join.stream,
+            incarnation: join.incarnation,
+            group: &join.group,
+            id: &join.member,
+            is_cursor: true,
+        };
         Ok(self.groups.member(grant, claim).await?.resource)
     }
 

@@ -1,7 +1,7 @@
 //! The peer port: gRPC for the other nodes and for native clients.
 //!
 //! Owns the translation between wire messages and domain types. Must not decide anything. The port is open before the
-//! floors below run: until then every service answers UNAVAILABLE.
+//! layers below run: until then every service answers UNAVAILABLE.
 
 mod access;
 mod archive_service;
@@ -91,7 +91,7 @@ pub const CLIENTS_MAX: usize = 4_096;
 /// consumers.
 const CALLS_MAX: u32 = 4_096;
 
-/// Through these the start hands over the floors below, once they run.
+/// Through these the start hands over the layers below, once they run.
 pub struct Slots {
     /// For the service of Raft.
     pub inbound: watch::Sender<Option<Inbound>>,
@@ -175,7 +175,7 @@ pub fn services(
 /// Serves until the node stops. `others` are the `host:port` of the other nodes. With `faults`, requests of a peer that
 /// is cut off are held.
 pub fn serve(
-    door: Acceptor,
+    acceptor: Acceptor,
     services: Services,
     others: &[String],
     faults: Option<Faults>,
@@ -183,11 +183,13 @@ pub fn serve(
 ) {
     let others: Arc<[String]> =
         others.iter().filter(|other| is_host_name(other)).cloned().collect();
-    let signpost = door.signpost();
+    let signpost = acceptor.signpost();
     let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
+
     let Services { raft, peer, client, operator, groups, backup, guard, entropy, .. } = services;
     let trust = guard.parts.trust.clone();
-    let greeter = Arc::new(Greeter { trust: trust.clone(), signpost: door.signpost(), entropy });
+    let greeter =
+        Arc::new(Greeter { trust: trust.clone(), signpost: acceptor.signpost(), entropy });
     let security = security_service::SecurityService {
         securing: peer.securing.clone(),
         tls_port: services.tls_port,
@@ -204,6 +206,7 @@ pub fn serve(
     let raft = RaftServer::new(raft)
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
+
     let server = Server::builder()
         .initial_stream_window_size(BULK_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -237,15 +240,20 @@ pub fn serve(
         .add_service(CursorsServer::new(jobs).max_decoding_message_size(bytes_max))
         .add_service(SecurityServer::new(security))
         .add_service(GroupAdminServer::new(group_admin_service::GroupAdminService(services.lag)));
-    let direct = futures::stream::unfold(door, |door| async { Some((door.next().await, door)) });
+
+    // Connections arrive directly, or through a tunnel that another node relays.
+    let direct = futures::stream::unfold(acceptor, |acceptor| async {
+        Some((acceptor.next().await, acceptor))
+    });
     let all = futures::stream::select(direct, ReceiverStream::new(tunnels));
     let checks = all.map(move |(stream, from)| {
         let greeter = greeter.clone();
         async move { greeter.greet(stream, from).await }
     });
-    // The door bounds how many connections wait for their first bytes, and for how long.
+    // The acceptor bounds how many connections wait for their first bytes, and for how long.
     let checked = checks.buffer_unordered(usize::MAX).filter_map(ready);
     let incoming = checked.map(|stream| io::Result::Ok(WriteTimeout::new(stream, WRITE_WAIT)));
+
     let (stopping, failing) = (tasks.stopping(), tasks.clone());
     tasks.spawn(Kind::Door, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stopping.cancelled_owned());

@@ -32,12 +32,12 @@ fn open(descriptors: usize, tasks: &Tasks) -> (MemoryPort, Arc<Metrics>) {
     };
     let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
     let admission = Admission::new(descriptors);
-    let door = Acceptor::new(listener, Port::Peer, CLIENTS_MAX, &admission, &metrics);
-    let door = door.beside(Ports { kinesis: 4567, tls: Some(6567), peer: 5567 });
+    let acceptor = Acceptor::new(listener, Port::Peer, CLIENTS_MAX, &admission, &metrics);
+    let acceptor = acceptor.beside(Ports { kinesis: 4567, tls: Some(6567), peer: 5567 });
     let budget = tristream_base::memory::Budgets::default().responses;
     let (services, _) =
         services(SelfPortrait::new(identity, 1), HOUR, budget, &World::real(), tasks);
-    serve(door, services, &["node-b:5567", "127.0.0.1:5568"].map(str::to_owned), None, tasks);
+    serve(acceptor, services, &["node-b:5567", "127.0.0.1:5568"].map(str::to_owned), None, tasks);
     (port, metrics)
 }
 

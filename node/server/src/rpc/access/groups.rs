@@ -10,7 +10,8 @@ use crate::rpc::group_service::{invalid, refusal_of};
 
 /// How a request names a member of a group, or the owner of a cursor.
 pub(in crate::rpc) struct Claim<'a> {
-    pub(in crate::rpc) stream: (&'a str, u64),
+    pub(in crate::rpc) stream: &'a str,
+    pub(in crate::rpc) incarnation: u64,
     pub(in crate::rpc) group: &'a str,
     pub(in crate::rpc) id: &'a str,
     pub(in crate::rpc) is_cursor: bool,
@@ -21,9 +22,11 @@ impl Locked<ConsumerGroups> {
     pub(in crate::rpc) async fn member(
         &self,
         grant: &Grant,
-        Claim { stream: (stream, incarnation), group, id, is_cursor }: Claim<'_>,
+        claim: Claim<'_>,
     ) -> Result<Permit<(ConsumerGroups, Member)>, Refusal> {
+        let Claim { stream, incarnation, group, id, is_cursor } = claim;
         let mut stream = stream.parse().map_err(|error| refusal_of(&invalid(error)))?;
+
         let (incarnation, mut is_known) = (Incarnation(incarnation), true);
         if let Some(call) = grant.call().filter(|call| call.is_checked()) {
             match call.guard().name_of(&stream, incarnation).await {
@@ -31,12 +34,16 @@ impl Locked<ConsumerGroups> {
                 None => is_known = !call.is_enforced(),
             }
         }
+
+        // Check the permission first, so that only a permitted caller learns whether the stream
+        // exists.
         let resource = || Resource::Stream(stream.clone(), Part::Group(group.to_owned()));
         let permit = grant.permit(|| Need::new("tristream:UseGroup", resource())).await?;
         let groups = self.unchecked()?;
         if !is_known {
             return Err(refusal_of(&groups.unknown_stream(stream, incarnation).await));
         }
+
         let is_worker =
             !is_cursor && is_worker_id(id) && grant.call().is_none_or(Call::may_run_jobs);
         if is_job_group(group)
@@ -51,6 +58,7 @@ impl Locked<ConsumerGroups> {
             }
             return Err(refusal_of(&invalid(why)));
         }
+
         let member = Member { stream, incarnation, group: group.to_owned(), id: id.to_owned() };
         Ok(permit.of((groups, member)))
     }

@@ -57,23 +57,31 @@ impl Streams {
     /// The stream, or the refusal that says why there is none. Only a caller that has the right to it learns either.
     pub(in crate::rpc) async fn find(
         &self,
-        (grant, action): (&Grant, &'static str),
+        grant: &Grant,
+        action: &'static str,
         text: &str,
         age: Age,
     ) -> Result<Permit<(Router, Arc<Stream>)>, Refusal> {
-        let (router, name, account) = (self.router.unchecked()?, parse(text)?, account(grant));
+        let router = self.router.unchecked()?;
+        let name = parse(text)?;
+        let account = account(grant);
         let meant = |view: &View| meant(view, &name, account, self.home(view)).cloned();
+
         if let Age::Since(version, wait) = age {
             let newest = |view: &View| {
                 meant(view).map_or(MapVersion(view.map_version), |stream| stream.map_version())
             };
-            let _ = timeout(wait, router.watch_view().wait_for(|it| newest(it) >= version)).await;
+            let _ =
+                timeout(wait, router.watch_view().wait_for(|view| newest(view) >= version)).await;
         }
+
+        // Resolve the name. A *fallback* is a stream that a plain name finds, although it is not
+        // the caller's own.
         let view = router.view();
         let home = self.home(&view);
         let own = literal(&name, account, home);
         let is_fallback =
-            |it: &Stream| name.scope().is_none() && account.is_some() && it.name != own;
+            |stream: &Stream| name.scope().is_none() && account.is_some() && stream.name != own;
         let mut found = match (age, meant(&view)) {
             (Age::Confirmed, _) => router.confirmed_view().await.map(|view| meant(&view)),
             (_, Some(stream)) if !is_fallback(&stream) => Ok(Some(stream)),
@@ -85,12 +93,15 @@ impl Streams {
                 meant(&fresh.view).map_or_else(|| fresh.find(&own), |stream| Ok(Some(stream)))
             }
         };
-        let mut hint = match name.scope().is_none() && own != name {
-            true => {
-                " in your account; a shared stream needs a grant, so try its full name".to_owned()
-            }
-            false => String::new(),
+
+        let is_in_another_account = name.scope().is_none() && own != name;
+        let mut hint = if is_in_another_account {
+            " in your account; a shared stream needs a grant, so try its full name".to_owned()
+        } else {
+            String::new()
         };
+
+        // A fallback counts as absent if the caller may not see it, or would delete it by mistake.
         if let (Ok(Some(stream)), Some(call)) = (&found, grant.call())
             && is_fallback(stream)
         {
@@ -105,7 +116,10 @@ impl Streams {
                 found = Ok(None);
             }
         }
-        let actual = found.as_ref().ok().and_then(Option::as_ref).map_or(&own, |it| &it.name);
+
+        // Check the permission before reporting that the stream is missing.
+        let actual =
+            found.as_ref().ok().and_then(Option::as_ref).map_or(&own, |stream| &stream.name);
         let permit = grant.permit(|| Need::of_stream(action, actual)).await?;
         let missing = || status::refusal(Kind::StreamNotFound, format!("{name}{hint}"));
         let stream = found.map_err(|error| status::of_router(&error))?.ok_or_else(missing)?;
@@ -116,12 +130,17 @@ impl Streams {
 /// The name that a client must resend, because for a caller of another account the plain one could come to mean its own
 /// stream.
 pub(in crate::rpc) fn exact_name(grant: &Grant, name: &StreamName) -> StreamName {
-    let qualified = grant.call().filter(|_| name.scope().is_none()).and_then(|call| {
+    if name.scope().is_none()
+        && let Some(call) = grant.call()
+    {
         let view = call.guard().view();
         let (owner, region) = call.guard().home(&view);
-        name.within(owner, region).filter(|_| account(grant).is_some_and(|it| it != owner))
-    });
-    qualified.unwrap_or_else(|| name.clone())
+        let is_of_another_account = account(grant).is_some_and(|account| account != owner);
+        if is_of_another_account && let Some(full_name) = name.within(owner, region) {
+            return full_name;
+        }
+    }
+    name.clone()
 }
 
 /// The account of the caller's key.
@@ -150,14 +169,17 @@ fn meant<'a>(
         // Earlier releases stored a name with the cluster's own account and region as it was given.
         return view.streams.get(name).or_else(|| view.stream(&literal(name, account, home)));
     }
+
     let Some(account) = account else { return view.stream_meant(name) };
-    view.streams.get(&literal(name, Some(account), home)).or_else(|| {
-        let mut own = view.streams.values().filter(|it| {
-            it.name.plain() == name.as_str() && it.name.scope().unwrap_or(home).0 == account
-        });
-        match own.next() {
-            None => view.stream_meant(name),
-            first => first.filter(|_| own.next().is_none()),
-        }
-    })
+    if let Some(stream) = view.streams.get(&literal(name, Some(account), home)) {
+        return Some(stream);
+    }
+
+    // The caller's account may have a stream of this name in other regions.
+    let mut own = view.streams.values().filter(|stream| {
+        stream.name.plain() == name.as_str() && stream.name.scope().unwrap_or(home).0 == account
+    });
+    let Some(first) = own.next() else { return view.stream_meant(name) };
+    let is_ambiguous = own.next().is_some();
+    if is_ambiguous { None } else { Some(first) }
 }

@@ -12,7 +12,7 @@ use tristream_proto::wire::refusal::Kind;
 use tristream_router::router::{Error, NewStream, Router};
 use tristream_state::metadata::{Stream, StreamMode};
 
-use super::{ClientService, Grant, Right};
+use super::{ClientService, Grant};
 use crate::rpc::access::streams::{Age, DELETE};
 use crate::rpc::status;
 
@@ -43,7 +43,7 @@ impl ClientService {
         grant: &Grant,
         request: wire::DeleteStreamRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest((grant, DELETE), &request.name).await?;
+        let (router, stream) = self.newest(grant, DELETE, &request.name).await?;
         if let Some(queue) = router.view().queues_of(&stream.name).next() {
             let why = format!(
                 "stream {} has the queue {}: delete that first with DeleteQueue",
@@ -61,7 +61,7 @@ impl ClientService {
         grant: &Grant,
         request: wire::SplitShardRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest((grant, "kinesis:SplitShard"), &request.stream).await?;
+        let (router, stream) = self.newest(grant, "kinesis:SplitShard", &request.stream).await?;
         let id = ShardId::from(request.shard_index);
         let at = match first_key(&request.new_first_hash_key)? {
             Some(key) => key,
@@ -81,7 +81,7 @@ impl ClientService {
         grant: &Grant,
         request: wire::MergeShardsRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest((grant, "kinesis:MergeShards"), &request.stream).await?;
+        let (router, stream) = self.newest(grant, "kinesis:MergeShards", &request.stream).await?;
         let [shard, adjacent] = [request.shard_index, request.adjacent_index].map(ShardId::from);
         let merged = router.merge_shards(&stream, shard, adjacent, self.deadline_default).await;
         merged.map_err(|e| status::of_change(&e))
@@ -96,7 +96,7 @@ impl ClientService {
             return Err(status::refusal(Kind::Invalid, "a stream must have at least one shard"));
         }
         let (router, stream) =
-            self.newest((grant, "kinesis:UpdateShardCount"), &request.stream).await?;
+            self.newest(grant, "kinesis:UpdateShardCount", &request.stream).await?;
         let target = request.target;
         let scaled = router.update_shard_count(&stream, target, self.deadline_default).await;
         scaled.map_err(|e| status::of_change(&e))
@@ -108,7 +108,7 @@ impl ClientService {
         request: wire::UpdateStreamModeRequest,
     ) -> Result<(), wire::Refusal> {
         let (router, stream) =
-            self.newest((grant, "kinesis:UpdateStreamMode"), &request.stream).await?;
+            self.newest(grant, "kinesis:UpdateStreamMode", &request.stream).await?;
         let mode = match request.on_demand {
             true => StreamMode::OnDemand,
             false => StreamMode::Provisioned,
@@ -123,10 +123,11 @@ impl ClientService {
     /// The stream from a confirmed view, as a change needs it.
     pub(super) async fn newest(
         &self,
-        right: Right<'_>,
+        grant: &Grant,
+        action: &'static str,
         name: &str,
     ) -> Result<(Router, Arc<Stream>), wire::Refusal> {
-        Ok(self.streams.find(right, name, Age::Confirmed).await?.resource)
+        Ok(self.streams.find(grant, action, name, Age::Confirmed).await?.resource)
     }
 }
 

@@ -25,6 +25,8 @@ impl ClientService {
     ) -> Result<BoxStream<'static, Result<wire::ForwardedAnswer, Status>>, Status> {
         let router =
             self.streams.router.open(&grant, Need::of_cluster(ADMIN)).await.map_err(failed)?;
+
+        // The first message says which node of which cluster the peer wants to reach.
         let stopping = self.tasks.stopping();
         let first = stopping.run_until_cancelled(puts.next()).await.flatten().transpose()?;
         let hello = first.and_then(|first| first.hello).unwrap_or_default();
@@ -35,6 +37,7 @@ impl ClientService {
                 format!("this is node {me} of cluster {cluster}: the stream is for another one");
             return Err(Status::failed_precondition(why));
         }
+
         let service = std::sync::Arc::new(self.clone());
         let answer = move |wire::ForwardedPut { id, put, .. }| {
             let (service, grant) = (service.clone(), grant.clone());
@@ -45,6 +48,7 @@ impl ClientService {
                 })
             }
         };
+
         // The producer of a late put has given it up, and may have stored newer records through another node. The stream
         // ends, so that a next one compares the two clocks anew.
         let began = Instant::now();

@@ -62,7 +62,7 @@ impl ClientService {
         request: wire::SubscribeRequest,
         events: &Events,
     ) -> Result<(), wire::Refusal> {
-        let permit = self.streams.find((grant, READ), &request.stream, Age::Any).await?;
+        let permit = self.streams.find(grant, READ, &request.stream, Age::Any).await?;
         let (revocation, (router, stream)) = (permit.revocation(), permit.resource);
         let id = ShardId::from(request.shard_index);
         let stream = with_shard(&router, &stream, id).await?;
