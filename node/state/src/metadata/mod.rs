@@ -4,7 +4,7 @@
 //! the views of all nodes as of one index are equal. Must not know records, or what a shard group does.
 //!
 //! ```text
-//!  Handle::propose --> Command --> raft --> machine --apply/--> View --> every floor above
+//!  Handle::propose --> Command --> raft --> machine --apply/--> View --> every layer above
 //! ```
 
 mod apply;

@@ -1,5 +1,5 @@
 //! The replicated state of a shard: counters, how it was opened and sealed, its trim point, and its dedupe window. The
-//! records stay in the log.
+//! records stay in the log. Applying an append assigns their sequence numbers (`first_number`).
 //!
 //! ```text
 //!  no parents: ------------------> open --Seal--> sealed
@@ -288,7 +288,8 @@ impl ShardMachine {
         self.window.shrink(bytes, upto)
     }
 
-    /// Computes the sequence number of the first record in the entry `at`.
+    /// Assigns the sequence number of the first record in the entry `at`; the entry's other records
+    /// get the numbers that follow. It derives from the log index, so all replicas agree on it.
     pub(super) fn first_number(
         &self,
         opened: Opened,
@@ -303,27 +304,32 @@ impl ShardMachine {
         }
     }
 
-    fn step(&mut self, at: EntryId) {
-        let rises = self.applied.is_none_or(|last| last.index < at.index);
-        invariant!(rises, "entry {at:?} applied after {:?}", self.applied);
+    /// Records that the entry `at` is applied.
+    fn mark_applied(&mut self, at: EntryId) {
+        let is_in_order = self.applied.is_none_or(|last| last.index < at.index);
+        invariant!(is_in_order, "entry {at:?} applied after {:?}", self.applied);
         self.applied = Some(at);
     }
 
+    /// Applies an append of `count` records: numbers them, and adds them to the dedupe window.
     fn append(
         &mut self,
         at: EntryId,
         opened: Opened,
-        (arrival, count): (Timestamp, u32),
+        arrival: Timestamp,
+        count: u32,
         command: &Bytes,
     ) -> Result<Appended, MachineError> {
         let runs = command::calls(command).map_err(damaged)?;
         if let Some(epoch) = command::key_epoch(command).map_err(damaged)? {
             self.key_use.used.insert(epoch, at.index);
         }
+
         let last = self.last_arrival;
         invariant!(arrival >= last, "arrival went back from {last} to {arrival} at {at:?}");
         let first = self.first_number(opened, at, arrival);
         let appended = Appended { first, arrival, count };
+
         self.records += u64::from(count);
         self.bytes += command.len() as u64;
         self.last_arrival = arrival.max(last);
@@ -332,21 +338,28 @@ impl ShardMachine {
         Ok(appended)
     }
 
-    fn seal(&mut self, at: EntryId, opened: Opened, stamp: Timestamp) -> Sealed {
+    /// Applies a seal. A repeated seal returns the result of the first one.
+    fn seal(&mut self, at: EntryId, opened: Opened, timestamp: Timestamp) -> Sealed {
+        // Whatever the leader's clock says, a shard ends after its creation and its last record.
         let last_arrival = self.last_arrival;
-        let latest = stamp.seconds().max(last_arrival.seconds()).max(opened.creation_second);
+        let closed_second =
+            timestamp.seconds().max(last_arrival.seconds()).max(opened.creation_second);
+
         if planted!(WindowDroppedAtSeal) {
             self.window = DedupeWindow::default();
         }
-        *self.sealed.get_or_insert(Sealed { closed_second: latest, last_arrival, end: at.index })
+        *self.sealed.get_or_insert(Sealed { closed_second, last_arrival, end: at.index })
     }
 
+    /// Applies parts of the parents' dedupe windows, and opens the shard if the command says so.
     fn inherit(&mut self, at: EntryId, command: &Bytes) -> Result<Inherited, MachineError> {
         let (parts, opening) = command::inheritance(command).map_err(damaged)?;
         let parts: Vec<(WindowPart, Rows)> = parts
             .into_iter()
             .map(|part| Rows::decode(&part.rows).map(|rows| (part, rows)).map_err(damaged))
             .collect::<Result<_, _>>()?;
+
+        // An open shard has inherited everything, so a repeated command changes nothing.
         if self.opened.is_none() {
             for (part, rows) in parts {
                 self.take_part(at, &part, rows);
@@ -371,10 +384,11 @@ impl ShardMachine {
     /// nothing new.
     fn take_part(&mut self, at: EntryId, part: &WindowPart, rows: Rows) {
         let parent = self.parents.iter_mut().find(|(parent, _)| *parent == part.parent);
-        if let Some((_, upto)) = parent
-            && ((part.after..part.upto).contains(upto) || planted!(AnyPartTaken))
-        {
-            *upto = part.upto;
+        let Some((_, received_upto)) = parent else { return };
+
+        let continues_window = (part.after..part.upto).contains(received_upto);
+        if continues_window || planted!(AnyPartTaken) {
+            *received_upto = part.upto;
             if planted!(WindowNotHanded) {
                 return;
             }
@@ -384,12 +398,15 @@ impl ShardMachine {
 
     /// Opens the child, if it has received the dedupe window of every parent up to that parent's seal.
     fn open(&mut self, at: EntryId, opening: &Opening) {
-        let is_whole = self.parents.iter().all(|(parent, upto)| {
-            opening.parents.iter().any(|(other, end)| parent == other && upto >= end)
+        let has_all_windows = self.parents.iter().all(|(parent, received_upto)| {
+            opening.parents.iter().any(|(sealed, end)| parent == sealed && received_upto >= end)
         });
-        if is_whole || planted!(ChildOpensEarly) {
+
+        if has_all_windows || planted!(ChildOpensEarly) {
             let creation_second = opening.creation_second;
             self.opened = Some(Opened { creation_second, index: at.index });
+
+            // The timestamps of a key must not go back when it moves from a parent to a child.
             if !planted!(ArrivalNotInherited) {
                 self.last_arrival = self.last_arrival.max(opening.last_arrival);
             }
@@ -410,13 +427,16 @@ impl Machine for ShardMachine {
 
     fn apply(&mut self, at: EntryId, command: &Bytes) -> Result<Reply, MachineError> {
         let outline = command::outline(command).map_err(damaged)?;
+
+        // Remember the state before the command, for the invariants below.
         let closed = self.closed();
         let ShardMachine { opened, sealed, trimmed, records, .. } = *self;
+
         let outcome = match (outline, self.opened) {
             (Outline::Append { arrival, count }, Some(opened))
                 if closed.is_none() || planted!(AppendAfterSeal) =>
             {
-                Outcome::Appended(self.append(at, opened, (arrival, count), command)?)
+                Outcome::Appended(self.append(at, opened, arrival, count, command)?)
             }
             (Outline::Append { .. }, _) => Outcome::NoEffect(closed.unwrap_or(Closed::Waiting)),
             (Outline::Seal { stamp }, Some(opened)) => {
@@ -435,16 +455,20 @@ impl Machine for ShardMachine {
             }
             (Outline::Archived(archived), _) => self.set_archived(*archived),
         };
-        self.step(at);
+        self.mark_applied(at);
+
         invariant!(opened.is_none() || opened == self.opened, "{at:?} opened the shard again");
         invariant!(sealed.is_none() || sealed == self.sealed, "{at:?} moved the seal");
         invariant!(closed.is_none() || records == self.records, "{at:?} added to a closed shard");
         invariant!(trimmed <= self.trimmed, "{at:?} moved the trim point back");
-        Ok(Reply { outcome, forgotten: self.window.evict(self.last_arrival) })
+
+        // The window ages by the records' timestamps, not by a clock, so all replicas evict alike.
+        let forgotten = self.window.evict(self.last_arrival);
+        Ok(Reply { outcome, forgotten })
     }
 
     fn advance(&mut self, at: EntryId) {
-        self.step(at);
+        self.mark_applied(at);
     }
 
     fn checkpoint(&self) -> Result<Bytes, MachineError> {

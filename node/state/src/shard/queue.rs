@@ -69,10 +69,13 @@ impl<R> Queue<R> {
     }
 
     fn check_cost(&self, cost_bytes: usize) -> Result<(), AppendError> {
-        let has_room = self.held_bytes + cost_bytes <= SHARD_WAITING_BYTES_MAX
-            && self.waiting.len() < WAITING_PUTS_MAX
-            && self.held_puts < HELD_PUTS_MAX;
-        has_room.then_some(()).ok_or(AppendError::Throttled { waiting_bytes: self.held_bytes })
+        let has_room_for_bytes = self.held_bytes + cost_bytes <= SHARD_WAITING_BYTES_MAX;
+        let has_room_for_put =
+            self.waiting.len() < WAITING_PUTS_MAX && self.held_puts < HELD_PUTS_MAX;
+        if !has_room_for_bytes || !has_room_for_put {
+            return Err(AppendError::Throttled { waiting_bytes: self.held_bytes });
+        }
+        Ok(())
     }
 
     /// Queues a put and returns its id, or refuses it.
@@ -85,9 +88,11 @@ impl<R> Queue<R> {
         if self.closed {
             return Err(AppendError::Unavailable("the shard is closing".to_owned()));
         }
+
         let payload_bytes = check(&records)?;
         let cost_bytes = payload_bytes + records.len() * RECORD_OVERHEAD_BYTES_MAX;
         self.check_cost(cost_bytes)?;
+
         let id = self.next_id;
         self.next_id += 1;
         self.held_bytes += cost_bytes;
@@ -115,18 +120,22 @@ impl<R> Queue<R> {
         let target = target.min(BATCH_BYTES_TARGET);
         let mut gathered = Gathered { puts: vec![], expired: vec![] };
         let (mut bytes, mut count) = (0, 0);
+
         while let Some(first) = self.waiting.front() {
+            // An expired put takes no room in the entry, so it leaves even if the entry is full.
             let is_late = first.deadline <= now;
             let fits = bytes < target && count + first.records.len() <= BATCH_RECORDS_MAX;
             if !is_late && !fits {
                 break;
             }
+
             let Some(put) = self.waiting.pop_front() else { break };
             if is_late {
                 self.settle(1, put.cost_bytes);
                 gathered.expired.push(put);
                 continue;
             }
+
             bytes += put.payload_bytes;
             count += put.records.len();
             gathered.puts.push(put);
@@ -194,8 +203,9 @@ impl<R> Put<R> {
 
 /// Bytes of the records' data and keys; an error if there are no records, or if they exceed the limits of one put.
 fn check(records: &[Record]) -> Result<usize, AppendError> {
-    let bytes = records.iter().map(Record::bytes).sum();
-    if records.is_empty() || records.len() > BATCH_RECORDS_MAX || bytes > PUT_RECORDS_BYTES_MAX {
+    let bytes: usize = records.iter().map(Record::bytes).sum();
+    let is_too_large = records.len() > BATCH_RECORDS_MAX || bytes > PUT_RECORDS_BYTES_MAX;
+    if records.is_empty() || is_too_large {
         let what = format!(
             "a put must have 1 to {BATCH_RECORDS_MAX} records and at most {PUT_RECORDS_BYTES_MAX} bytes, \
              not {} and {bytes}",

@@ -68,7 +68,8 @@ impl Extent {
         }
         match command::outline(&entry.payload).map_err(|e| damaged(entry, e))? {
             Outline::Append { arrival, .. } => {
-                Ok(self.begin.is_some_and(|begin| entry.id.index >= begin).then_some(arrival))
+                let was_open = self.begin.is_some_and(|begin| entry.id.index >= begin);
+                Ok(was_open.then_some(arrival))
             }
             Outline::Seal { .. }
             | Outline::Inherit
@@ -89,39 +90,45 @@ pub(super) async fn page(
     count_max: usize,
     bytes_max: usize,
 ) -> Result<Page, ReadError> {
-    let next = from.max(RecordPosition { index: extent.kept_from, position: 0 });
-    let page = Page { next, ..Page::default() };
-    let mut filling = Filling { extent, page, bytes: 0, count_max: count_max.max(1), bytes_max };
-    let mut read_bytes = FIRST_READ_BYTES;
+    // A read from before the trim point skips ahead to the first entry that is kept.
+    let start = from.max(RecordPosition { index: extent.kept_from, position: 0 });
     let end = extent.end();
-    for _ in 0..READS_PER_PAGE_MAX {
-        let begin = filling.page.next.index;
+    let page = Page { next: start, ..Page::default() };
+    let mut builder =
+        PageBuilder { extent, page, bytes: 0, count_max: count_max.max(1), bytes_max };
+
+    let mut read_bytes = FIRST_READ_BYTES;
+    'reads: for _ in 0..READS_PER_PAGE_MAX {
+        let begin = builder.page.next.index;
         if begin >= end {
             break;
         }
-        let mut room = true;
+
+        let has_advanced = builder.page.next > start;
         let entries = match read_from(log, begin, read_bytes).await {
-            // Return the page so far. The next read begins here, and waits for the archive or reports its error.
-            Err(ReadError::Unavailable(_)) if filling.page.next > next => break,
+            // Return the page so far. The next read begins here, and waits for the archive or
+            // reports its error.
+            Err(ReadError::Unavailable(_)) if has_advanced => break,
             entries => entries?,
         };
+
         for entry in entries {
             // The log may have grown, and the shard been sealed, since the extent was looked up.
             if entry.id.index >= end {
                 break;
             }
-            room = filling.take(&entry, keys).await?;
-            if !room {
-                break;
+            let has_room = builder.take(&entry, keys).await?;
+            if !has_room {
+                break 'reads;
             }
         }
-        if !room {
-            break;
-        }
-        read_bytes =
-            filling.missing_bytes().clamp(PROBE_BYTES, (read_bytes * 4).min(READ_BYTES_MAX));
+
+        // Read what the page still lacks. That is only an estimate, so the size grows gradually.
+        let missing_bytes = builder.missing_bytes();
+        read_bytes = missing_bytes.clamp(PROBE_BYTES, (read_bytes * 4).min(READ_BYTES_MAX));
     }
-    let mut page = filling.page;
+
+    let mut page = builder.page;
     page.at_tip = page.next.index >= end;
     page.at_end = extent.seal.is_some_and(|seal| page.next.index >= seal);
     Ok(page)
@@ -140,6 +147,7 @@ pub(super) async fn seek_time(
     let end = extent.end();
     let found = log.find(time).await;
     let found = found.map_err(|e| unreadable(e, format!("looking for {}", time.0)))?;
+
     let mut index = found.map_or(end, |index| index.clamp(extent.kept_from.min(end), end));
     while let Some((append, arrival)) = first_append(log, extent, index, end).await? {
         if arrival >= time {
@@ -165,8 +173,12 @@ pub(super) async fn arrival_from(
     extent: &Extent,
     from: RecordPosition,
 ) -> Result<Option<Timestamp>, ReadError> {
-    let (mut index, end) = (from.index.max(extent.kept_from), extent.end());
-    if index == from.index && from.position > 0 && index < end {
+    let mut index = from.index.max(extent.kept_from);
+    let end = extent.end();
+
+    // A position within an entry may lie after that entry's last record.
+    let is_within_entry = index == from.index && from.position > 0 && index < end;
+    if is_within_entry {
         let entry = &read_from(log, index, 1).await?[0];
         if extent.stored(entry)?.is_some()
             && let Ok(Outline::Append { arrival, count }) = command::outline(&entry.payload)
@@ -176,6 +188,7 @@ pub(super) async fn arrival_from(
         }
         index += 1;
     }
+
     Ok(first_append(log, extent, index, end).await?.map(|(_, arrival)| arrival))
 }
 
@@ -232,8 +245,9 @@ async fn read_from(
         .read(begin, bytes_max)
         .await
         .map_err(|e| unreadable(e, format!("reading entries from {begin}")))?;
-    let in_place = (begin..).zip(&entries).all(|(index, entry)| entry.id.index == index);
-    if entries.is_empty() || !in_place {
+
+    let are_consecutive = (begin..).zip(&entries).all(|(index, entry)| entry.id.index == index);
+    if entries.is_empty() || !are_consecutive {
         return Err(ReadError::Damaged(format!("entries from {begin} are missing")));
     }
     Ok(entries)
@@ -258,7 +272,7 @@ async fn decrypt(entry: &Entry, epoch: u32, keys: &ShardKeys) -> Result<Batch, R
 }
 
 /// A page under construction.
-struct Filling<'a> {
+struct PageBuilder<'a> {
     extent: &'a Extent,
     page: Page,
     bytes: usize,
@@ -266,15 +280,18 @@ struct Filling<'a> {
     bytes_max: usize,
 }
 
-impl Filling<'_> {
+impl PageBuilder<'_> {
     /// Adds the records of the entry at `next`, as many as fit. Returns `false` when the page is full.
     async fn take(&mut self, entry: &Entry, keys: &ShardKeys) -> Result<bool, ReadError> {
         let begin = self.page.next;
         assert_eq!(begin.index, entry.id.index, "entries come without holes");
-        if self.extent.stored(entry)?.is_some() {
+
+        let has_records = self.extent.stored(entry)?.is_some();
+        if has_records {
             let epoch = command::key_epoch(&entry.payload).map_err(|e| damaged(entry, e))?;
             let batch = match epoch {
                 None => command::batch(&entry.payload).map_err(|e| damaged(entry, e))?,
+                // Do not load a key and decrypt for a page that is already full.
                 Some(_) if self.page.records.len() >= self.count_max => return Ok(false),
                 Some(epoch) => match decrypt(entry, epoch, keys).await {
                     // Return the page so far. The next read begins here, and reports the error.
@@ -282,11 +299,14 @@ impl Filling<'_> {
                     batch => batch?,
                 },
             };
+
             for (position, record) in (0u32..).zip(batch.records).skip(begin.position as usize) {
                 self.page.next.position = position;
                 if self.is_full_for(&record) {
                     return Ok(false);
                 }
+
+                // The flags are filled in only up to the last encrypted record.
                 if epoch.is_some() {
                     self.page.encrypted.resize(self.page.records.len(), false);
                     self.page.encrypted.push(true);
@@ -294,6 +314,7 @@ impl Filling<'_> {
                 self.push(record, batch.arrival);
             }
         }
+
         self.page.next = RecordPosition { index: entry.id.index + 1, position: 0 };
         Ok(true)
     }
@@ -301,17 +322,26 @@ impl Filling<'_> {
     /// About how many more bytes of log fill the page, if its further records are like those so far.
     fn missing_bytes(&self) -> usize {
         let taken = self.page.records.len();
-        let Some(each) = self.bytes.checked_div(taken) else { return usize::MAX };
-        let records =
-            (self.count_max - taken).min(self.bytes_max.saturating_sub(self.bytes) / each.max(1));
-        records.saturating_mul(each + RECORD_OVERHEAD_BYTES)
+        let Some(bytes_per_record) = self.bytes.checked_div(taken) else { return usize::MAX };
+
+        let records_by_count = self.count_max - taken;
+        let records_by_bytes = self.bytes_max.saturating_sub(self.bytes) / bytes_per_record.max(1);
+        let records = records_by_count.min(records_by_bytes);
+        records.saturating_mul(bytes_per_record + RECORD_OVERHEAD_BYTES)
     }
 
     fn is_full_for(&self, record: &Record) -> bool {
         let taken = self.page.records.len();
-        taken >= self.count_max || (taken > 0 && self.bytes + record.bytes() > self.bytes_max)
+        if taken >= self.count_max {
+            return true;
+        }
+
+        // The first record fits whatever its size, or a reader could never get past it.
+        taken > 0 && self.bytes + record.bytes() > self.bytes_max
     }
 
+    /// Adds the record at `next`. The log does not store sequence numbers, so this derives the
+    /// number from the position, as the state machine did.
     fn push(&mut self, record: Record, arrival: Timestamp) {
         self.bytes += record.bytes();
         self.page.records.push(StoredRecord {

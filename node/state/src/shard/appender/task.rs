@@ -45,20 +45,26 @@ type Pending<T> = BoxFuture<'static, (Proposed, Result<T, ProposeError>)>;
 type Placement = (Proposal<machine::Reply>, Turn);
 type Applied = (EntryId, machine::Reply);
 
+/// What woke the task.
 enum Event {
+    /// Raft has accepted or refused a proposal.
     Placed(Proposed, Result<Placement, ProposeError>),
+    /// An entry in flight was applied, or has failed.
     Ended(Proposed, Result<Applied, ProposeError>),
+    /// The pacer permits the next entry of puts.
     Turn(Turn),
     LeaderChanged,
     GroupClosed,
+    /// A put or a step was queued.
     Arrived,
+    /// It is time to check again whether this leader still reaches a majority.
     Tick,
 }
 
 /// The state that this leader keeps for one Raft term.
 struct Term {
     number: u64,
-    last_stamp: Timestamp,
+    last_timestamp: Timestamp,
     /// A seal was proposed, and may still take effect.
     is_sealing: bool,
     records_in_flight: RecordsInFlight,
@@ -68,9 +74,9 @@ struct Term {
 
 impl Term {
     /// The next entry's timestamp: not below that of any earlier entry, in flight or applied.
-    fn stamp(&mut self, applied: Timestamp, now: Timestamp) -> Timestamp {
-        self.last_stamp = self.last_stamp.max(applied).max(now);
-        self.last_stamp
+    fn next_timestamp(&mut self, applied: Timestamp, now: Timestamp) -> Timestamp {
+        self.last_timestamp = self.last_timestamp.max(applied).max(now);
+        self.last_timestamp
     }
 }
 
@@ -124,6 +130,7 @@ impl Task {
         }
     }
 
+    /// Proposes what it can, waits for an event, and repeats this until the group closes.
     pub(super) async fn run(mut self) {
         let mut turn = None;
         loop {
@@ -146,6 +153,7 @@ impl Task {
     async fn next_event(&mut self) -> Event {
         let Task { inbox, leader, pacing, proposing, in_flight, .. } = self;
         let somebody_waits = inbox.is_waiting();
+
         let placed = async {
             match proposing {
                 Some(placing) => {
@@ -162,6 +170,7 @@ impl Task {
             *pacing = None;
             Event::Turn(turn)
         };
+
         tokio::select! {
             biased;
             placed = placed => placed,
@@ -185,12 +194,17 @@ impl Task {
             self.inbox.refuse_all(&AppendError::NotLeader { leader });
             return;
         }
-        // Clients may still reach a leader that has lost its majority. Its entries in flight may never have an outcome,
-        // so the queued puts are refused now, while their callers still have time to try another node.
+
+        // Clients may still reach a leader that has lost its majority. Its entries in flight may
+        // never have an outcome, so the queued puts are refused now, while their callers still have
+        // time to try another node.
         if !self.target.in_touch() {
             self.inbox.refuse_all(&super::out_of_touch());
             return;
         }
+
+        // A new leader knows the last timestamp and the stored calls only after it has applied the
+        // entries of earlier terms.
         if !leadership.ready_here {
             observe!((self.target.group(), checked::Event::Elected(leadership.term, self.me)));
         }
@@ -198,11 +212,19 @@ impl Task {
             return;
         }
         self.begin_term(leadership.term);
+
         let has_room = self.proposing.is_none() && self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX;
         let is_sealing = self.term.as_ref().is_some_and(|term| term.is_sealing);
-        if !has_room || rules::awaits_seal(is_sealing) || self.propose_step() {
+        if !has_room || rules::awaits_seal(is_sealing) {
             return;
         }
+
+        // A step, such as a seal, goes before the puts that wait.
+        let has_proposed_step = self.propose_step();
+        if has_proposed_step {
+            return;
+        }
+
         match self.target.closed() {
             None => {
                 if let Some(turn) = turn.or_else(|| self.ask_for_turn()) {
@@ -219,15 +241,22 @@ impl Task {
         if self.term.as_ref().is_some_and(|term| term.number == number) {
             return;
         }
-        let last_stamp = Timestamp::default();
-        let records_in_flight = RecordsInFlight::default();
+
         // Assume that the write quota was used up when the shard's newest record arrived, and refill it for the time
         // since then. This leader then never grants quota that the previous one has used, but has some for the puts
         // that waited during the election.
         let idle = self.clock.now().since(self.target.last_arrival());
-        let after = |figures: &Arc<Figures>| Writes::after(idle, figures, Instant::now());
-        let quota = self.figures.as_ref().map(after);
-        self.term = Some(Term { number, last_stamp, is_sealing: false, records_in_flight, quota });
+        let quota =
+            self.figures.as_ref().map(|figures| Writes::after(idle, figures, Instant::now()));
+        self.term = Some(Term {
+            number,
+            last_timestamp: Timestamp::default(),
+            is_sealing: false,
+            records_in_flight: RecordsInFlight::default(),
+            quota,
+        });
+
+        // The entries that parked puts waited for are now decided, so examine those puts again.
         for put in std::mem::take(&mut self.parked).into_values().flatten() {
             self.inbox.put_back(put);
         }
@@ -236,12 +265,14 @@ impl Task {
     /// Proposes the next queued step (a seal, an inherit command or a fence). Returns whether it proposed one.
     fn propose_step(&mut self) -> bool {
         let Some(term) = &mut self.term else { return false };
+
         let (waiting, command) = loop {
             let Some(waiting) = self.inbox.steps.lock().next() else { return false };
             if waiting.deadline <= Instant::now() {
                 let _ = waiting.reply.send(Err(super::too_late()));
                 continue;
             }
+
             match (&waiting.step, self.target.sealed()) {
                 (Step::Inherit(command) | Step::Fence(command), _) => {
                     let command = command.clone();
@@ -249,16 +280,16 @@ impl Task {
                 }
                 (Step::Seal, None) => {
                     term.is_sealing = true;
-                    break (
-                        waiting,
-                        command::seal(term.stamp(self.target.last_arrival(), self.clock.now())),
-                    );
+                    let timestamp =
+                        term.next_timestamp(self.target.last_arrival(), self.clock.now());
+                    break (waiting, command::seal(timestamp));
                 }
                 (Step::Seal, Some(sealed)) => {
                     let _ = waiting.reply.send(Ok(Outcome::Sealed(sealed)));
                 }
             }
         };
+
         self.propose(Content::Step(waiting.step, waiting.reply), command, Turn::default());
         true
     }
@@ -266,25 +297,41 @@ impl Task {
     /// Asks the node's pacer for a `Turn`, which is the permission to propose one entry of puts. Returns `None` if no
     /// put is queued, or if the shard must wait, in which case the permission arrives later as `Event::Turn`.
     fn ask_for_turn(&mut self) -> Option<Turn> {
-        if self.pacing.is_some() || !self.inbox.queue.lock().is_waiting() {
+        let has_asked = self.pacing.is_some();
+        if has_asked || !self.inbox.queue.lock().is_waiting() {
             return None;
         }
+
         let limits =
             self.limits.get_or_insert_with(|| self.inbox.depth.pacer.limits(self.keys.stream()));
-        let bytes = self.inbox.queue.lock().waiting_bytes().max(self.backlog_bytes);
-        let bytes = if self.keys.is_only_stream() { 0 } else { bytes };
-        limits.turn(bytes, &self.clock).map_err(|waiting| self.pacing = Some(waiting)).ok()
+        let expected_bytes = self.inbox.queue.lock().waiting_bytes().max(self.backlog_bytes);
+        // A stream that is alone takes nothing from others, so its entries count as the smallest.
+        let charged_bytes = if self.keys.is_only_stream() { 0 } else { expected_bytes };
+
+        match limits.turn(charged_bytes, &self.clock) {
+            Ok(turn) => Some(turn),
+            Err(wait_for_turn) => {
+                // `next_event` polls this future.
+                self.pacing = Some(wait_for_turn);
+                None
+            }
+        }
     }
 
+    /// Proposes one entry of queued puts, if any of them has a new record.
     fn propose_puts(&mut self, turn: Turn) {
-        let bytes = if self.keys.is_only_stream() { usize::MAX } else { turn.bytes(&*self.clock) };
+        let bytes_max =
+            if self.keys.is_only_stream() { usize::MAX } else { turn.bytes(&*self.clock) };
         self.backlog_bytes = self.inbox.queue.lock().waiting_bytes();
+
+        // The gathered puts may all be duplicates or refused. Then the next ones get the turn.
         loop {
-            let gathered = self.inbox.with(|queue| queue.gather_to(bytes, Instant::now()));
+            let gathered = self.inbox.with(|queue| queue.gather_to(bytes_max, Instant::now()));
             super::answer(gathered.expired, &super::too_late());
             if gathered.puts.is_empty() {
                 return;
             }
+
             if let Some((mut entry, command)) = self.build_entry(gathered.puts) {
                 entry.early = self.target.early(&command, entry.arrival);
                 self.propose(Content::Puts(entry), command, turn);
@@ -299,46 +346,63 @@ impl Task {
     /// no record is charged twice and no stored record is refused.
     fn build_entry(&mut self, puts: Vec<Put<Reply>>) -> Option<(Entry, bytes::Bytes)> {
         let term = self.term.as_mut()?;
-        let stamp = term.stamp(self.target.last_arrival(), self.clock.now());
-        let (entry_id, no_room) = (self.next_entry_id, self.target.no_room());
+        let timestamp = term.next_timestamp(self.target.last_arrival(), self.clock.now());
+        let no_room = self.target.no_room();
         let cipher = self.keys.cipher(self.target.fence());
-        let (quota, now) = (&mut term.quota, Instant::now());
-        let mut builder = EntryBuilder::new(entry_id, stamp, &mut term.records_in_flight);
+        let now = Instant::now();
+        let mut builder =
+            EntryBuilder::new(self.next_entry_id, timestamp, &mut term.records_in_flight);
+
         for put in puts {
+            // Deduplicate: look for the put's records in the dedupe window, then in flight.
             let known = self.target.known(&put.records);
             let choice =
                 rules::choose(None, known.as_deref(), || builder.find_in_flight(&put, &known));
+
+            // If some of the records were stored before, a refusal must not claim "no effect".
             let is_new = known.is_none();
             let refusal = |error| if is_new { error } else { super::in_doubt(&error) };
-            match (choice, &no_room, &cipher) {
-                (Choice::Answer, ..) => self.inbox.answer_known(put, known),
-                (Choice::Park(id), ..) if builder.is_lost(id) => {
-                    self.inbox.refuse(put, no_outcome())
+
+            match choice {
+                Choice::Answer => self.inbox.answer_known(put, known),
+                Choice::Park(id) if builder.is_lost(id) => self.inbox.refuse(put, no_outcome()),
+                Choice::Park(id) => self.parked.entry(id).or_default().push(put),
+                Choice::Refuse(closed) => self.inbox.refuse(put, closed.into()),
+                Choice::Append => {
+                    if let Some(error) = &no_room {
+                        self.inbox.refuse(put, refusal(error.clone()));
+                        continue;
+                    }
+                    if let Err(error) = &cipher {
+                        self.inbox.refuse(put, refusal(error.clone().into()));
+                        continue;
+                    }
+
+                    match quota::admit(term.quota.as_mut(), put, known, now) {
+                        Admitted::New(put, known) => builder.add(put, known),
+                        Admitted::Known(put, known) => self.inbox.answer_known(put, known),
+                        Admitted::None(put) => self.inbox.refuse(put, AppendError::OverQuota),
+                    }
                 }
-                (Choice::Park(id), ..) => self.parked.entry(id).or_default().push(put),
-                (Choice::Refuse(closed), ..) => self.inbox.refuse(put, closed.into()),
-                (Choice::Append, Some(error), _) => self.inbox.refuse(put, refusal(error.clone())),
-                (Choice::Append, _, Err(error)) => {
-                    self.inbox.refuse(put, refusal(error.clone().into()))
-                }
-                (Choice::Append, ..) => match quota::admit(quota.as_mut(), put, known, now) {
-                    Admitted::New(put, known) => builder.add(put, known),
-                    Admitted::Known(put, known) => self.inbox.answer_known(put, known),
-                    Admitted::None(put) => self.inbox.refuse(put, AppendError::OverQuota),
-                },
             }
         }
+
         builder.finish(cipher.ok()?)
     }
 
+    /// Hands an entry to Raft, for the current term only. `Event::Placed` reports the result.
     fn propose(&mut self, content: Content, command: bytes::Bytes, turn: Turn) {
         let Some(term) = self.term.as_ref().map(|term| term.number) else { return };
         let proposed = Proposed { id: self.next_entry_id, term, content };
         self.next_entry_id += 1;
         observe!((self.target.group(), checked::Event::Proposed(term, self.me, command.clone())));
+
+        // The turn stays with the entry until the entry has an outcome.
         let placing = self.target.propose(command, term);
         self.proposing =
-            Some(Box::pin(async move { (proposed, placing.await.map(|it| (it, turn))) }));
+            Some(Box::pin(
+                async move { (proposed, placing.await.map(|proposal| (proposal, turn))) },
+            ));
     }
 
     /// Answers waiting puts that were stored before the seal, and refuses the others, which must be sent to the child
@@ -350,6 +414,7 @@ impl Task {
             if gathered.puts.is_empty() {
                 return;
             }
+
             for put in gathered.puts {
                 let known = self.target.known(&put.records);
                 match rules::choose(Some(Closed::Sealed), known.as_deref(), || None::<u64>) {
@@ -366,18 +431,23 @@ impl Task {
         if let Ok((_, reply)) = &result {
             self.inbox.depth.metrics.observe_forgotten(reply.forgotten);
         }
+
         match proposed.content {
             Content::Puts(entry) => {
                 if let Ok((id, _)) = &result {
                     self.target.committed(*id);
                 }
-                let stored = result.and_then(|applied| stored(&entry, applied));
+                let stored = result.and_then(|(id, reply)| stored(&entry, id, reply));
+
+                // An entry with an unknown outcome may still commit, so its records must not be
+                // proposed again in this term.
                 if let Some(term) = self.term.as_mut().filter(|term| term.number == proposed.term) {
                     match stored {
                         Err(AppendError::Unknown(_)) => term.records_in_flight.lose(proposed.id),
                         _ => term.records_in_flight.remove(proposed.id),
                     }
                 }
+
                 self.settle(entry, &stored);
                 self.unpark(proposed.id, &stored);
             }
@@ -392,14 +462,16 @@ impl Task {
         proposed_in: u64,
         result: Result<Applied, AppendError>,
     ) {
-        let is_over = !matches!(result, Err(AppendError::Unknown(_)));
-        if let Some(term) = &mut self.term
-            && step == Step::Seal
-            && is_over
+        // A seal with an unknown outcome may still take effect, so proposals stay blocked.
+        let has_known_outcome = !matches!(result, Err(AppendError::Unknown(_)));
+        let has_seal_ended = step == Step::Seal && has_known_outcome;
+        if has_seal_ended
+            && let Some(term) = &mut self.term
             && term.number == proposed_in
         {
             term.is_sealing = false;
         }
+
         let outcome = result.and_then(|(_, reply)| match reply.outcome {
             Outcome::NoEffect(closed) => Err(closed.into()),
             outcome => Ok(outcome),
@@ -410,6 +482,7 @@ impl Task {
     /// Answers all puts of an entry, in order, and frees their room in the queue.
     fn settle(&self, mut entry: Entry, stored: &Result<Appended, AppendError>) {
         self.inbox.with(|queue| queue.settle(entry.put_count, entry.cost_bytes));
+
         // Also count an entry whose outcome is unknown. It usually commits, and the retries of its puts are then
         // deduplicated and not counted.
         if let Ok(_) | Err(AppendError::Unknown(_)) = stored {
@@ -421,6 +494,7 @@ impl Task {
             ];
             self.inbox.depth.metrics.traffic().count(Source::Shard(self.target.group()), &samples);
         }
+
         let first = stored.as_ref().map(|appended| appended.first).map_err(Clone::clone);
         entry.answer(&first);
         self.inbox.depth.metrics.observe_deduplicated(entry.repeated);
@@ -435,6 +509,7 @@ impl Task {
                 self.inbox.refuse(put, AppendError::Unknown(why.clone()));
                 continue;
             }
+
             let known = self.target.known(&put.records);
             match rules::is_whole(known.as_deref()) {
                 true => self.inbox.answer_known(put, known),
@@ -457,7 +532,7 @@ impl Drop for Task {
 }
 
 /// Converts the state machine's reply to an append into the result for its puts.
-fn stored(entry: &Entry, (id, reply): Applied) -> Result<Appended, AppendError> {
+fn stored(entry: &Entry, id: EntryId, reply: machine::Reply) -> Result<Appended, AppendError> {
     match reply.outcome {
         Outcome::Appended(appended) => {
             let place = (appended.first.position().index, appended.arrival, appended.count);
