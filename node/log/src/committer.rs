@@ -33,8 +33,11 @@ pub(super) struct Committer {
 
 /// What woke the committer.
 enum Event {
+    /// These writes were queued, and form the next block.
     Batch(Vec<Write>),
+    /// The active segment must end, although it is not full.
     Seal,
+    /// The log is closing, and nothing is queued.
     Close,
 }
 
@@ -61,9 +64,11 @@ impl Committer {
     /// Commits batches until the log is closed or the node stops. Writes that were already queued are finished.
     pub(super) async fn run(mut self) {
         loop {
+            // `writing_since` lets other tasks notice a disk that has stalled.
             *self.shared.writing_since.lock() = None;
             let event = self.next_event().await;
             *self.shared.writing_since.lock() = Some(Instant::now());
+
             let result = match event {
                 Event::Batch(writes) => self.commit(writes).await,
                 Event::Seal => self.begin_next().await,
@@ -85,14 +90,17 @@ impl Committer {
         let stopping = self.shared.tasks.stopping();
         loop {
             {
+                // Queued writes go first, so that the log finishes them before it closes.
                 let mut state = self.shared.state.lock();
                 let writes = state.take(BATCH_BYTES_MAX);
                 if !writes.is_empty() {
                     return Event::Batch(writes);
                 }
+
                 if std::mem::take(&mut state.seal) {
                     return Event::Seal;
                 }
+
                 if stopping.is_cancelled() {
                     state.stop.get_or_insert(Stop::Closed);
                 }
@@ -100,6 +108,7 @@ impl Committer {
                     return Event::Close;
                 }
             }
+
             tokio::select! {
                 () = self.shared.work.notified() => {}
                 () = stopping.cancelled() => {}
@@ -111,37 +120,58 @@ impl Committer {
     async fn commit(&mut self, writes: Vec<Write>) -> io::Result<()> {
         let frames: Vec<&Frame> =
             writes.iter().flat_map(|write| &write.frames).map(|(_, frame)| frame).collect();
-        let written = match frames.is_empty() {
-            true => self.begin_first().await.map(|()| None),
-            false => self.write(&frames).await.map(Some),
+
+        // A write without frames only waits for the earlier ones, so it needs no block.
+        let written = if frames.is_empty() {
+            self.begin_first().await.map(|()| Vec::new())
+        } else {
+            self.write(&frames).await
         };
+
         match written {
             Ok(places) => {
-                self.shared.durable_block.store(self.next_batch - 1, Ordering::Relaxed);
-                self.publish(&writes, places.unwrap_or_default());
-                for write in writes {
-                    drop(write.room);
-                    if let Some(done) = write.done {
-                        done.call(Ok(()));
-                    }
-                }
+                self.acknowledge(writes, places);
                 Ok(())
             }
             Err(error) => {
-                // Stop the log before calling the callbacks, so that a caller cannot queue a write after it learns of
-                // the failure.
-                self.shared.state.lock().stop = Some(Stop::Failed(error.to_string()));
-                for done in writes.into_iter().filter_map(|write| write.done) {
-                    done.call(Err(self.shared.stopped()));
-                }
+                self.refuse(writes, &error);
                 Err(error)
             }
         }
     }
 
+    /// Reports a durable batch: first to the index, so that a callback finds it there, and then to
+    /// the callbacks.
+    fn acknowledge(&self, writes: Vec<Write>, places: Vec<(Place, Head)>) {
+        self.shared.durable_block.store(self.next_batch - 1, Ordering::Relaxed);
+        self.publish(&writes, places);
+
+        for write in writes {
+            // Free the write's room in the queue first, because its caller may write again at once.
+            drop(write.room);
+            if let Some(done) = write.done {
+                done.call(Ok(()));
+            }
+        }
+    }
+
+    /// Reports a batch whose write or sync has failed.
+    fn refuse(&self, writes: Vec<Write>, error: &io::Error) {
+        // Stop the log before calling the callbacks, so that a caller cannot queue a write after it
+        // learns of the failure.
+        self.shared.state.lock().stop = Some(Stop::Failed(error.to_string()));
+
+        for done in writes.into_iter().filter_map(|write| write.done) {
+            done.call(Err(self.shared.stopped()));
+        }
+    }
+
+    /// Writes `frames` as one block, and syncs it. Returns where each frame is.
     async fn write(&mut self, frames: &[&Frame]) -> io::Result<Vec<(Place, Head)>> {
+        // Choose the segment.
         let block_bytes = block::block_bytes(frames.iter().copied());
-        if self.active.as_ref().is_some_and(|active| !self.fits(active, block_bytes, frames.len()))
+        if let Some(active) = &self.active
+            && !self.fits(active, block_bytes, frames.len())
         {
             self.seal();
         }
@@ -149,39 +179,55 @@ impl Committer {
             Some(active) => active,
             None => self.begin_segment(block_bytes).await?,
         };
+
+        // The block states that the previous one is durable, which is the proof that recovery uses.
         let began = Instant::now();
         let batch = self.next_batch;
-        let mut block = active.encode(batch, batch - 1, frames);
-        let zeros = match self.shared.pool.is_bulk() {
-            true => 0,
-            false => active.zeros_behind(block.len, self.shared.config.segment_bytes),
+        let durable_upto = batch - 1;
+        let mut block = active.encode(batch, durable_upto, frames);
+
+        // Zeros after the block make the next syncs cheaper (see `writer`), except under bulk load.
+        let zeros = if self.shared.pool.is_bulk() {
+            0
+        } else {
+            active.zeros_behind(block.len, self.shared.config.segment_bytes)
         };
         block.parts.extend(pool::zeros(zeros));
-        // The watermark skips the empty block that `close` writes, because recovery discards that block.
-        let marker = self.shared.marker.as_ref().filter(|_| !frames.is_empty());
-        let note = marker.map(|marker| marker.note(batch));
+
+        // The watermark skips the empty block that `close` writes, because recovery discards that
+        // block.
+        let note = match &self.shared.marker {
+            Some(marker) if !frames.is_empty() => Some(marker.note(batch)),
+            _ => None,
+        };
         let way = Way::Synced { is_direct: self.shared.config.direct_writes, note };
         active.write(block.parts, block.len, block.crc, way).await?;
+
+        // The block is durable.
         self.shared.metrics.observe_fsync(block.len as usize, began.elapsed());
         self.shared.metrics.observe_zero_fill(zeros);
         self.shared.metrics.observe_log_padding(block.padding);
         self.shared.pool.wrote(block.len);
         self.next_batch += 1;
 
+        // Let the pool prepare the next file while the second half of this one fills.
+        let block_offset = active.len - block.len;
         let half = self.shared.config.segment_bytes / 2;
-        if active.len >= half && active.len - block.len < half {
+        let has_crossed_half = block_offset < half && half <= active.len;
+        if has_crossed_half {
             self.shared.pool.prepare();
         }
+
         let segment = active.header.sequence;
         if let Some(account) = self.shared.state.lock().segments.get_mut(&segment) {
             invariant!(account.stage == Stage::Active, "segment {segment} grew after its end");
             account.len = active.len;
             account.last_batch = batch;
         }
-        let begins = active.len - block.len;
         self.active = Some(active);
+
         let heads = block.heads.into_iter();
-        Ok(heads.map(|(at, head)| (Place { segment, offset: begins + at }, head)).collect())
+        Ok(heads.map(|(at, head)| (Place { segment, offset: block_offset + at }, head)).collect())
     }
 
     /// Whether the segment has room for this block and a footer. An empty segment accepts a block of any size.
@@ -189,10 +235,13 @@ impl Committer {
         let state = self.shared.state.lock();
         let account = state.segments.get(&active.header.sequence);
         let footer = account.map_or(0, |account| account.footer_bytes_about(frames));
-        active.len + block_bytes + footer <= self.shared.config.segment_bytes
-            || active.len == HEADER_BYTES
+
+        let has_room = active.len + block_bytes + footer <= self.shared.config.segment_bytes;
+        let is_empty = active.len == HEADER_BYTES;
+        has_room || is_empty
     }
 
+    /// Creates a durable segment that has room for a block of `block_bytes`.
     async fn begin_segment(&mut self, block_bytes: u64) -> io::Result<Writer> {
         let follows = self.next_batch - 1;
         let header = Header {
@@ -203,11 +252,13 @@ impl Committer {
             whole_upto: follows,
             rewritten: false,
         };
-        let (disk, dir) = (&*self.shared.disk, &self.shared.config.dir);
+
+        // Sync the header before the file gets its name, so that every segment has a whole header.
         let taken = self.shared.pool.take(HEADER_BYTES + block_bytes)?;
         let writer = Writer::begin(taken.file, header).await?;
         writer.file.sync().await?;
-        writer.name(disk, dir, &taken.path).await?;
+        writer.name(&*self.shared.disk, &self.shared.config.dir, &taken.path).await?;
+
         self.shared.state.lock().segments.insert(header.sequence, Segment::new(header));
         self.shared.sealer.notify_one();
         Ok(writer)
@@ -223,7 +274,9 @@ impl Committer {
 
     /// Ends the segment and begins the next one, so that compaction can free the space of this one.
     async fn begin_next(&mut self) -> io::Result<()> {
-        if self.active.as_ref().is_none_or(|active| active.len > HEADER_BYTES) {
+        let has_empty_segment =
+            self.active.as_ref().is_some_and(|active| active.len <= HEADER_BYTES);
+        if !has_empty_segment {
             self.seal();
             self.active = Some(self.begin_segment(0).await?);
         }
@@ -241,9 +294,11 @@ impl Committer {
         self.shared.sealer.notify_one();
     }
 
+    /// Records in the index where the durable frames are, and wakes the tasks that wait for them.
     fn publish(&self, writes: &[Write], places: Vec<(Place, Head)>) {
         let frames: usize = writes.iter().map(|write| write.frames.len()).sum();
         assert_eq!(places.len(), frames, "every frame that is acknowledged was written");
+
         let mut state = self.shared.state.lock();
         let mut places = places.into_iter();
         let mut changed = Vec::new();
@@ -258,12 +313,16 @@ impl Committer {
             state.count_dead(&write.dying);
         }
         state.trim_hot_cache(self.shared.config.tail_bytes);
-        let ((segments, bytes), queued) = (state.size(), state.queued_bytes);
+        let (segments, bytes) = state.size();
+        let queued = state.queued_bytes;
         drop(state);
+
         self.shared.metrics.set_log_size(segments, bytes);
         self.shared.metrics.set_queue_depth("log_bytes", queued);
+
         changed.iter().for_each(|changed| changed.notify_waiters());
-        if writes.iter().any(|write| !write.dying.0.is_empty()) {
+        let has_made_frames_dead = writes.iter().any(|write| !write.dying.0.is_empty());
+        if has_made_frames_dead {
             self.shared.compaction.notify_one();
         }
     }
@@ -284,6 +343,7 @@ impl Committer {
         Ok(())
     }
 
+    /// Stops the log for good, and makes the node fail.
     fn fail(&self, error: &io::Error) {
         self.shared.metrics.observe_fsync_failure();
         self.shared.stop(Stop::Failed(error.to_string()));

@@ -22,6 +22,10 @@
 //!   open                  reads footers, then the newest segment's blocks (recovery, scan)
 //! ```
 //!
+//! Disk space is freed only by `compaction`. When records expire, `control/src/retention/` purges
+//! their entries, which makes them dead; `ages` tells it how old they are. `recovery/tail.rs`
+//! distinguishes a torn tail from corruption, and `watermark` detects a log that has lost its end.
+//!
 //! Memory use besides the hot cache is about 60 bytes per group in each sealed segment that has entries of that group
 //! (a hundred-thousandth of the data), and about 120 bytes for each entry of the newest segment.
 //!

@@ -39,7 +39,7 @@ use super::pool::Pool;
 use super::scan::Block;
 use super::segment::{self, HEADER_BYTES, Header, footer};
 use super::state::{Segment, Stage, State};
-use super::watermark::{Mark, Shortened, Watermark};
+use super::watermark::{Shortened, Watermark};
 use super::writer::{self, Way, Writer};
 use replay::Replay;
 
@@ -90,13 +90,18 @@ pub(super) async fn survey(
     let files = Files::new(Arc::clone(disk), dir.to_owned());
     let (all, used_again) = found::headers(&files, &names).await?;
     let log = found::same_log(&all)?;
+
     let mark = match watermark {
         Some(watermark) => watermark.read(&**disk, log.is_some()).await?,
         None => None,
     };
-    if let Some(Mark { block, .. }) = mark.filter(|mark| Some(mark.log) != log) {
-        Shortened::check(block, 0)?;
+    // If the watermark belongs to another log, all the blocks that it counted are missing.
+    if let Some(mark) = mark
+        && Some(mark.log) != log
+    {
+        Shortened::check(mark.block, 0)?;
     }
+
     let last_sequence = all.last().map_or(0, |header| header.sequence);
     let (mut found, replaced) = found::split_replaced(all);
     let mut survey = Survey {
@@ -114,6 +119,7 @@ pub(super) async fn survey(
         marked: mark.map_or(0, |mark| mark.block),
         torn: false,
     };
+
     // Each repeated reading excludes a dropped segment or finds a newer list of dropped batches, so few are needed.
     let mut readings_left = 8 + 2 * found.len();
     while let Some(again) = survey.read(&found).await? {
@@ -121,12 +127,15 @@ pub(super) async fn survey(
             return Err(segment::damaged("its lists of dropped batches contradict each other"));
         }
         readings_left -= 1;
+
         // Dropped segments must not affect the index, so read the others again without them.
         found.retain(|header| !again.dropped.contains(&header.sequence));
         survey.replaced.extend(again.dropped);
         survey.dropped_batches = again.dropped_batches;
         survey.forget();
     }
+
+    // The log must reach at least the block that the watermark names.
     Shortened::check(survey.marked, survey.proven)?;
     Ok(survey)
 }
@@ -143,7 +152,9 @@ struct Again {
 impl Survey {
     /// Forgets everything that was read.
     fn forget(&mut self) {
-        (self.replay, self.proven, self.torn) = (Replay::default(), 0, false);
+        self.replay = Replay::default();
+        self.proven = 0;
+        self.torn = false;
         self.lost.clear();
         self.unproven.clear();
     }
@@ -153,29 +164,36 @@ impl Survey {
         // `headers` is sorted by batch. Except for rewritten segments, that is also the order of their numbers.
         let written = headers.iter().filter(|header| !header.rewritten);
         let newest = written.map(|header| header.sequence).max();
+
         let mut extents = Vec::with_capacity(headers.len());
         for (at, header) in headers.iter().enumerate() {
             // A segment's last batch is the one that the next segment's header `follows`. If the next segment was
             // dropped, the list of dropped batches tells where it began.
             let next = headers.get(at + 1).map(|next| next.follows);
             let bound = next.into_iter().chain(self.dropped_batches.begins(header.follows)).min();
+
             let extent = match Some(header.sequence) == newest {
                 true => self.read_newest(header).await?,
                 false => self.read_full(header, bound).await?,
             };
             extents.push(extent);
+
             let (segment, segments) = (header.sequence, headers.len());
             tracing::debug!(segment, done = at + 1, segments, "log segment read");
         }
         self.take_in_unproven();
+
+        // The list of dropped batches is stored in the log itself, so only now is it known whether
+        // this reading included anything that was dropped.
         let dropped_batches = self.replay.dropped_batches.as_ref().map(|(value, _)| value.clone());
         let dropped_batches = dropped_batches.unwrap_or_default();
         let dropped = found::dropped_segments(&extents, &dropped_batches);
-        let is_news = dropped_batches != self.dropped_batches
+        let has_read_dropped_batches = dropped_batches != self.dropped_batches
             && found::reaches_dropped_batches(headers, &extents, &dropped_batches);
-        if !dropped.is_empty() || is_news {
+        if !dropped.is_empty() || has_read_dropped_batches {
             return Ok(Some(Again { dropped, dropped_batches }));
         }
+
         found::check_extents(&extents, &dropped_batches)?;
         self.replay.check(&self.files).await?;
         Ok(None)
@@ -203,9 +221,11 @@ impl Survey {
         let file = self.files.get(header.sequence)?;
         let loaded = found::load(&file, header, bound).await?;
         self.proven = self.proven.max(loaded.extent.upto);
+
         let mut account = Segment::new(*header);
         (account.len, account.last_batch) = (loaded.trailer.blocks_end, loaded.extent.upto);
         account.sealed(&loaded.directory, loaded.trailer);
+
         self.replay.directory(&*file, header.sequence, &loaded.directory).await?;
         self.replay.faulty(&loaded.faulty, &loaded.directory);
         self.replay.segments.insert(header.sequence, account);
@@ -216,6 +236,8 @@ impl Survey {
     /// Reads the blocks of the newest segment.
     async fn read_newest(&mut self, header: &Header) -> io::Result<found::Extent> {
         let file = self.files.get(header.sequence)?;
+
+        // A segment gets its footer only after the next one exists, so the newest must have none.
         if let Some(trailer) = footer::Trailer::read(&*file, header).await? {
             let name = segment::name(header.sequence);
             return Err(segment::damaged(format!(
@@ -223,6 +245,7 @@ impl Survey {
                 trailer.last_batch
             )));
         }
+
         let tail = tail::read(file, header, self.marked, &mut self.replay).await?;
         (self.unproven, self.torn) = (tail.unproven, tail.torn);
         self.proven = self.proven.max(tail.extent.upto);
@@ -240,20 +263,20 @@ impl Survey {
     ) -> io::Result<Recovered> {
         // First make the names of the segments durable, since everything else depends on them.
         names::renew(dir, &**disk).await?;
-        if !self.used_again.is_empty() {
-            // A reused file still has the name of its dropped segment. Remove that name first, because the pool may
-            // hand out the file for the new segment that is written below.
-            for &sequence in &self.used_again {
-                disk.remove(&segment::path(dir, sequence))?;
-            }
-            disk.sync_dir(dir).await?;
-        }
+        self.remove_reused_names(dir, &**disk).await?;
+
         // Remove unfinished copies before writing anything, because they may have filled the disk.
-        self.unfinished.iter().try_for_each(|name| disk.remove(&dir.join(name)))?;
+        for name in &self.unfinished {
+            disk.remove(&dir.join(name))?;
+        }
+
+        // Make the unproven tail durable, in a new segment that the committer then continues.
         let log = self.log.unwrap_or_else(|| entropy.u64());
-        let (mut next_segment, mut next_batch) = (self.last_sequence + 1, self.proven + 1);
+        let mut next_segment = self.last_sequence + 1;
+        let mut next_batch = self.proven + 1;
         let mut active = None;
-        if self.unproven.iter().any(|block| !block.frames.is_empty()) {
+        let has_unproven_frames = self.unproven.iter().any(|block| !block.frames.is_empty());
+        if has_unproven_frames {
             let whole_upto = self.unproven.last().map_or(self.proven, |block| block.batch);
             let header = Header {
                 salt: salt(entropy),
@@ -264,32 +287,49 @@ impl Survey {
                 rewritten: false,
             };
             active = Some(self.write_again(dir, &**disk, pool, header).await?);
-            (next_segment, next_batch) = (next_segment + 1, whole_upto + 1);
+            next_segment += 1;
+            next_batch = whole_upto + 1;
         }
-        for (sequence, encoded) in &self.lost {
-            let file = self.files.get(*sequence)?;
-            metrics.observe_log_footer(writer::write_footer(&*file, encoded).await?);
-            file.sync().await?;
-        }
-        let replaced = self.replaced.iter().map(|sequence| segment::name(*sequence));
-        for name in replaced {
-            disk.remove(&dir.join(name))?;
+
+        self.write_lost_footers(metrics).await?;
+
+        for &sequence in &self.replaced {
+            disk.remove(&dir.join(segment::name(sequence)))?;
         }
         disk.sync_dir(dir).await?;
+
         if self.torn {
             metrics.observe_torn_tail();
             tracing::warn!("truncated a torn tail of the log: a write that was never acknowledged");
         }
+
         let mut state = self.replay.finish()?;
         state.next_segment = next_segment;
-        let faulty = state.faulty();
-        if !faulty.is_empty() {
-            tracing::warn!(count = faulty.len(), "log entries are damaged on disk");
-            faulty.iter().for_each(|_| metrics.observe_faulty());
-        }
-        let (count, bytes) = state.size();
-        metrics.set_log_size(count, bytes);
+        report(&state, metrics);
         Ok(Recovered { log, files: self.files, state, active, next_batch })
+    }
+
+    /// Removes the names of dropped segments whose files the pool has reused. This must happen
+    /// before a new segment is written, because the pool may hand out such a file for it.
+    async fn remove_reused_names(&self, dir: &Path, disk: &dyn Disk) -> io::Result<()> {
+        if self.used_again.is_empty() {
+            return Ok(());
+        }
+
+        for &sequence in &self.used_again {
+            disk.remove(&segment::path(dir, sequence))?;
+        }
+        disk.sync_dir(dir).await
+    }
+
+    async fn write_lost_footers(&self, metrics: &Metrics) -> io::Result<()> {
+        for (sequence, encoded) in &self.lost {
+            let file = self.files.get(*sequence)?;
+            let written_bytes = writer::write_footer(&*file, encoded).await?;
+            metrics.observe_log_footer(written_bytes);
+            file.sync().await?;
+        }
+        Ok(())
     }
 
     /// Copies the unproven blocks into a new segment, and syncs it. `take_in_unproven` has already pointed the index to
@@ -301,18 +341,12 @@ impl Survey {
         pool: &Pool,
         header: Header,
     ) -> io::Result<Writer> {
-        let frames_of = |block: &Block| -> Vec<Frame> {
-            let frame = |found: &super::scan::Found| {
-                let payload = found.payload.clone().unwrap_or_default();
-                Frame { head: found.head, payload }
-            };
-            block.frames.iter().map(frame).collect()
-        };
         let blocks: Vec<(u64, Vec<Frame>)> =
             self.unproven.iter().map(|block| (block.batch, frames_of(block))).collect();
         let bytes = blocks.iter().map(|(_, frames)| segment::block::block_bytes(frames.iter()));
         let taken = pool.take(HEADER_BYTES + bytes.sum::<u64>())?;
         let mut writer = Writer::begin(taken.file, header).await?;
+
         let mut account = Segment::new(header);
         for (batch, frames) in &blocks {
             let begins = writer.len;
@@ -323,13 +357,39 @@ impl Survey {
             }
             writer.write(block.parts, block.len, block.crc, Way::Unsynced).await?;
         }
-        let synced = if planted!(UnprovenTailDurable) { Ok(()) } else { writer.file.sync().await };
-        synced?;
+
+        // Sync before the file gets its name, because the name proves that its blocks are durable.
+        if !planted!(UnprovenTailDurable) {
+            writer.file.sync().await?;
+        }
         writer.name(disk, dir, &taken.path).await?;
-        (account.len, account.last_batch) = (writer.len, header.whole_upto);
+
+        account.len = writer.len;
+        account.last_batch = header.whole_upto;
         self.replay.segments.insert(header.sequence, account);
         Ok(writer)
     }
+}
+
+/// The frames of a block that was read, for writing them again.
+fn frames_of(block: &Block) -> Vec<Frame> {
+    let frames = block.frames.iter().map(|found| Frame {
+        head: found.head,
+        payload: found.payload.clone().unwrap_or_default(),
+    });
+    frames.collect()
+}
+
+/// Reports the damaged entries and the size of a recovered log.
+fn report(state: &State, metrics: &Metrics) {
+    let faulty = state.faulty();
+    if !faulty.is_empty() {
+        tracing::warn!(count = faulty.len(), "log entries are damaged on disk");
+        faulty.iter().for_each(|_| metrics.observe_faulty());
+    }
+
+    let (segments, bytes) = state.size();
+    metrics.set_log_size(segments, bytes);
 }
 
 /// Converts the list of dropped batches to the type that `State` uses.

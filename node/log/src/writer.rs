@@ -47,10 +47,12 @@ impl Writer {
     /// Begins a segment by writing its header over the file's old content. Does not sync.
     pub(super) async fn begin(file: Arc<dyn File>, header: Header) -> io::Result<Writer> {
         let (bytes, prev_crc) = header.encode();
+
         // Write all 4 KiB, so that none of the file's old content can be mistaken for part of the header.
         let mut room = BytesMut::zeroed(HEADER_BYTES as usize);
         room[..bytes.len()].copy_from_slice(&bytes);
         file.write_at(0, vec![room.freeze()]).await?;
+
         let filled = file.len()?;
         Ok(Writer { file, header, len: HEADER_BYTES, prev_crc, filled })
     }
@@ -71,10 +73,10 @@ impl Writer {
     /// How many zeros to write after a block of `len` bytes, so that the file grows in steps up to `upto`.
     pub(super) fn zeros_behind(&self, len: u64, upto: u64) -> u64 {
         let end = self.len + len;
-        match end > self.filled {
-            true => end.next_multiple_of(GROWS_BY).min(upto).saturating_sub(end),
-            false => 0,
+        if end <= self.filled {
+            return 0;
         }
+        end.next_multiple_of(GROWS_BY).min(upto).saturating_sub(end)
     }
 
     /// Writes `parts`: a block of `len` bytes and the zeros after it.
@@ -87,13 +89,22 @@ impl Writer {
     ) -> io::Result<()> {
         let bytes: usize = parts.iter().map(Bytes::len).sum();
         self.filled = self.filled.max(self.len + bytes as u64);
+
         let written = match way {
             Way::Unsynced => self.file.write_at(self.len, parts).await,
             Way::Synced { is_direct, note } => {
                 self.file.write_noted(self.len, parts, is_direct, note).await
             }
         };
-        written.or_else(|error| planted!(IgnoredFsyncError).then_some(()).ok_or(error))?;
+
+        // After a failed write or sync it is unknown what the disk holds, so the block must not
+        // count as written. The planted bug carries on, and so acknowledges a lost block.
+        if let Err(error) = written
+            && !planted!(IgnoredFsyncError)
+        {
+            return Err(error);
+        }
+
         self.len += len;
         self.prev_crc = crc;
         Ok(())
@@ -104,6 +115,8 @@ impl Writer {
 pub(super) async fn write_footer(file: &dyn File, encoded: &footer::Encoded) -> io::Result<u64> {
     let end = file.len()?.max(encoded.file_bytes());
     file.write_at(encoded.trailer.blocks_end, vec![encoded.footer.clone()]).await?;
+
+    // The trailer is at the very end of the file, where recovery looks for it.
     let mut trailer = BytesMut::zeroed(TRAILER_BYTES as usize);
     trailer[..encoded.trailer_bytes.len()].copy_from_slice(&encoded.trailer_bytes);
     file.write_at(end - TRAILER_BYTES, vec![trailer.freeze()]).await?;

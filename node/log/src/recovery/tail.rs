@@ -19,8 +19,11 @@ use crate::watermark::Shortened;
 
 /// The end of the log as it was found.
 pub(super) struct Tail {
+    /// The batches of the segment that are proven durable.
     pub(super) extent: Extent,
+    /// The whole blocks after them, which may exist only in the page cache.
     pub(super) unproven: Vec<Block>,
+    /// Whether a partly written block was discarded.
     pub(super) torn: bool,
 }
 
@@ -35,33 +38,46 @@ pub(super) async fn read(
     let mut account = Segment::new(*header);
     let mut proven = header.follows.max(header.whole_upto);
     let mut scanner = Scanner::new(Arc::clone(&file), *header, file.len()?);
-    let (mut held, mut last) = (Vec::<Block>::new(), header.follows);
-    let torn_header = loop {
+
+    // Read blocks for as long as there are any. Each stays in `unproven` until a later block states
+    // that it was durable.
+    let mut unproven: Vec<Block> = Vec::new();
+    let mut last_read = header.follows;
+    let has_torn_header = loop {
         let block = match scanner.next().await? {
             Next::Block(block) => block,
             Next::Nothing => break false,
             Next::Torn => break true,
         };
-        last = block.batch;
+        last_read = block.batch;
         proven = proven.max(block.durable_upto);
-        held.push(block);
-        take_in(&mut account, replay, &mut held, proven);
+        unproven.push(block);
+        index_proven(&mut account, replay, &mut unproven, proven);
     };
-    // A block after the damage may also prove that the blocks in `held` were durable.
-    let behind = scanner.proof_behind(last).await?;
-    proven = proven.max(behind.unwrap_or(0));
-    if last < proven {
-        return Err(damaged(unreadable(header.sequence, scanner.at, last + 1)));
+
+    // The scan may have stopped at damage, with intact blocks after it. If one of those proves that
+    // the unreadable block was durable, that block was acknowledged: it is corrupt, not torn.
+    let proven_by_later_block = scanner.proof_behind(last_read).await?;
+    proven = proven.max(proven_by_later_block.unwrap_or(0));
+    if last_read < proven {
+        return Err(damaged(unreadable(header.sequence, scanner.at, last_read + 1)));
     }
-    // When comparing the log's length with the watermark, leave out the empty block that `close` writes. Recovery
-    // discards that block, and a later block reuses its number.
-    let is_closed = held.last().is_some_and(|block| block.frames.is_empty());
-    Shortened::check(marked, last - u64::from(is_closed))?;
+
+    // The watermark is the other proof. When comparing the log's length with it, leave out the
+    // empty block that `close` writes. Recovery discards that block, and a later block reuses its
+    // number.
+    let was_closed = unproven.last().is_some_and(|block| block.frames.is_empty());
+    let last_kept = if was_closed { last_read - 1 } else { last_read };
+    Shortened::check(marked, last_kept)?;
     proven = proven.max(marked);
-    take_in(&mut account, replay, &mut held, proven);
-    let whole = held.iter().take_while(|block| block.is_whole()).count();
-    let torn = torn_header || whole < held.len();
-    held.truncate(whole);
+    index_proven(&mut account, replay, &mut unproven, proven);
+
+    // Nothing proves the remaining blocks. Keep the whole ones, because they may have been
+    // acknowledged. The first incomplete one begins the torn tail.
+    let whole_count = unproven.iter().take_while(|block| block.is_whole()).count();
+    let torn = has_torn_header || whole_count < unproven.len();
+    unproven.truncate(whole_count);
+
     let extent = Extent {
         sequence: header.sequence,
         follows: header.follows,
@@ -69,18 +85,19 @@ pub(super) async fn read(
         damaged_at: None,
     };
     replay.segments.insert(header.sequence, full(account));
-    Ok(Tail { extent, unproven: held, torn })
+    Ok(Tail { extent, unproven, torn })
 }
 
-/// Removes the blocks up to the batch `proven` from `held`, and adds them to the index.
-fn take_in(account: &mut Segment, replay: &mut Replay, held: &mut Vec<Block>, proven: u64) {
-    let known = held.iter().take_while(|block| block.batch <= proven).count();
-    for block in held.drain(..known) {
+/// Removes the blocks up to the batch `proven` from `blocks`, and adds them to the index.
+fn index_proven(account: &mut Segment, replay: &mut Replay, blocks: &mut Vec<Block>, proven: u64) {
+    let proven_count = blocks.iter().take_while(|block| block.batch <= proven).count();
+    for block in blocks.drain(..proven_count) {
         for found in &block.frames {
             note(&mut account.directory, &mut Default::default(), found);
             account.frames += 1;
             replay.found(account.header.sequence, found);
         }
-        (account.len, account.last_batch) = (block.end, block.batch);
+        account.len = block.end;
+        account.last_batch = block.batch;
     }
 }
