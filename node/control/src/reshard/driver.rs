@@ -69,21 +69,29 @@ impl<C: Calls> Driver<C> {
         // waiting, so a retry does not wait for a permit of `handovers`.
         let mut sealed = BTreeSet::new();
         let mut pieces = FuturesUnordered::new();
+
         loop {
+            // List the work, and forget the failures of work that the view no longer has.
             let view = views.borrow_and_update().clone();
             let work = work_queue::work(&view);
             let keys: BTreeSet<Key> = work.iter().map(Work::key).collect();
             retries.retain(|key| keys.contains(&key));
             sealed.retain(|key| keys.contains(key));
+
+            // Start as much work as the limit allows.
             for piece in work_queue::admit(work, &running, &retries, Instant::now()) {
                 running.insert(piece.key());
                 let is_sealed = sealed.contains(&piece.key());
                 pieces.push(self.attempt(piece, is_sealed));
             }
+
             // At the limit of concurrent work no retry can start, so do not wake up for one.
-            let waiting = keys.iter().filter(|_| running.len() < AT_ONCE);
-            let waiting = waiting.filter(|key| !running.contains(key));
-            let next = waiting.filter_map(|key| retries.due(*key)).min();
+            let next_retry = if running.len() < AT_ONCE {
+                keys.difference(&running).filter_map(|key| retries.due(*key)).min()
+            } else {
+                None
+            };
+
             tokio::select! {
                 Some((key, done)) = pieces.next() => {
                     running.remove(&key);
@@ -95,7 +103,7 @@ impl<C: Calls> Driver<C> {
                 changed = views.changed() => if changed.is_err() {
                     return;
                 },
-                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
+                () = sleep_until(next_retry.unwrap_or_else(Instant::now)), if next_retry.is_some() => {}
             }
         }
     }
@@ -117,7 +125,7 @@ impl<C: Calls> Driver<C> {
     async fn work(&self, work: &Work, is_sealed: bool) -> Result<(), Stuck> {
         match work {
             Work::Finish { stream, reshard } => {
-                let handovers = (!is_sealed).then_some(&self.handovers);
+                let handovers = if is_sealed { None } else { Some(&self.handovers) };
                 saga::run(&self.calls, &self.metrics, stream, *reshard, handovers).await
             }
             Work::Begin { stream, steps } => rescale::begin(&self.calls, stream, steps).await,
@@ -126,11 +134,13 @@ impl<C: Calls> Driver<C> {
     }
 }
 
+/// Whether this incarnation of the stream still accepts records in `view`.
 fn is_served(view: &View, stream: &Stream) -> bool {
-    let now = view.streams.get(&stream.name);
-    now.is_some_and(|now| now.incarnation == stream.incarnation && work_queue::is_served(now))
+    let Some(current) = view.streams.get(&stream.name) else { return false };
+    current.incarnation == stream.incarnation && work_queue::is_served(current)
 }
 
+/// Records how an attempt ended. Of repeated failures, ever fewer are logged.
 fn settle(retries: &mut Retries<Key>, key: Key, done: Result<(), Stuck>) {
     let Err(stuck) = done else { return retries.succeeded(key) };
     let times = retries.failed(key, Instant::now());

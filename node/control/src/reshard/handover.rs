@@ -1,16 +1,24 @@
 //! What passes from sealed parents to their children, and what a child still lacks. Pure.
 
+use tristream_base::planted;
 use tristream_proto::domain::{ShardId, Timestamp};
 use tristream_state::shard::{Inherited, Opening, Sealed};
 
 /// Computes the values with which the children open. They depend only on the parents' seals, so every attempt gets the
 /// same result.
 pub(super) fn opening(ends: &[(ShardId, Sealed)]) -> Opening {
-    let sealed = || ends.iter().map(|(_, sealed)| sealed);
+    let seals = || ends.iter().map(|(_, sealed)| sealed);
+    let closed_second = seals().map(|sealed| sealed.closed_second).max().unwrap_or_default();
+    let last_arrival = seals().map(|sealed| sealed.last_arrival).max().unwrap_or(Timestamp(0));
+
+    // The creation second is the leading field of a sequence number. One second more than the
+    // parents' end makes all numbers of a child greater than all of its parents.
+    let creation_second =
+        if planted!(SameCreationSecond) { closed_second } else { closed_second + 1 };
+
     Opening {
-        creation_second: sealed().map(|s| s.closed_second).max().unwrap_or_default()
-            + u64::from(!tristream_base::planted!(SameCreationSecond)),
-        last_arrival: sealed().map(|s| s.last_arrival).max().unwrap_or(Timestamp(0)),
+        creation_second,
+        last_arrival,
         parents: ends.iter().map(|(parent, sealed)| (*parent, sealed.end)).collect(),
     }
 }
@@ -27,9 +35,15 @@ pub(super) fn missing(child: &Inherited, ends: &[(ShardId, u64)]) -> Vec<(ShardI
     if child.opened {
         return vec![];
     }
-    let has = |parent| reached(child, parent);
-    let lacks = |&&(parent, end): &&(ShardId, u64)| has(parent) < end;
-    ends.iter().filter(lacks).map(|&(parent, _)| (parent, has(parent))).collect()
+
+    let mut gaps = Vec::new();
+    for &(parent, end) in ends {
+        let received_upto = reached(child, parent);
+        if received_upto < end {
+            gaps.push((parent, received_upto));
+        }
+    }
+    gaps
 }
 
 #[cfg(test)]

@@ -72,6 +72,7 @@ pub struct Parts {
 pub fn start(parts: Parts, tasks: &Tasks) {
     let Parts { metadata, router, groups, clock, failpoints, metrics, .. } = parts;
     let day = parts.retention_day;
+
     let autoscaling = autoscale::Parts {
         router: router.clone(),
         clock: clock.clone(),
@@ -79,6 +80,7 @@ pub fn start(parts: Parts, tasks: &Tasks) {
         window: parts.on_demand_window,
     };
     autoscale::start(autoscaling, tasks);
+
     let leader = metadata.watch_leader();
     let expiring = router.clone();
     let calls =
@@ -104,6 +106,7 @@ async fn while_leading<'a>(
         let Ok(term) = leader.wait_for(|now| now.ready_here).await.map(|now| now.term) else {
             return;
         };
+
         let lost = async {
             let ended = leader.wait_for(|now| !now.ready_here || now.term != term).await;
             ended.is_ok()

@@ -52,10 +52,11 @@ pub async fn run<C: Calls>(
     reshard: ShardId,
     handovers: Option<&Semaphore>,
 ) -> Result<(), Stuck> {
-    let lost = || Stuck::new(OPEN, format!("{reshard} does not match the current metadata"));
-    let found = stream.reshards.iter().find(|one| one.id() == reshard).ok_or_else(lost)?;
+    let mismatch = || Stuck::new(OPEN, format!("{reshard} does not match the current metadata"));
+    let found = stream.reshards.iter().find(|one| one.id() == reshard).ok_or_else(mismatch)?;
     let parents: Option<Vec<&Shard>> = found.parents.iter().map(|id| stream.map.get(*id)).collect();
-    let parents = parents.filter(|parents| !parents.is_empty()).ok_or_else(lost)?;
+    let parents = parents.filter(|parents| !parents.is_empty()).ok_or_else(mismatch)?;
+
     Saga { calls, metrics, stream, reshard: found, parents }.run(handovers).await
 }
 
@@ -67,6 +68,15 @@ struct Saga<'a, C> {
     parents: Vec<&'a Shard>,
 }
 
+/// A parent after its seal.
+struct SealedParent {
+    id: ShardId,
+    /// Where and when its log ended.
+    sealed: Sealed,
+    /// The part of its dedupe window that was not copied before the seal.
+    rest: WindowPart,
+}
+
 /// Proof that every child is open, with the creation second that the children share. `publish` requires it.
 struct Opened {
     creation_second: u64,
@@ -75,52 +85,60 @@ struct Opened {
 impl<C: Calls> Saga<'_, C> {
     async fn run(&self, handovers: Option<&Semaphore>) -> Result<(), Stuck> {
         self.calls.reach("reshard.begun").await;
+
+        // Step 1, open: wait for the children's groups. They accept entries, but no records yet.
         let begun = Instant::now();
         self.wait_for_children().await?;
         let open = self.took(OPEN, begun);
         self.calls.reach("reshard.children_open").await;
 
-        // Wait for the clock and for a permit before the copy, so that little of the window is left to copy after the
-        // seals.
+        // Wait for the clock and for a permit before the copy, so that little of the window is left
+        // to copy after the seals.
         self.wait_for_clock().await;
-        let _place = match handovers {
-            Some(places) => places.acquire().await.ok(),
+        let _permit = match handovers {
+            Some(handovers) => handovers.acquire().await.ok(),
             None => None,
         };
+
+        // Step 2, copy: send most of the dedupe windows while the parents still accept puts.
         let begun = Instant::now();
         let copied = try_join_all(self.parents.iter().map(|parent| self.copy(parent))).await?;
         let copy = self.took(COPY, begun);
         self.calls.reach("reshard.window_copied").await;
 
+        // Step 3, seal: end the parents. From here until the publication, puts have to wait.
         let pause_begun = Instant::now();
         let seals = self.parents.iter().zip(copied).map(|(parent, after)| self.seal(parent, after));
-        let (ends, rest): (Vec<_>, Vec<_>) = try_join_all(seals).await?.into_iter().unzip();
+        let sealed_parents = try_join_all(seals).await?;
+        let ends: Vec<_> = sealed_parents.iter().map(|parent| (parent.id, parent.sealed)).collect();
+        let rest = sealed_parents.into_iter().map(|parent| parent.rest).collect();
         let seal = self.took(SEAL, pause_begun);
         self.calls.reach("reshard.sealed").await;
+
         if planted!(PublishBeforeOpen) {
             self.publish(Opened { creation_second: opening(&ends).creation_second }).await?;
             self.calls.reach("reshard.published").await;
         }
 
+        // Step 4, inherit: send the rest of the windows, which opens the children for records.
         let begun = Instant::now();
         let opened = self.open_children(rest, &opening(&ends)).await?;
         let inherit = self.took(INHERIT, begun);
         self.calls.reach("reshard.opened").await;
 
+        // Step 5, publish: change the shard map, so that puts are routed to the children.
         let begun = Instant::now();
         let creation_second = opened.creation_second;
         self.publish(opened).await?;
-        let (publish, pause) = (self.took(PUBLISH, begun), pause_begun.elapsed());
+        let publish = self.took(PUBLISH, begun);
+        let pause = pause_begun.elapsed();
         self.metrics.observe_reshard(pause);
         self.calls.reach("reshard.published").await;
 
-        let ids = |shards: &mut dyn Iterator<Item = &Shard>| {
-            shards.map(|shard| shard.id.to_string()).collect::<Vec<_>>().join(" ")
-        };
         tracing::info!(
             stream = %self.stream.name,
-            parents = ids(&mut self.parents.iter().copied()),
-            children = ids(&mut self.reshard.children.iter()),
+            parents = ids(self.parents.iter().copied()),
+            children = ids(self.reshard.children.iter()),
             creation_second,
             open_ms = millis(open),
             copy_ms = millis(copy),
@@ -133,6 +151,7 @@ impl<C: Calls> Saga<'_, C> {
         Ok(())
     }
 
+    /// Records and returns the duration of a step.
     fn took(&self, step: &'static str, begun: Instant) -> Duration {
         let took = begun.elapsed();
         self.metrics.observe_reshard_step(step, took);
@@ -142,8 +161,9 @@ impl<C: Calls> Saga<'_, C> {
     /// Waits until the group of every child has a leader that accepts entries.
     async fn wait_for_children(&self) -> Result<(), Stuck> {
         let until = Instant::now() + OPEN_TIME;
-        let closed = || self.reshard.children.iter().find(|c| !self.calls.takes_entries(c.group));
-        while let Some(child) = closed() {
+        let children = &self.reshard.children;
+        while let Some(child) = children.iter().find(|child| !self.calls.takes_entries(child.group))
+        {
             if Instant::now() >= until {
                 return Err(Stuck::new(OPEN, format!("group {} has no leader", child.group)));
             }
@@ -165,50 +185,47 @@ impl<C: Calls> Saga<'_, C> {
         let mut after = 0;
         for _ in 0..COPIES_MAX {
             let part = self.window(COPY, parent, after).await?;
-            let (upto, more) = (part.upto, part.more);
-            let give = |child| {
-                let parts = vec![part.clone()];
-                self.inherit(COPY, child, Inheritance { parts, opening: None })
-            };
-            let answers = try_join_all(self.reshard.children.iter().map(give)).await?;
+            let sends = self.reshard.children.iter().map(|child| {
+                self.inherit(COPY, child, Inheritance { parts: vec![part.clone()], opening: None })
+            });
+            let responses = try_join_all(sends).await?;
+
             // A child that an earlier attempt has opened already has the whole window.
-            let has = |child: &Inherited| match child.opened {
-                true => upto,
-                false => reached(child, parent.id),
-            };
-            let all_have = answers.iter().map(has).min().unwrap_or(upto);
-            if all_have >= upto && !more {
+            let received = responses
+                .iter()
+                .map(|child| if child.opened { part.upto } else { reached(child, parent.id) });
+            let all_have = received.min().unwrap_or(part.upto);
+
+            let is_complete = all_have >= part.upto && !part.more;
+            if is_complete {
                 return Ok(all_have);
             }
             if all_have <= after {
-                return Err(Stuck::new(
-                    COPY,
-                    format!("{} makes no progress after {after}", parent.id),
-                ));
+                let why = format!("{} makes no progress after {after}", parent.id);
+                return Err(Stuck::new(COPY, why));
             }
             after = all_have;
         }
         Ok(after)
     }
 
-    async fn seal(
-        &self,
-        parent: &Shard,
-        after: u64,
-    ) -> Result<((ShardId, Sealed), WindowPart), Stuck> {
+    /// Seals a parent whose dedupe window the children have up to the entry `after`.
+    async fn seal(&self, parent: &Shard, after: u64) -> Result<SealedParent, Stuck> {
         if planted!(SplitWithoutSeal) {
             // Planted bug: reports the end of the window as the seal, and never seals.
             let rest = self.window(SEAL, parent, after).await?;
             let now = self.calls.now();
             let closed_second = now.seconds().max(parent.creation_second);
             let sealed = Sealed { closed_second, last_arrival: now, end: rest.upto };
-            return Ok(((parent.id, sealed), rest));
+            return Ok(SealedParent { id: parent.id, sealed, rest });
         }
+
         let sealed = self.calls.seal(parent, after).await;
         let (sealed, rest) = sealed.map_err(|error| Stuck::new(SEAL, error))?;
-        Ok(((parent.id, sealed), rest))
+        Ok(SealedParent { id: parent.id, sealed, rest })
     }
 
+    /// Opens all children at the same time.
     async fn open_children(
         &self,
         rest: Vec<WindowPart>,
@@ -226,26 +243,34 @@ impl<C: Calls> Saga<'_, C> {
         mut parts: Vec<WindowPart>,
         opening: &Opening,
     ) -> Result<(), Stuck> {
-        let mut lacked = vec![];
+        let mut previous_gaps = vec![];
         loop {
             let inheritance = Inheritance { parts, opening: Some(opening.clone()) };
-            let answer = self.inherit(INHERIT, child, inheritance).await?;
-            if answer.opened {
+            let response = self.inherit(INHERIT, child, inheritance).await?;
+            if response.opened {
                 return Ok(());
             }
-            let lacks = missing(&answer, &opening.parents);
-            if lacks.is_empty() || lacks == lacked {
-                return Err(Stuck::new(INHERIT, format!("{} stays closed: {answer:?}", child.id)));
+
+            // Another round helps only if the child lacks something, and the last one got further.
+            let gaps = missing(&response, &opening.parents);
+            let is_stuck = gaps.is_empty() || gaps == previous_gaps;
+            if is_stuck {
+                return Err(Stuck::new(
+                    INHERIT,
+                    format!("{} stays closed: {response:?}", child.id),
+                ));
             }
+
             let windows = self.parents.iter().filter_map(|parent| {
-                let &(_, after) = lacks.iter().find(|(id, _)| *id == parent.id)?;
+                let &(_, after) = gaps.iter().find(|(id, _)| *id == parent.id)?;
                 Some(self.window(INHERIT, parent, after))
             });
             parts = try_join_all(windows).await?;
-            lacked = lacks;
+            previous_gaps = gaps;
         }
     }
 
+    /// Replaces the parents by the children in the shard map.
     async fn publish(&self, opened: Opened) -> Result<(), Stuck> {
         let command = Command::FinishReshard {
             name: self.stream.name.clone(),
@@ -276,6 +301,12 @@ impl<C: Calls> Saga<'_, C> {
     }
 }
 
+/// The ids of shards, separated by spaces.
+fn ids<'a>(shards: impl Iterator<Item = &'a Shard>) -> String {
+    shards.map(|shard| shard.id.to_string()).collect::<Vec<_>>().join(" ")
+}
+
+/// Milliseconds, rounded to one decimal.
 fn millis(took: Duration) -> f64 {
     (took.as_secs_f64() * 10_000.0).round() / 10.0
 }

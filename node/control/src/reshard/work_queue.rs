@@ -77,20 +77,22 @@ pub(super) fn work(view: &View) -> Vec<Work> {
     let served = || view.streams.values().filter(|stream| is_served(stream));
     let under_way: usize = served().map(|stream| stream.reshards.len()).sum();
     let mut room = AT_ONCE.saturating_sub(under_way);
+
     let mut work = Vec::new();
     for stream in served() {
-        let finish = |reshard: &tristream_state::metadata::Reshard| Work::Finish {
-            stream: stream.clone(),
-            reshard: reshard.id(),
-        };
-        work.extend(stream.reshards.iter().map(finish));
+        for reshard in &stream.reshards {
+            work.push(Work::Finish { stream: stream.clone(), reshard: reshard.id() });
+        }
         if stream.goal.is_none() {
             continue;
         }
+
         let mut steps = rescale_plan::next(stream);
-        if steps.is_empty() && stream.reshards.is_empty() {
+        let has_reached_goal = steps.is_empty() && stream.reshards.is_empty();
+        if has_reached_goal {
             work.push(Work::Reach { stream: stream.clone() });
         }
+
         steps.truncate(room);
         room -= steps.len();
         if !steps.is_empty() {
