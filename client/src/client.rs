@@ -117,8 +117,14 @@ impl Client {
     fn new(given: Vec<String>, options: Options, access: Option<Access>) -> Result<Client, Error> {
         let connections = Connections::new(given, &options, access)?;
         let random = Mutex::new(SmallRng::from_os_rng());
-        let (maps, small_puts, looks) = Default::default();
-        let inner = Inner { options, connections, maps, random, small_puts, looks };
+        let inner = Inner {
+            options,
+            connections,
+            maps: MapCache::default(),
+            random,
+            small_puts: SmallPuts::default(),
+            looks: Looks::default(),
+        };
         Ok(Client { inner: Arc::new(inner) })
     }
 
@@ -227,11 +233,13 @@ impl Client {
                 }
             })
             .await;
+
         if let Err(Error::StreamNotFound(_)) = answer {
             self.inner.maps.forget_name(name);
         }
         let answer = answer?;
         self.inner.connections.learn(&answer.nodes);
+
         let stream = answer
             .stream
             .ok_or_else(|| Error::Protocol("the description contains no stream".to_owned()))?;
@@ -247,6 +255,7 @@ impl Client {
             self.inner.maps.forget_name(name);
             return Err(Error::StreamNotFound(name.to_string()));
         }
+
         self.inner.maps.means(name, &stream.name);
         Ok(self.inner.maps.insert(stream))
     }
@@ -429,12 +438,15 @@ impl Client {
         {
             return Ok((Some(leader), route));
         }
+
+        // A replica that does not lead the shard can name the one that does.
         let replicas = self.replicas(shard);
         if let Some(&replica) = replicas.get(attempt % replicas.len().max(1))
             && let Some(route) = inner.connections.route_to(replica)
         {
             return Ok((Some(replica), route));
         }
+
         let addresses = inner.connections.addresses();
         Ok((None, inner.connections.route(&addresses[attempt % addresses.len()])?))
     }
@@ -505,12 +517,15 @@ impl Client {
         let (mut retries, mut asked) = (Retries::new(policy, options), Asked::default());
         let mut longest = Duration::ZERO;
         let mut last = Error::Unavailable("no node address is known".to_owned());
+
         loop {
             for address in self.inner.connections.addresses() {
                 let rest = until.saturating_duration_since(Instant::now());
+                // Even after the deadline, one node is asked, so that the error has a cause.
                 if rest.is_zero() && !asked.is_empty() {
                     break;
                 }
+
                 let time = match policy {
                     Policy::Always => options.attempt_timeout.min(rest),
                     // An attempt with an unknown outcome cannot be retried, so it gets all the remaining time.
@@ -529,21 +544,24 @@ impl Client {
                     Err(_) if time == rest && !asked.is_empty() => break,
                     Err(_) => Error::unreachable("no connection (timed out)"),
                 };
+
                 longest = longest.max(begun.elapsed());
                 tracing::debug!(error = %last, %address, "node did not respond");
                 asked.note(self.inner.connections.name(&address), &last);
-                let harmless = policy == Policy::Always || last.effect() == Effect::None;
-                if !harmless || last.retry() == Retry::Never {
+
+                let is_safe_to_repeat = policy == Policy::Always || last.effect() == Effect::None;
+                if !is_safe_to_repeat || last.retry() == Retry::Never {
                     return Err(asked.conclude(last));
                 }
             }
+
             // Do not start an attempt that the deadline would probably interrupt, judging by the longest attempt so
             // far. Its outcome would be unknown, whereas giving up now is certain to have had no effect.
-            let whole = match policy {
+            let last_start = match policy {
                 Policy::Always => until,
                 Policy::OnlyWithoutEffect => until - longest.min(options.deadline),
             };
-            match self.pause(&mut retries, &last, whole).await {
+            match self.pause(&mut retries, &last, last_start).await {
                 Step::Again(_) => {}
                 Step::GiveUp => return Err(asked.conclude(last)),
                 Step::Late => return Err(asked.conclude(last).at_deadline(options.deadline)),

@@ -1,5 +1,5 @@
 //! A *lane* is the queue of records that wait for one shard. This module decides in which order they may be sent, and
-//! is the pure core of the producer.
+//! is the pure core of the producer. `Lanes::shard_of` is where a record's key is mapped to a shard.
 //!
 //! Invariant: no two requests in flight overlap in their hash keys, and the records of a key are sent in the order in
 //! which they came, also when a request is put back and when the shard map changes. A new map moves the waiting records
@@ -67,7 +67,7 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
 
     /// Adds an item to the end of the lane of its shard.
     pub(crate) fn push(&mut self, item: T) {
-        let shard = self.route(item.hash_key());
+        let shard = self.shard_of(item.hash_key());
         self.waiting.entry(shard).or_default().push_back(item);
     }
 
@@ -76,32 +76,53 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
         if self.in_flight.len() >= IN_FLIGHT_MAX {
             return None;
         }
-        let later =
-            self.last.into_iter().flat_map(|last| self.waiting.range((Excluded(last), Unbounded)));
-        let (&shard, _) = later.chain(&self.waiting).find(|(shard, _)| self.may_send(**shard))?;
+
+        let shard = self.next_lane()?;
+        let count = self.request_len(self.waiting.get(&shard)?);
         let lane = self.waiting.get_mut(&shard)?;
-        let (mut count, mut bytes, mut company_max) = (0, 0, self.records_max);
-        while let Some(item) = lane.get(count)
-            && count < company_max.min(item.company_max())
-            && (count == 0 || bytes + item.bytes() <= self.bytes_max)
-        {
-            bytes += item.bytes();
-            company_max = company_max.min(item.company_max());
-            count += 1;
-        }
         let taken = match lane.get(count) {
             None => self.waiting.remove(&shard)?.into(),
-            // Keep the items of one put together for the next request, unless they alone fill this one.
+            // Keep the items of one put together for the next request, unless they alone fill this
+            // one.
             Some(next) => {
                 let last = lane.range(..count).rposition(|item| !item.belongs_with(next));
                 lane.drain(..last.map_or(count, |last| last + 1)).collect()
             }
         };
+
         self.in_flight.insert(shard);
         if self.in_flight.len() == IN_FLIGHT_MAX {
-            self.last = Some(shard);
+            self.resume_after(shard);
         }
         Some((shard, taken))
+    }
+
+    /// The first lane that may send. The search begins after the lane that was served last.
+    fn next_lane(&self) -> Option<ShardId> {
+        let after_last =
+            self.last.into_iter().flat_map(|last| self.waiting.range((Excluded(last), Unbounded)));
+        let mut shards = after_last.chain(&self.waiting).map(|(shard, _)| *shard);
+        shards.find(|shard| self.may_send(*shard))
+    }
+
+    /// How many items from the front of a lane fit into one request.
+    fn request_len(&self, lane: &VecDeque<T>) -> usize {
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut count_max = self.records_max;
+
+        for item in lane {
+            count_max = count_max.min(item.company_max());
+            bytes += item.bytes();
+
+            // The first item may exceed the limit on bytes, or it could never be sent.
+            let is_too_large = count > 0 && bytes > self.bytes_max;
+            if count >= count_max || is_too_large {
+                break;
+            }
+            count += 1;
+        }
+        count
     }
 
     /// Serves the lanes after this one first, because the caller stops taking requests for now.
@@ -120,8 +141,10 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
     /// `hold` these lanes send nothing until `reroute`.
     pub(crate) fn put_back(&mut self, shard: ShardId, items: Vec<T>, hold: bool) {
         self.done(shard);
+
+        // Pushing to the front in reverse order restores the original order.
         for item in items.into_iter().rev() {
-            let owner = self.route(item.hash_key());
+            let owner = self.shard_of(item.hash_key());
             self.waiting.entry(owner).or_default().push_front(item);
             if hold {
                 self.held.insert(owner);
@@ -134,12 +157,15 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
     pub(crate) fn reroute(&mut self, routes: M) {
         let before = std::mem::replace(&mut self.routes, routes);
         self.held.clear();
+
+        // A request to a shard that has closed blocks the lanes of its children until it ends.
         let open: BTreeSet<ShardId> = self.routes.map().open().map(|shard| shard.id).collect();
         for shard in before.map().open() {
             if !open.contains(&shard.id) && self.in_flight.remove(&shard.id) {
                 self.leaving.insert(shard.id, shard.range);
             }
         }
+
         for item in std::mem::take(&mut self.waiting).into_values().flatten() {
             self.push(item);
         }
@@ -171,10 +197,12 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
         self.waiting.is_empty() && self.in_flight.is_empty() && self.leaving.is_empty()
     }
 
-    fn route(&self, key: HashKey) -> ShardId {
+    /// The open shard whose range contains the hash key.
+    fn shard_of(&self, key: HashKey) -> ShardId {
         self.routes.map().owner(key).id
     }
 
+    /// Whether a request of this lane would keep the order of every key.
     fn may_send(&self, shard: ShardId) -> bool {
         if self.held.contains(&shard) || self.in_flight.contains(&shard) {
             return false;
@@ -182,12 +210,15 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
         if self.leaving.is_empty() {
             return true;
         }
-        let range = self.routes.map().get(shard).map(|shard| &shard.range);
-        let overlaps = |leaving: &HashKeyRange, own: &HashKeyRange| {
-            leaving.first <= own.last && own.first <= leaving.last
-        };
-        range.is_some_and(|own| !self.leaving.values().any(|leaving| overlaps(leaving, own)))
+
+        // A request to a closed shard may still hold earlier records of this lane's keys.
+        let Some(shard) = self.routes.map().get(shard) else { return false };
+        !self.leaving.values().any(|range| overlap(range, &shard.range))
     }
+}
+
+fn overlap(a: &HashKeyRange, b: &HashKeyRange) -> bool {
+    a.first <= b.last && b.first <= a.last
 }
 
 #[cfg(test)]

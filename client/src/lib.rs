@@ -66,6 +66,14 @@
 //       /   |   \
 //  map_cache connections retry        the shard map | one channel per node | when to try again
 //
+// Where a put finds its way:
+//
+//  from a key to its shard         lanes.rs (`shard_of`), by the shard map in map_cache.rs
+//  from a shard to a node          client.rs (`target`, `learn_leader`)
+//  from a node to a connection     connections.rs
+//  whether and when to retry       put.rs, retry.rs
+//  a leader that does not respond  successor.rs
+//
 // `group` reads the shards that the cluster assigns to a member of a consumer group, each through a subscription.
 // `cursor` keeps the positions of a consumer that reads all shards together.
 // `access` encrypts the connections to a secured cluster, and signs the calls.

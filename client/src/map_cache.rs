@@ -1,4 +1,5 @@
 //! Caches the shard maps of streams, and the leader and the replicas of each shard.
+//! The producer maps a key to its shard in `lanes.rs`, and `Client::target` chooses the node to ask.
 //!
 //! Invariant: a cached map is never replaced by one of an older incarnation or version. Leaders are hints: a wrong
 //! one costs one more request. Must not know how a map is fetched.
@@ -66,6 +67,7 @@ impl TryFrom<wire::Stream> for StreamDescription {
             wire::StreamStatus::Deleting => StreamStatus::Deleting,
             wire::StreamStatus::Unspecified => return Err(bad("a stream without status".into())),
         };
+
         let shards = stream
             .shards
             .iter()
@@ -74,6 +76,7 @@ impl TryFrom<wire::Stream> for StreamDescription {
             .map_err(|error| bad(error.to_string()))?;
         let map = ShardMap::new(MapVersion(stream.map_version), shards)
             .map_err(|error| bad(error.to_string()))?;
+
         // Older nodes do not report the full name.
         let name = if stream.full_name.is_empty() { stream.name } else { stream.full_name };
         Ok(StreamDescription {
@@ -82,11 +85,12 @@ impl TryFrom<wire::Stream> for StreamDescription {
             status,
             created: Timestamp(stream.created_ms),
             map,
-            leaders: stream.shards.iter().map(|s| node(s.leader)).collect(),
+            leaders: stream.shards.iter().map(|shard| node(shard.leader)).collect(),
         })
     }
 }
 
+/// On the wire, the id 0 means "no node".
 fn node(id: u64) -> Option<NodeId> {
     (id != 0).then_some(NodeId(id))
 }
@@ -138,16 +142,22 @@ impl MapCache {
         if state.streams.len() >= STREAMS_MAX {
             *state = State::default();
         }
+
         let cached = state.streams.get(&fresh.name);
-        if let Some(newer) = cached.filter(|cached| cached.version() > fresh.version()) {
-            return newer.clone();
+        if let Some(cached) = cached
+            && cached.version() > fresh.version()
+        {
+            return cached.clone();
         }
+
+        // If the node knows no leader of a shard, the earlier hint stays.
         for (shard, leader) in fresh.map.shards().iter().zip(&fresh.leaders) {
             state.replicas.insert(shard.group, shard.replicas.clone());
             if let Some(leader) = leader {
                 state.leaders.insert(shard.group, *leader);
             }
         }
+
         let fresh = Arc::new(fresh);
         state.streams.insert(fresh.name.clone(), fresh.clone());
         fresh
@@ -162,6 +172,7 @@ impl MapCache {
         }
     }
 
+    /// Removes the map of the stream to which `name` resolves.
     pub(crate) fn forget_name(&self, name: &StreamName) {
         let state = &mut *self.state.lock();
         state.streams.remove(state.meant.get(name).unwrap_or(name));
@@ -173,12 +184,14 @@ impl MapCache {
     }
 
     pub(crate) fn set_replicas(&self, shards: &[wire::Shard]) {
-        let of = |shard: &wire::Shard| {
-            (GroupId(shard.group), shard.replicas.iter().copied().map(NodeId).collect())
-        };
-        self.state.lock().replicas.extend(shards.iter().map(of));
+        let mut state = self.state.lock();
+        for shard in shards {
+            let replicas = shard.replicas.iter().copied().map(NodeId).collect();
+            state.replicas.insert(GroupId(shard.group), replicas);
+        }
     }
 
+    /// The node that probably leads `group`.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
         self.state.lock().leaders.get(&group).copied()
     }
@@ -191,7 +204,9 @@ impl MapCache {
     pub(crate) fn replace_leader(&self, former: NodeId, leaders: &HashMap<GroupId, NodeId>) {
         let mut state = self.state.lock();
         for (group, leader) in leaders {
-            if let Some(hint) = state.leaders.get_mut(group).filter(|hint| **hint == former) {
+            if let Some(hint) = state.leaders.get_mut(group)
+                && **hint == former
+            {
                 *hint = *leader;
             }
         }

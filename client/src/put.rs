@@ -65,31 +65,39 @@ pub(crate) async fn store(
     let options = client.options();
     let policy = if options.retry_unknown { Policy::Always } else { Policy::OnlyWithoutEffect };
     let mut retries = Retries::new(policy, options);
-    let (mut attempt, mut doubtful, mut words) = (0, false, Asked::default());
     let attempt_timeout = options.attempt_timeout + transfer(records);
+    let mut attempt = 0;
+    let mut doubtful = false;
+    let mut errors = Asked::default();
+
     loop {
+        // Send the put to the node that most likely leads the shard.
         let mut successor = None;
-        let (asked, tried) = match client.target(shard, attempt) {
+        let (asked, result) = match client.target(shard, attempt) {
             Ok((asked, node)) => {
                 let rest = until.saturating_duration_since(Instant::now());
                 let limits = Limits::new(policy, attempt_timeout, rest);
                 let put = put_once(node, stream, shard, records, limits);
-                let tried = match asked.filter(|_| policy == Policy::Always) {
-                    None => put.await,
-                    Some(silent) => tokio::select! {
+
+                // A paused leader never responds, so stop waiting once another node has replaced
+                // it. That leaves the outcome unknown, so do it only if the put may be repeated.
+                let result = match asked {
+                    Some(silent) if policy == Policy::Always => tokio::select! {
                         biased;
-                        tried = put => tried,
+                        result = put => result,
                         leader = successor_of(client, stream, shard, silent) => {
                             successor = Some(leader);
                             Err(Error::Unknown("no response, and the leader has changed".to_owned()))
                         }
                     },
+                    _ => put.await,
                 };
-                (asked, tried)
+                (asked, result)
             }
             Err(error) => (None, Err(error)),
         };
-        let error = match tried {
+
+        let error = match result {
             Ok(ended) => {
                 if let Some(node) = asked {
                     client.maps().set_leader(shard.group, node);
@@ -98,27 +106,34 @@ pub(crate) async fn store(
             }
             Err(error) => error,
         };
+
+        // Learn from the failure which node to ask next.
         client.learn_leader(shard, asked, &error);
         if let Some(leader) = successor {
             client.maps().set_leader(shard.group, leader);
         } else {
+            // This rare step is boxed, so that it does not enlarge the future of every put.
             Box::pin(follow_moves(client, &stream.name, shard, asked, attempt, &error)).await;
         }
-        client.note(&mut words, asked, &error);
+
+        client.note(&mut errors, asked, &error);
         doubtful |= error.effect() == Effect::Unknown;
         tracing::debug!(%error, shard = %shard.id, attempt, "put refused");
+
+        // With a newer map the records may belong to other shards, so the caller must route them.
         match error {
             Error::StaleMap(version) => return Put { ended: Ended::Stale(version), doubtful },
             Error::StreamNotFound(_) => client.maps().forget(stream),
             _ => {}
         }
+
         let ended = match client.pause(&mut retries, &error, until).await {
             Step::Again(_) => {
                 attempt += 1;
                 continue;
             }
-            Step::GiveUp => Ended::Refused(words.conclude(error)),
-            Step::Late => Ended::Late(words.conclude(error)),
+            Step::GiveUp => Ended::Refused(errors.conclude(error)),
+            Step::Late => Ended::Late(errors.conclude(error)),
         };
         return Put { ended, doubtful };
     }
@@ -175,6 +190,7 @@ async fn put_once(
         throttles_new: false,
     };
     let request = Request::new(convert::Put::encode(&request, records));
+
     let mut node = Grpc::new(node).max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     // A route is always ready.
     let call = node.unary(request, PathAndQuery::from_static(codec::PUT), codec::PutClient);
@@ -182,6 +198,7 @@ async fn put_once(
         Ok(response) => answer(response)?,
         Err(_) => return Err(Error::from_silence(limits.answer)),
     };
+
     accepted(response.refusal.clone())?;
     let numbers = numbers(&response, shard, records.len())?;
     Ok(Ended::Stored { numbers, is_busy: response.is_busy })
@@ -197,6 +214,7 @@ fn numbers(
         text.parse::<SequenceNumber>().map_err(|error| Error::Protocol(error.to_string()))
     };
     let numbers: Vec<SequenceNumber> = match response.sequence_numbers.as_slice() {
+        // Consecutive numbers are sent as the first one alone.
         [] => {
             let first = parse(&response.first_sequence_number)?;
             let number = |counter| SequenceNumber { counter, ..first };
@@ -204,6 +222,7 @@ fn numbers(
         }
         each => each.iter().map(parse).collect::<Result<_, _>>()?,
     };
+
     if numbers.len() != count {
         let what = format!(
             "{count} records were sent, but {} sequence numbers were returned",
@@ -211,6 +230,7 @@ fn numbers(
         );
         return Err(Error::Protocol(what));
     }
+
     // An earlier attempt may have stored a record in an ancestor shard, which has a lower id. A higher id is an error.
     match numbers.iter().find(|number| number.shard > shard.id) {
         Some(odd) => {

@@ -58,9 +58,11 @@ impl Retries {
 
     /// Decides what follows `error`. `draw` is random in [0, 1).
     pub(crate) fn after(&mut self, error: &Error, draw: f64) -> Step {
-        if error.effect() == Effect::Unknown && self.policy == Policy::OnlyWithoutEffect {
+        let may_have_taken_effect = error.effect() == Effect::Unknown;
+        if may_have_taken_effect && self.policy == Policy::OnlyWithoutEffect {
             return Step::GiveUp;
         }
+
         match error.retry() {
             Retry::Never => Step::GiveUp,
             Retry::Elsewhere if self.hops < HOPS_MAX => {

@@ -73,6 +73,7 @@ pub(crate) async fn successor_of(
     if others.is_empty() {
         return std::future::pending().await;
     }
+
     client.looks().wait_for(silent).await;
     loop {
         if let Some((begun, count)) = client.looks().begin(&stream.name) {
@@ -83,6 +84,8 @@ pub(crate) async fn successor_of(
             }
             client.looks().end(&stream.name, begun, leaders);
         }
+
+        // The look may be that of another request. It counts only if it began after this attempt.
         if let Some(leader) = client.looks().leader(&stream.name, shard.group, asked)
             && is_other(&leader)
         {
@@ -107,23 +110,29 @@ pub(crate) async fn follow_moves(
     let (connections, replicas) = (client.connections(), client.replicas(shard));
     let (responder, leader) = match error {
         Error::NotLeader { leader, .. } => {
-            (asked.and_then(|it| connections.address_of(it)), *leader)
+            (asked.and_then(|node| connections.address_of(node)), *leader)
         }
         Error::Unavailable(_) | Error::Unknown(_) => (None, None),
         _ => return,
     };
-    let is_news = leader.is_some_and(|leader| !replicas.contains(&connections.current(leader)));
-    let address = if is_news && responder.is_some() {
+
+    let is_leader_unknown =
+        leader.is_some_and(|leader| !replicas.contains(&connections.current(leader)));
+    let has_asked_all_replicas = attempt % ROUND == ROUND - 1;
+    let address = if is_leader_unknown && responder.is_some() {
+        // The node that named this leader has newer metadata than the client.
         responder
-    } else if is_news || attempt % ROUND == ROUND - 1 {
+    } else if is_leader_unknown || has_asked_all_replicas {
         // Also ask nodes that are not known as replicas, because the known replicas may all be gone.
-        let tried = Vec::from_iter(replicas.iter().filter_map(|it| connections.address_of(*it)));
-        let others = connections.addresses().into_iter().filter(|it| !tried.contains(it));
+        let tried =
+            Vec::from_iter(replicas.iter().filter_map(|node| connections.address_of(*node)));
+        let others = connections.addresses().into_iter().filter(|address| !tried.contains(address));
         let all = Vec::from_iter(responder.into_iter().chain(others));
         all.get(attempt / ROUND % all.len().max(1)).cloned()
     } else {
         None
     };
+
     if let Some(address) = address
         && let Ok(_learning) = client.looks().learning.try_lock()
     {
