@@ -1,6 +1,8 @@
-//! `Access`: the certificate authority and the access key with which a client calls a secured cluster.
+//! `Access`: the certificate authority and the access key with which a client calls a secured
+//! cluster.
 //!
-//! Invariant: with an `Access`, every connection uses TLS and every call is signed. Must not know what the calls are.
+//! Invariant: with an `Access`, every connection uses TLS and every call is signed. Must not know
+//! what the calls are.
 
 use std::fmt;
 use std::io;
@@ -38,7 +40,8 @@ const REGION: &str = "native";
 const WARN_AFTER: Duration = Duration::from_secs(5);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// What a client needs to call a secured cluster. See [`Client::connect_secure`](crate::Client::connect_secure).
+/// What a client needs to call a secured cluster. See
+/// [`Client::connect_secure`](crate::Client::connect_secure).
 #[derive(Clone)]
 pub struct Access {
     tls: TlsConnector,
@@ -69,8 +72,8 @@ impl Access {
         Access::verified_by(Arc::new(AnyCertificate), credentials)
     }
 
-    /// Returns an `Access` that signs with the same key, but acts with the permissions of the role `name`. The key
-    /// needs `sts:AssumeRole`.
+    /// Returns an `Access` that signs with the same key, but acts with the permissions of the role
+    /// `name`. The key needs `sts:AssumeRole`.
     pub fn with_role(self, name: &str) -> Result<Access, Error> {
         let invalid = |_| Error::Invalid(format!("{name:?} is not the name of a role"));
         Ok(Access { role: Some(HeaderValue::from_str(name).map_err(invalid)?), ..self })
@@ -87,7 +90,8 @@ impl Access {
         Access { signer, ..self }
     }
 
-    /// Asks `authority` for the text of `ca.pem` at each new connection. If that is unusable, the first one applies.
+    /// Asks `authority` for the text of `ca.pem` at each new connection. If that is unusable, the
+    /// first one applies.
     #[doc(hidden)]
     pub fn reloading(
         self,
@@ -117,7 +121,8 @@ impl Access {
             .with_custom_certificate_verifier(verifier)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec()];
-        let (tls, signer) = (Arc::new(config).into(), Signer::fixed(credentials.clone()));
+        let tls = Arc::new(config).into();
+        let signer = Signer::fixed(credentials.clone());
         Ok(Access {
             tls,
             credentials: Arc::new(credentials),
@@ -158,7 +163,8 @@ impl Access {
 
     /// Readers and producers retry without end, so they would otherwise stall in silence.
     fn warn_if_lasting(&self) {
-        let (mut warn_at, now) = (self.warn_at.lock(), Instant::now());
+        let mut warn_at = self.warn_at.lock();
+        let now = Instant::now();
         if now >= *warn_at.get_or_insert(now + WARN_AFTER) {
             *warn_at = Some(now + WARN_EVERY);
             tracing::warn!(
@@ -172,8 +178,8 @@ impl Access {
         let (mut parts, body) = request.into_parts();
         let (key, headers) = self.signer.native().await?;
         parts.headers.extend(headers);
-        // The signature must cover the URI's authority (host and port). The channel would add it only after signing, so
-        // it is added here.
+        // The signature must cover the URI's authority (host and port). The channel would add it
+        // only after signing, so it is added here.
         let mut uri = origin.clone().into_parts();
         uri.path_and_query = parts.uri.path_and_query().cloned();
         parts.uri = Uri::from_parts(uri)?;

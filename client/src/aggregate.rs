@@ -1,13 +1,15 @@
-//! Unpacks the aggregated records of the Kinesis Producer Library (KPL) by the rules of the Kinesis Client Library
-//! (KCL). An aggregated record is a magic number, a protobuf message, and the MD5 digest of that message:
+//! Unpacks the aggregated records of the Kinesis Producer Library (KPL) by the rules of the Kinesis
+//! Client Library (KCL). An aggregated record is a magic number, a protobuf message, and the MD5
+//! digest of that message:
 //!
 //! ```text
 //! AggregatedRecord  1: repeated string partition keys, 2: repeated string explicit hash keys, 3: repeated Record
 //! Record            1: required uint64 key index, 2: optional uint64 hash key index, 3: required bytes data
 //! ```
 //!
-//! Pure. Invariant: user records are decoded one at a time and share the memory of the stored record, so a record with
-//! a million entries does not become a million allocations. Must not know how records are read.
+//! Pure. Invariant: user records are decoded one at a time and share the memory of the stored
+//! record, so a record with a million entries does not become a million allocations. Must not know
+//! how records are read.
 
 mod protobuf;
 #[cfg(test)]
@@ -25,7 +27,8 @@ use protobuf::{Fields, Value};
 const MAGIC: [u8; 4] = [0xf3, 0x89, 0x9a, 0xc2];
 const DIGEST_BYTES: usize = 16;
 
-/// A record as the application wrote it: one entry of an aggregated record, or a whole record that is not aggregated.
+/// A record as the application wrote it: one entry of an aggregated record, or a whole record that
+/// is not aggregated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UserRecord {
@@ -67,7 +70,8 @@ pub enum InvalidAggregate {
     /// The digest does not match the message.
     #[error("its MD5 digest does not match")]
     Digest,
-    /// The message is not valid protobuf, lacks a required field, or refers to a key that is missing or invalid.
+    /// The message is not valid protobuf, lacks a required field, or refers to a key that is
+    /// missing or invalid.
     #[error("its protobuf message is malformed")]
     Message,
 }
@@ -78,14 +82,16 @@ pub struct Aggregate {
     sequence_number: SequenceNumber,
     arrival: Timestamp,
     message: Bytes,
-    /// The offset in `message` of each partition key. `hash_keys` has the same for the explicit hash keys.
+    /// The offset in `message` of each partition key. `hash_keys` has the same for the explicit
+    /// hash keys.
     keys: Vec<u32>,
     hash_keys: Vec<u32>,
     count: usize,
 }
 
 impl Aggregate {
-    /// Whether the data begins with the KPL's magic number and is long enough. Does not verify the digest.
+    /// Whether the data begins with the KPL's magic number and is long enough. Does not verify the
+    /// digest.
     pub fn is_likely(data: &[u8]) -> bool {
         data.starts_with(&MAGIC) && data.len() > MAGIC.len() + DIGEST_BYTES
     }
@@ -108,8 +114,9 @@ impl Aggregate {
         self.count
     }
 
-    /// Whether the hash keys of all user records are in the range of a shard. The KCL skips an aggregated record that
-    /// fails this test, because the KPL packed it using an outdated shard map and will put its user records again.
+    /// Whether the hash keys of all user records are in the range of a shard. The KCL skips an
+    /// aggregated record that fails this test, because the KPL packed it using an outdated shard
+    /// map and will put its user records again.
     pub fn belongs_to(&self, range: HashKeyRange) -> bool {
         self.user_records().all(|record| {
             let of_key = || HashKey::of(record.partition_key.as_str());
@@ -129,7 +136,9 @@ impl Aggregate {
 
     /// Finds the key tables, and checks that every user record can be decoded.
     fn index(record: &StoredRecord, message: Bytes) -> Option<Aggregate> {
-        let (mut keys, mut hash_keys, mut count) = (Vec::new(), Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut hash_keys = Vec::new();
+        let mut count = 0;
         let mut fields = Fields::of(message.clone());
         while fields.remaining() > 0 {
             let offset = u32::try_from(message.len() - fields.remaining()).ok()?;
@@ -146,7 +155,9 @@ impl Aggregate {
     }
 
     fn decode(&self, entry: Bytes, subsequence_number: u64) -> Option<UserRecord> {
-        let (mut key, mut hash_key, mut data) = (None, None, None);
+        let mut key = None;
+        let mut hash_key = None;
+        let mut data = None;
         let mut fields = Fields::of(entry);
         while fields.remaining() > 0 {
             match fields.next()? {
@@ -157,8 +168,8 @@ impl Aggregate {
             }
         }
         let explicit_hash_key = match hash_key {
-            // A hash key has at most 39 decimal digits. Rejecting much longer text keeps the work per user record
-            // small.
+            // A hash key has at most 39 decimal digits. Rejecting much longer text keeps the work
+            // per user record small.
             Some(index) => {
                 let digits = self.look_up(&self.hash_keys, index).filter(|it| it.len() <= 64)?;
                 Some(str::from_utf8(&digits).ok()?.parse().ok()?)
@@ -199,8 +210,9 @@ pub struct UnpackedEvent {
 }
 
 impl UnpackedEvent {
-    /// The user records, in order. An ordinary record and an [invalid aggregate](InvalidAggregate) are returned whole.
-    /// An aggregate that does not [belong to the shard](Aggregate::belongs_to) is skipped.
+    /// The user records, in order. An ordinary record and an [invalid aggregate](InvalidAggregate)
+    /// are returned whole. An aggregate that does not [belong to the shard](Aggregate::belongs_to)
+    /// is skipped.
     pub fn user_records(&self) -> impl Iterator<Item = UserRecord> {
         unpack(&self.event.records, self.range)
     }

@@ -21,11 +21,13 @@ impl Asked {
         self.words.is_empty()
     }
 
-    /// Builds the error of a call whose last attempt failed with `last`. If the cluster was unavailable or the outcome
-    /// is unknown, the text lists each node's error. An error about the request itself is returned unchanged.
+    /// Builds the error of a call whose last attempt failed with `last`. If the cluster was
+    /// unavailable or the outcome is unknown, the text lists each node's error. An error about the
+    /// request itself is returned unchanged.
     pub(crate) fn conclude(&self, last: Error) -> Error {
         let text = self.text();
-        // Prefer `StorageFull`, because only the leader reports it. The other nodes merely name the leader.
+        // Prefer `StorageFull`, because only the leader reports it. The other nodes merely name the
+        // leader.
         let full = self.words.iter().find(|(_, error)| matches!(error, Error::StorageFull(_)));
         if let (Some((_, full)), Error::Unavailable(_) | Error::NotLeader { .. }) = (full, &last) {
             return full.clone();
@@ -91,6 +93,7 @@ mod tests {
         let error = asked.conclude(refused());
         let text = "a:1 and b:1: no connection (connection refused)";
         assert_eq!(error, Error::unreachable(text));
-        assert!(error.is_unreachable() && !Error::Unavailable(text.to_owned()).is_unreachable());
+        assert!(error.is_unreachable());
+        assert!(!Error::Unavailable(text.to_owned()).is_unreachable());
     }
 }

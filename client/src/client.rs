@@ -1,7 +1,8 @@
 //! `Client`: the calls to a cluster, and the search for a node that serves them.
 //!
-//! Owns the calls that any node can serve: these try the nodes in turn. For puts and subscriptions it names the node
-//! to ask, which is the shard's leader if known. Must not know how records are batched.
+//! Owns the calls that any node can serve: these try the nodes in turn. For puts and subscriptions
+//! it names the node to ask, which is the shard's leader if known. Must not know how records are
+//! batched.
 
 mod control;
 mod group_admin;
@@ -66,11 +67,13 @@ pub struct StreamSummary {
 }
 
 impl Client {
-    /// Makes a client that first asks the nodes at `addresses` (`host:port` of their peer ports) and learns the
-    /// others from them. It opens no connection yet, so the first call shows whether the cluster responds.
+    /// Makes a client that first asks the nodes at `addresses` (`host:port` of their peer ports)
+    /// and learns the others from them. It opens no connection yet, so the first call shows whether
+    /// the cluster responds.
     ///
-    /// If the addresses that the nodes advertise are unreachable, as they are from the host of a compose cluster, give one
-    /// address for every node, in any order. The client finds out which node is at each.
+    /// If the addresses that the nodes advertise are unreachable, as they are from the host of a
+    /// compose cluster, give one address for every node, in any order. The client finds out which
+    /// node is at each.
     pub fn connect<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         options: Options,
@@ -78,11 +81,12 @@ impl Client {
         Client::new(addresses.into_iter().map(Into::into).collect(), options, None)
     }
 
-    /// Like [`connect`](Self::connect), for a secured cluster. Every connection uses TLS, also one that
-    /// `Options::connector` opens, and every call is signed.
+    /// Like [`connect`](Self::connect), for a secured cluster. Every connection uses TLS, also one
+    /// that `Options::connector` opens, and every call is signed.
     ///
-    /// It needs `ca.pem` from the cluster's secrets directory, and an access key. Under compose, these commands export the
-    /// certificate and print the root key. Give an application a key of its own, from `tristream key create`.
+    /// It needs `ca.pem` from the cluster's secrets directory, and an access key. Under compose,
+    /// these commands export the certificate and print the root key. Give an application a key of
+    /// its own, from `tristream key create`.
     ///
     /// ```sh
     /// docker compose exec -T az-a cat /var/lib/tristream-secrets/ca.pem >ca.pem
@@ -109,7 +113,8 @@ impl Client {
         Client::new(addresses.into_iter().map(Into::into).collect(), options, Some(access))
     }
 
-    /// The certificate authority and key that were passed to [`connect_secure`](Self::connect_secure).
+    /// The certificate authority and key that were passed to
+    /// [`connect_secure`](Self::connect_secure).
     pub fn access(&self) -> Option<&Access> {
         self.inner.connections.access.as_ref()
     }
@@ -128,8 +133,8 @@ impl Client {
         Ok(Client { inner: Arc::new(inner) })
     }
 
-    /// Creates a stream. With `None` the cluster chooses the number of shards. The stream may still be `Creating`
-    /// when this returns: see [`wait_until_active`](Self::wait_until_active).
+    /// Creates a stream. With `None` the cluster chooses the number of shards. The stream may still
+    /// be `Creating` when this returns: see [`wait_until_active`](Self::wait_until_active).
     pub async fn create_stream(&self, name: &StreamName, shards: Option<u32>) -> Result<(), Error> {
         let request = wire::CreateStreamRequest {
             name: name.to_string(),
@@ -147,14 +152,16 @@ impl Client {
     /// Waits until a stream is [`Active`](StreamStatus::Active), after it was created or resharded.
     ///
     /// # Errors
-    /// [`Error::NotActive`] if the stream is being deleted or is still not active after `limit`, and any error of
-    /// [`describe_stream`](Self::describe_stream). The last request may outlast `limit` by [`Options::deadline`].
+    /// [`Error::NotActive`] if the stream is being deleted or is still not active after `limit`,
+    /// and any error of [`describe_stream`](Self::describe_stream). The last request may outlast
+    /// `limit` by [`Options::deadline`].
     pub async fn wait_until_active(
         &self,
         name: &StreamName,
         limit: Duration,
     ) -> Result<Arc<StreamDescription>, Error> {
-        let (begun, mut retries) = (Instant::now(), Retries::new(Policy::Always, self.options()));
+        let begun = Instant::now();
+        let mut retries = Retries::new(Policy::Always, self.options());
         loop {
             let stream = self.describe_stream(name).await?;
             match stream.status {
@@ -194,7 +201,8 @@ impl Client {
         let summary = |stream| {
             let stream = StreamDescription::try_from(stream)?;
             let shard_count = stream.map.open().count();
-            let (status, created) = (stream.status, stream.created);
+            let status = stream.status;
+            let created = stream.created;
             Ok(StreamSummary { name: stream.name, status, shard_count, created })
         };
         answer.streams.into_iter().map(summary).collect()
@@ -222,7 +230,8 @@ impl Client {
         let answer = self
             .ask(Policy::Always, |mut node| {
                 let mut request = tonic::Request::new(request.clone());
-                // The node may then respond with the full name of a stream that another account shares.
+                // The node may then respond with the full name of a stream that another account
+                // shares.
                 if meant.is_none() {
                     request.metadata_mut().insert("tristream-first-description", 1u16.into());
                 }
@@ -277,9 +286,10 @@ impl Client {
         Ok(status)
     }
 
-    /// Stores one record. After `Ok` it is durable on a majority of its shard's replicas. A caller that repeats a put
-    /// after `Error::Unknown` must set the record's `origin`, the ID by which the shard detects duplicates, to the same
-    /// value each time; otherwise the record may be stored twice.
+    /// Stores one record. After `Ok` it is durable on a majority of its shard's replicas. A caller
+    /// that repeats a put after `Error::Unknown` must set the record's `origin`, the ID by which
+    /// the shard detects duplicates, to the same value each time; otherwise the record may be
+    /// stored twice.
     pub async fn put(&self, stream: &StreamName, record: Record) -> Result<SequenceNumber, Error> {
         let mut outcomes = self.put_batch(stream, vec![record]).await;
         outcomes.pop().unwrap_or_else(|| {
@@ -287,10 +297,10 @@ impl Client {
         })
     }
 
-    /// Stores each record on the shard of its key. Records with the same key are stored in the given order. Returns one
-    /// outcome per record, in the order of `records`; some may be stored while others are not. If concurrent calls have
-    /// few records per shard and would together need more than 512 requests, their records are combined into shared
-    /// requests.
+    /// Stores each record on the shard of its key. Records with the same key are stored in the
+    /// given order. Returns one outcome per record, in the order of `records`; some may be stored
+    /// while others are not. If concurrent calls have few records per shard and would together need
+    /// more than 512 requests, their records are combined into shared requests.
     pub async fn put_batch(
         &self,
         stream: &StreamName,
@@ -304,10 +314,12 @@ impl Client {
         Ok(Producer::start(self.clone(), self.stream(stream).await?))
     }
 
-    /// Reads one shard: the stored records from `start` on, then each new record when it is committed.
+    /// Reads one shard: the stored records from `start` on, then each new record when it is
+    /// committed.
     ///
-    /// It connects at the first [`Subscription::next`]. With [`Start::Latest`], await that event, which arrives without waiting
-    /// for a record, before you put records that the subscription must see.
+    /// It connects at the first [`Subscription::next`]. With [`Start::Latest`], await that event,
+    /// which arrives without waiting for a record, before you put records that the subscription
+    /// must see.
     pub async fn subscribe(
         &self,
         stream: &StreamName,
@@ -326,11 +338,12 @@ impl Client {
         }
     }
 
-    /// Starts a [`Consumer`], which reads all shards of a stream, through splits and merges. `start` must not be a
-    /// sequence number, because that belongs to a single shard.
+    /// Starts a [`Consumer`], which reads all shards of a stream, through splits and merges.
+    /// `start` must not be a sequence number, because that belongs to a single shard.
     ///
-    /// With [`Start::Latest`], the consumer reads every record that is put after this call returns. If a shard is unavailable
-    /// until the deadline, [`Consumer::next`] reports that error, and the shard begins at its tip once it is back.
+    /// With [`Start::Latest`], the consumer reads every record that is put after this call returns.
+    /// If a shard is unavailable until the deadline, [`Consumer::next`] reports that error, and the
+    /// shard begins at its tip once it is back.
     pub async fn consumer(&self, stream: &StreamName, start: Start) -> Result<Consumer, Error> {
         if matches!(start, Start::At(_) | Start::After(_)) {
             let what = "a sequence number belongs to one shard: subscribe to that shard";
@@ -393,8 +406,8 @@ impl Client {
         }
     }
 
-    /// The stream with a shard map of at least this version. Waits until there is one, and returns only errors after
-    /// which a retry cannot succeed.
+    /// The stream with a shard map of at least this version. Waits until there is one, and returns
+    /// only errors after which a retry cannot succeed.
     pub(crate) async fn stream_from(
         &self,
         name: &StreamName,
@@ -425,8 +438,8 @@ impl Client {
         }
     }
 
-    /// The node to ask about a shard: its leader if known, or else its replicas in turn, or else any node. Returns
-    /// the id of the node, if known, and the route to it.
+    /// The node to ask about a shard: its leader if known, or else its replicas in turn, or else
+    /// any node. Returns the id of the node, if known, and the route to it.
     pub(crate) fn target(
         &self,
         shard: &Shard,
@@ -457,7 +470,8 @@ impl Client {
         asked.note(name.unwrap_or_else(|| "a node".to_owned()), error);
     }
 
-    /// The current replicas of a shard whose addresses are known. The list in `shard` itself may be out of date.
+    /// The current replicas of a shard whose addresses are known. The list in `shard` itself may be
+    /// out of date.
     pub(crate) fn replicas(&self, shard: &Shard) -> Vec<NodeId> {
         let Inner { maps, connections, .. } = &*self.inner;
         let current = maps.replicas(shard).into_iter().map(|node| connections.current(node));
@@ -472,8 +486,8 @@ impl Client {
                 maps.set_leader(shard.group, *leader);
             }
             (Error::NotLeader { .. }, Some(asked)) => maps.forget_leader(shard.group, asked),
-            // The node may be failing, and another request to it could end with an unknown outcome. So ask the next
-            // replica, which can name the leader if it is not the leader itself.
+            // The node may be failing, and another request to it could end with an unknown outcome.
+            // So ask the next replica, which can name the leader if it is not the leader itself.
             (Error::Unavailable(_) | Error::Unknown(_), Some(asked)) => {
                 match next_replica(&self.replicas(shard), self.inner.connections.current(asked)) {
                     Some(other) => maps.set_leader(shard.group, other),
@@ -484,8 +498,8 @@ impl Client {
         }
     }
 
-    /// Decides whether to retry after `error`, given the deadline `until`. If so, waits for the backoff before it
-    /// returns.
+    /// Decides whether to retry after `error`, given the deadline `until`. If so, waits for the
+    /// backoff before it returns.
     pub(crate) async fn pause(&self, retries: &mut Retries, error: &Error, until: Instant) -> Step {
         let step = match retries.after(error, self.draw()) {
             Step::Again(wait) if Instant::now() + wait >= until => Step::Late,
@@ -497,7 +511,8 @@ impl Client {
         step
     }
 
-    /// Asks one node after the other until one succeeds. It backs off only after it has asked all nodes.
+    /// Asks one node after the other until one succeeds. It backs off only after it has asked all
+    /// nodes.
     async fn ask<T, F, Fut>(&self, policy: Policy, question: F) -> Result<T, Error>
     where
         F: Fn(Stub) -> Fut,
@@ -514,7 +529,8 @@ impl Client {
     {
         let options = self.options();
         let until = Instant::now() + options.deadline;
-        let (mut retries, mut asked) = (Retries::new(policy, options), Asked::default());
+        let mut retries = Retries::new(policy, options);
+        let mut asked = Asked::default();
         let mut longest = Duration::ZERO;
         let mut last = Error::Unavailable("no node address is known".to_owned());
 
@@ -528,7 +544,8 @@ impl Client {
 
                 let time = match policy {
                     Policy::Always => options.attempt_timeout.min(rest),
-                    // An attempt with an unknown outcome cannot be retried, so it gets all the remaining time.
+                    // An attempt with an unknown outcome cannot be retried, so it gets all the
+                    // remaining time.
                     Policy::OnlyWithoutEffect => rest,
                 };
                 let (node, was_sent) = self.inner.connections.route(&address)?.tracked();
@@ -540,7 +557,8 @@ impl Client {
                     }
                     Ok(Err(error)) => error,
                     Err(_) if was_sent() => Error::from_silence(time),
-                    // The deadline passed while connecting. Keep the earlier error, which says more about the cause.
+                    // The deadline passed while connecting. Keep the earlier error, which says more
+                    // about the cause.
                     Err(_) if time == rest && !asked.is_empty() => break,
                     Err(_) => Error::unreachable("no connection (timed out)"),
                 };
@@ -555,8 +573,9 @@ impl Client {
                 }
             }
 
-            // Do not start an attempt that the deadline would probably interrupt, judging by the longest attempt so
-            // far. Its outcome would be unknown, whereas giving up now is certain to have had no effect.
+            // Do not start an attempt that the deadline would probably interrupt, judging by the
+            // longest attempt so far. Its outcome would be unknown, whereas giving up now is
+            // certain to have had no effect.
             let last_start = match policy {
                 Policy::Always => until,
                 Policy::OnlyWithoutEffect => until - longest.min(options.deadline),

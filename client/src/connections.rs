@@ -1,7 +1,7 @@
 //! One connection per node, opened at its first use and kept while it leads to the right node.
 //!
-//! Owns the addresses: those that the caller gave, and those that nodes reported. Must not know which node leads a
-//! shard.
+//! Owns the addresses: those that the caller gave, and those that nodes reported. Must not know
+//! which node leads a shard.
 
 mod directory;
 mod link;
@@ -26,15 +26,16 @@ use crate::options::Options;
 
 /// HTTP/2 keep-alive: after this time without data the client pings the node, ...
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// ... and closes the connection after this time without a response, so that a call to a node that is cut off does not
-/// wait for its whole deadline.
+/// ... and closes the connection after this time without a response, so that a call to a node that
+/// is cut off does not wait for its whole deadline.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The HTTP/2 stream window, which limits the unread bytes of one subscription.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// The HTTP/2 connection window is the maximum. Otherwise unread subscriptions could fill it, and block the responses
-/// to puts.
+/// The HTTP/2 connection window is the maximum. Otherwise unread subscriptions could fill it, and
+/// block the responses to puts.
 const CONNECTION_WINDOW_BYTES: u32 = i32::MAX.unsigned_abs();
-/// The maximum number of channels. A cluster has up to 48 nodes, and each may have several addresses.
+/// The maximum number of channels. A cluster has up to 48 nodes, and each may have several
+/// addresses.
 const CHANNELS_MAX: usize = 256;
 
 /// A client stub on a shared channel.
@@ -151,8 +152,8 @@ impl Connections {
         directory.first = (directory.first + 1) % directory.all().len();
     }
 
-    /// A stub for `address`. If the cluster has reported a node at that address, the stub's calls reach only that node.
-    /// All stubs of an address share a connection.
+    /// A stub for `address`. If the cluster has reported a node at that address, the stub's calls
+    /// reach only that node. All stubs of an address share a connection.
     pub(crate) fn stub(&self, address: &str) -> Result<Stub, Error> {
         self.route(address).map(stub)
     }
@@ -203,8 +204,9 @@ fn endpoint(address: &str) -> Result<Endpoint, Error> {
     Ok(endpoint
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        // The HTTP/2 library counts a response that arrives for an already canceled call as an error of the node. By
-        // default it closes the connection after 1,024 of these errors, so that limit is removed.
+        // The HTTP/2 library counts a response that arrives for an already canceled call as an
+        // error of the node. By default it closes the connection after 1,024 of these errors, so
+        // that limit is removed.
         .http2_max_local_error_reset_streams(None)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)

@@ -45,8 +45,9 @@ impl Connector {
         Connector { connect: Arc::new(move |address| Box::pin(connect(address))), resolve: None }
     }
 
-    /// Calls `resolve` with the `host:port` before each connection, and connects to whichever of the returned addresses
-    /// accepts first. A lookup may take 30 seconds, whereas connecting must end within `Options::connect_timeout`.
+    /// Calls `resolve` with the `host:port` before each connection, and connects to whichever of
+    /// the returned addresses accepts first. A lookup may take 30 seconds, whereas connecting must
+    /// end within `Options::connect_timeout`.
     #[must_use]
     pub fn with_resolver<F, Fut>(self, resolve: F) -> Connector
     where

@@ -1,8 +1,9 @@
-//! `Consumer`: reads all shards of a stream, in order within each shard, and parents before their children.
+//! `Consumer`: reads all shards of a stream, in order within each shard, and parents before their
+//! children.
 //!
-//! Invariant: it subscribes to at most `Options::subscriptions_max` shards at a time, and holds at most one event of
-//! each. If there are more shards, those at their tip take turns. Must not know the order of the shards: `walker`
-//! does.
+//! Invariant: it subscribes to at most `Options::subscriptions_max` shards at a time, and holds at
+//! most one event of each. If there are more shards, those at their tip take turns. Must not know
+//! the order of the shards: `walker` does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -26,15 +27,16 @@ use crate::walker::Walker;
 
 /// How long a shard is read before another one takes its turn.
 const TURN: Duration = Duration::from_secs(1);
-/// How often a shard is retried if nodes refuse it as unknown although the stream's shard map lists it. Those nodes may
-/// only be lagging.
+/// How often a shard is retried if nodes refuse it as unknown although the stream's shard map lists
+/// it. Those nodes may only be lagging.
 const REFUSALS_MAX: u32 = 5;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// Reads all shards of a stream, through splits and merges, or a chosen set of shards.
 ///
-/// The records of each partition key arrive in order, also across a failover. A consumer stores no checkpoints; for
-/// those, see [`Member`](crate::Member). It is also a [`futures::Stream`] of the same events as [`next`](Self::next).
+/// The records of each partition key arrive in order, also across a failover. A consumer stores no
+/// checkpoints; for those, see [`Member`](crate::Member). It is also a [`futures::Stream`] of the
+/// same events as [`next`](Self::next).
 ///
 /// ```no_run
 /// # use tristream_client::*;
@@ -99,7 +101,8 @@ impl Consumer {
         }
     }
 
-    /// Makes a consumer that reads all shards of a stream. The caller must not pass a sequence number as `start`.
+    /// Makes a consumer that reads all shards of a stream. The caller must not pass a sequence
+    /// number as `start`.
     pub(crate) fn walk(client: Client, stream: &StreamDescription, start: Start) -> Consumer {
         let open_max = client.options().subscriptions_max.max(1);
         let walk = Walk {
@@ -113,7 +116,8 @@ impl Consumer {
             refusals: BTreeMap::new(),
             errors: VecDeque::new(),
         };
-        let (open, parked) = (FuturesUnordered::new(), VecDeque::new());
+        let open = FuturesUnordered::new();
+        let parked = VecDeque::new();
         let mut consumer = Consumer {
             walk: Some(walk),
             open,
@@ -126,8 +130,9 @@ impl Consumer {
         consumer
     }
 
-    /// Determines the starting position in every shard of a new consumer now, even in shards that must wait for their
-    /// turn. Otherwise `Start::Latest` would skip the records that are put in the meantime.
+    /// Determines the starting position in every shard of a new consumer now, even in shards that
+    /// must wait for their turn. Otherwise `Start::Latest` would skip the records that are put in
+    /// the meantime.
     pub(crate) async fn fix_positions(&mut self) {
         let all_fit = self.parked.len() <= self.open_max;
         let mut fixing = FuturesUnordered::new();
@@ -140,15 +145,16 @@ impl Consumer {
         while fixing.next().await.is_some() {}
     }
 
-    /// The shards that are being read. This excludes shards that have ended, and children whose parents are still being
-    /// read.
+    /// The shards that are being read. This excludes shards that have ended, and children whose
+    /// parents are still being read.
     pub fn shards(&self) -> &[ShardId] {
         &self.reading
     }
 
-    /// The next event of any shard, or `None` when no shard is left. The last event of a shard has an `end`; its
-    /// children are read next. After an error with `Retry::Never` the consumer leaves out the shard and its children;
-    /// after any other error the next call continues at the same position. Dropping the future loses no event.
+    /// The next event of any shard, or `None` when no shard is left. The last event of a shard has
+    /// an `end`; its children are read next. After an error with `Retry::Never` the consumer leaves
+    /// out the shard and its children; after any other error the next call continues at the same
+    /// position. Dropping the future loses no event.
     pub async fn next(&mut self) -> Option<Result<Event, Error>> {
         Some(self.next_unpacked().await?.map(|unpacked| unpacked.event))
     }
@@ -173,7 +179,8 @@ impl Consumer {
         }
     }
 
-    /// Like [`Subscription::take_gap`], for any shard. Call it after each event until it returns `None`.
+    /// Like [`Subscription::take_gap`], for any shard. Call it after each event until it returns
+    /// `None`.
     pub fn take_gap(&mut self) -> Option<Gap> {
         self.gaps.pop_first().map(|(_, gap)| gap)
     }
@@ -183,13 +190,15 @@ impl Consumer {
         if let Some(walk) = &mut self.walk {
             while let Some((shard, start)) = walk.walker.next() {
                 self.reading.push(shard.id);
-                let (client, stream) = (walk.client.clone(), walk.stream.clone());
+                let client = walk.client.clone();
+                let stream = walk.stream.clone();
                 self.parked.push_back(Subscription::new(client, stream, &shard, start));
             }
         }
     }
 
-    /// Starts waiting subscriptions, up to the limit. Also fetches the shard map if a node has refused a shard.
+    /// Starts waiting subscriptions, up to the limit. Also fetches the shard map if a node has
+    /// refused a shard.
     fn advance(&mut self) {
         self.add_ready_shards();
         if let Some(walk) = &mut self.walk
@@ -213,7 +222,8 @@ impl Consumer {
         mut subscription: Subscription,
         outcome: Result<Option<Event>, Error>,
     ) -> Option<Result<UnpackedEvent, Error>> {
-        let (shard, range) = (subscription.shard(), subscription.range());
+        let shard = subscription.shard();
+        let range = subscription.range();
         self.gaps.extend(subscription.take_gap().map(|gap| (shard, gap)));
         match outcome {
             Ok(Some(event)) => {
@@ -252,8 +262,8 @@ impl Consumer {
     }
 
     fn go_on(&mut self, since: Instant, mut subscription: Subscription, may_wait: bool) {
-        // A shard at its tip, or one that failed, gives up its turn at once if the next shard has never been read.
-        // Otherwise it does so after `TURN`.
+        // A shard at its tip, or one that failed, gives up its turn at once if the next shard has
+        // never been read. Otherwise it does so after `TURN`.
         let is_due = |next: &Subscription| !next.was_parked || since.elapsed() >= TURN;
         if may_wait && self.parked.front().is_some_and(is_due) {
             subscription.park();
@@ -287,7 +297,8 @@ impl Consumer {
                 let gone = format!("{} was deleted and re-created", walk.stream);
                 let error = outcome.err().unwrap_or(Error::StreamNotFound(gone));
                 if error.retry() == Retry::Never {
-                    // The stream is gone, so there are no further shards to start. The open subscriptions continue.
+                    // The stream is gone, so there are no further shards to start. The open
+                    // subscriptions continue.
                     self.walk = None;
                     refused.iter().for_each(|(subscription, _)| self.leave(subscription.shard()));
                 } else {
@@ -304,7 +315,8 @@ impl Consumer {
         None
     }
 
-    /// Handles a shard that a node refused as invalid. If it has expired, its children are read next.
+    /// Handles a shard that a node refused as invalid. If it has expired, its children are read
+    /// next.
     fn judge(&mut self, stream: &StreamDescription, subscription: Subscription, error: Error) {
         let Some(walk) = &mut self.walk else { return };
         let shard = subscription.shard();
@@ -334,7 +346,8 @@ impl Stream for Consumer {
     type Item = Result<Event, Error>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // Creating a new future for each poll is safe: all state is in the consumer, and `open` keeps the waker.
+        // Creating a new future for each poll is safe: all state is in the consumer, and `open`
+        // keeps the waker.
         pin!(Consumer::next(self.get_mut())).poll(context)
     }
 }
@@ -349,7 +362,9 @@ fn read(since: Instant, mut subscription: Subscription) -> BoxFuture<'static, Pr
 
 /// Fetches a shard map that is new enough to list every unexpired shard that the consumer knows.
 fn list(walk: &Walk) -> BoxFuture<'static, Progress> {
-    let (client, stream, version) = (walk.client.clone(), walk.stream.clone(), walk.map_version);
+    let client = walk.client.clone();
+    let stream = walk.stream.clone();
+    let version = walk.map_version;
     async move {
         let deadline = client.options().deadline;
         let listing = timeout(deadline, client.describe_until(&stream, version)).await;

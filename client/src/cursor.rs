@@ -1,8 +1,10 @@
-//! `Cursor`: the stored positions of a consumer that reads all shards of a stream together, such as a windowed query.
+//! `Cursor`: the stored positions of a consumer that reads all shards of a stream together, such as
+//! a windowed query.
 //!
-//! The positions are the checkpoints of a consumer group, so operators see its lag and can seek it. A process *claims*
-//! the cursor to become its owner, and can store a *note* (any text) with the positions. Invariant: once a claim has
-//! returned, no `store` by an earlier owner takes effect. Must not know what the note means.
+//! The positions are the checkpoints of a consumer group, so operators see its lag and can seek it.
+//! A process *claims* the cursor to become its owner, and can store a *note* (any text) with the
+//! positions. Invariant: once a claim has returned, no `store` by an earlier owner takes effect.
+//! Must not know what the note means.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +21,8 @@ use crate::subscription::Start;
 /// How far a shard has been processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Records with higher sequence numbers are unprocessed. A record with this number need not exist.
+    /// Records with higher sequence numbers are unprocessed. A record with this number need not
+    /// exist.
     pub after: SequenceNumber,
     /// The shard is closed and all its records are done.
     pub is_ended: bool,
@@ -57,8 +60,8 @@ pub struct Cursor {
 }
 
 impl Client {
-    /// Claims the cursor of the group `name`, which fences its previous owner. A missing group is created, and begins at
-    /// `start`. The group must not also have members.
+    /// Claims the cursor of the group `name`, which fences its previous owner. A missing group is
+    /// created, and begins at `start`. The group must not also have members.
     pub async fn cursor(
         &self,
         stream: &StreamName,
@@ -99,8 +102,8 @@ impl Cursor {
     /// The longest note, in bytes.
     pub const NOTE_BYTES_MAX: usize = 384 << 10;
 
-    /// Stores positions, and then a note. A call that fails may leave some of the new positions with the old note.
-    /// Repeat the call unless its error has `Retry::Never`.
+    /// Stores positions, and then a note. A call that fails may leave some of the new positions
+    /// with the old note. Repeat the call unless its error has `Retry::Never`.
     pub async fn store(&mut self, moves: &[Position], note: &str) -> Result<Commit, Error> {
         if note.len() > Cursor::NOTE_BYTES_MAX {
             return Err(Error::Invalid("the note of a cursor has at most 384 KiB".to_owned()));

@@ -1,7 +1,9 @@
-//! The errors of the client. Each tells whether a retry makes sense, and whether the request took effect.
+//! The errors of the client. Each tells whether a retry makes sense, and whether the request took
+//! effect.
 //!
-//! Adding variants or fields to `Error` would break the released API, so a more specific reason is marked by a constant
-//! string in the error's text. Only this file looks for those strings, and callers use methods such as `is_denied`.
+//! Adding variants or fields to `Error` would break the released API, so a more specific reason is
+//! marked by a constant string in the error's text. Only this file looks for those strings, and
+//! callers use methods such as `is_denied`.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -18,7 +20,8 @@ const DENIED: &str = "access denied: ";
 const CORRECT_THE_CLOCK: &str = "correct the clock that is wrong (check NTP), and try again";
 /// The phrase in the text of `Error::Unavailable` if the client refused a node's certificate.
 pub(crate) const FOREIGN_CERTIFICATE: &str = "the node's certificate is not from this authority";
-/// The prefixes of a node's message if a signature's timestamp is too far from the node's clock. AWS prescribes them.
+/// The prefixes of a node's message if a signature's timestamp is too far from the node's clock.
+/// AWS prescribes them.
 const UNTIMELY: [&str; 2] = ["Signature expired", "Signature not yet current"];
 
 /// Why a call failed.
@@ -62,7 +65,8 @@ pub enum Error {
     /// The request may have taken effect, or may still do so.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// The response is not understood; the node may have another version. The request may have taken effect.
+    /// The response is not understood; the node may have another version. The request may have
+    /// taken effect.
     #[error("invalid response: {0}")]
     Protocol(String),
 }
@@ -93,8 +97,8 @@ impl Error {
         }
     }
 
-    /// The error for a failed gRPC call. Only a denial or a connection that never opened proves that the request had no
-    /// effect.
+    /// The error for a failed gRPC call. Only a denial or a connection that never opened proves
+    /// that the request had no effect.
     pub(crate) fn from_status(status: &Status) -> Error {
         let mut cause = status.source();
         while let Some(error) = cause {
@@ -102,9 +106,10 @@ impl Error {
                 return Error::unreachable(&format!("no connection ({error})"));
             }
             if let Some(crate::signer::NoKey { message, is_passing }) = error.downcast_ref() {
-                return match is_passing {
-                    true => Error::Unavailable(message.clone()),
-                    false => Error::denied(message, "check the profile"),
+                return if is_passing {
+                    Error::Unavailable(message.clone())
+                } else {
+                    Error::denied(message, "check the profile")
                 };
             }
             cause = error.source();
@@ -150,13 +155,14 @@ impl Error {
         Error::Unavailable(format!("{UNREACHABLE}{why}"))
     }
 
-    /// Whether no node could be reached at all: the request had no effect, and perhaps no cluster runs there.
+    /// Whether no node could be reached at all: the request had no effect, and perhaps no cluster
+    /// runs there.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Error::Unavailable(why) if why.starts_with(UNREACHABLE))
     }
 
-    /// Whether a secured cluster refused the caller's key, or its policies do not allow the call. The request had no
-    /// effect, and is not retried.
+    /// Whether a secured cluster refused the caller's key, or its policies do not allow the call.
+    /// The request had no effect, and is not retried.
     pub fn is_denied(&self) -> bool {
         matches!(self, Error::Invalid(why) if why.starts_with(DENIED))
     }
@@ -181,8 +187,8 @@ impl Error {
         Error::denied(why, "use a key whose policies allow the call")
     }
 
-    /// The error's text without a prefix that names its kind, such as `unavailable: `. A node may have put that prefix
-    /// into its own message, so it is stripped there too.
+    /// The error's text without a prefix that names its kind, such as `unavailable: `. A node may
+    /// have put that prefix into its own message, so it is stripped there too.
     pub(crate) fn what(&self) -> String {
         match self {
             Error::NotLeader { message, .. } => message.clone(),

@@ -4,20 +4,21 @@ use std::fmt;
 
 use tristream_proto::domain::{SequenceNumber, ShardId};
 
-/// Records of a shard expired before they were read. The reader continues with the oldest record that remains.
+/// Records of a shard expired before they were read. The reader continues with the oldest record
+/// that remains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gap {
     /// The shard.
     pub shard: ShardId,
-    /// The last expired record. It is unknown if the whole shard expired before a [`Consumer`](crate::Consumer) had
-    /// read it to its end.
+    /// The last expired record. It is unknown if the whole shard expired before a
+    /// [`Consumer`](crate::Consumer) had read it to its end.
     pub last: Option<SequenceNumber>,
 }
 
 impl Gap {
-    /// Parses a node's report of a gap. `last` is the sequence number of the last expired record, or empty if there is
-    /// no gap.
+    /// Parses a node's report of a gap. `last` is the sequence number of the last expired record,
+    /// or empty if there is no gap.
     pub(crate) fn reported(last: &str) -> Option<Gap> {
         let last: SequenceNumber = Some(last).filter(|it| !it.is_empty())?.parse().ok()?;
         Some(Gap { shard: last.shard, last: Some(last) })

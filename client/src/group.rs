@@ -1,12 +1,13 @@
-//! `Member`: one of the consumers that share the shards of a stream as a group, and the batches that it yields.
+//! `Member`: one of the consumers that share the shards of a stream as a group, and the batches
+//! that it yields.
 //!
 //! ```text
 //!  session ──assignments──▶ driver ──starts, recalls, stops──▶ holder (one per shard) ──batches──▶ Member::next
 //! ```
 //!
-//! Invariant: a batch is *fixed* (its bounds are stored in the cluster) before it is handed out, and the next batch of
-//! its shard is fixed only together with or after the commit of this one. Must not know which member gets which shard,
-//! or in which order: the cluster decides that.
+//! Invariant: a batch is *fixed* (its bounds are stored in the cluster) before it is handed out,
+//! and the next batch of its shard is fixed only together with or after the commit of this one.
+//! Must not know which member gets which shard, or in which order: the cluster decides that.
 
 mod buffer;
 mod driver;
@@ -44,20 +45,23 @@ const GAPS_MAX: usize = 256;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct GroupOptions {
-    /// Where the group begins if this member creates it: `Latest` (the default), `TrimHorizon` or `Timestamp`. An
-    /// existing group continues at its checkpoints.
+    /// Where the group begins if this member creates it: `Latest` (the default), `TrimHorizon` or
+    /// `Timestamp`. An existing group continues at its checkpoints.
     pub start: Start,
     /// The most records in a batch; 10,000 by default. An aggregated record counts as one.
     pub batch_records_max: usize,
-    /// The most bytes of data and keys in a batch; 1 MiB by default. Only a batch of one record may be larger. A member
-    /// holds about two batches of each of its shards in memory.
+    /// The most bytes of data and keys in a batch; 1 MiB by default. Only a batch of one record may
+    /// be larger. A member holds about two batches of each of its shards in memory.
     pub batch_bytes_max: usize,
-    /// How long records wait for their batch to fill, at most one hour. By default they do not wait.
+    /// How long records wait for their batch to fill, at most one hour. By default they do not
+    /// wait.
     pub batch_window: Duration,
-    /// With this clock, the window of the records that a shard's new holder finds counts from their arrival.
+    /// With this clock, the window of the records that a shard's new holder finds counts from their
+    /// arrival.
     #[doc(hidden)]
     pub clock: Option<fn() -> tristream_proto::domain::Timestamp>,
-    /// The beginning of the member's id, which operators see: 1 to 100 characters of `a-z A-Z 0-9 _ . -`.
+    /// The beginning of the member's id, which operators see: 1 to 100 characters of
+    /// `a-z A-Z 0-9 _ . -`.
     pub member_name: String,
 }
 
@@ -99,10 +103,11 @@ impl GroupOptions {
     }
 }
 
-/// A member of a consumer group. Dropping it leaves the group, and other members repeat its uncommitted batches.
+/// A member of a consumer group. Dropping it leaves the group, and other members repeat its
+/// uncommitted batches.
 ///
-/// A background task keeps the membership alive, so a batch may take any time. If the runtime cannot run that task for
-/// a second, the member loses its shards and joins again.
+/// A background task keeps the membership alive, so a batch may take any time. If the runtime
+/// cannot run that task for a second, the member loses its shards and joins again.
 ///
 /// ```no_run
 /// # use tristream_client::*;
@@ -130,8 +135,8 @@ pub struct Member {
 }
 
 impl Client {
-    /// Joins the consumer group `name` of a stream. A group that does not exist is created, and begins after the newest
-    /// records.
+    /// Joins the consumer group `name` of a stream. A group that does not exist is created, and
+    /// begins after the newest records.
     pub async fn group(&self, stream: &StreamName, name: &str) -> Result<Member, Error> {
         self.group_with(stream, name, GroupOptions::default()).await
     }
@@ -200,15 +205,16 @@ impl Member {
         }
     }
 
-    /// The next report of records that expired before the group had processed them, or `None` once the member has
-    /// stopped. The future does not borrow the member, so it can wait beside [`next`](Self::next). Dropping it loses nothing.
+    /// The next report of records that expired before the group had processed them, or `None` once
+    /// the member has stopped. The future does not borrow the member, so it can wait beside
+    /// [`next`](Self::next). Dropping it loses nothing.
     pub fn next_gap(&self) -> impl Future<Output = Option<Gap>> + use<> {
         let gaps = self.gaps.clone();
         async move { gaps.lock().await.recv().await }
     }
 
-    /// The batches as a [`futures::Stream`], which ends after an error with [`Retry::Never`]. Dropping the stream leaves
-    /// the group, so keep it until its batches are committed.
+    /// The batches as a [`futures::Stream`], which ends after an error with [`Retry::Never`].
+    /// Dropping the stream leaves the group, so keep it until its batches are committed.
     pub fn into_stream(self) -> BoxStream<'static, Result<Batch, Error>> {
         stream::unfold(Some(self), |member| async {
             let mut member = member?;
@@ -220,12 +226,14 @@ impl Member {
         .boxed()
     }
 
-    /// The next batch of any of the member's shards. Each shard has at most one uncommitted batch at a time, so batches
-    /// may be processed concurrently, and each key stays in order. Dropping the future loses nothing.
+    /// The next batch of any of the member's shards. Each shard has at most one uncommitted batch
+    /// at a time, so batches may be processed concurrently, and each key stays in order. Dropping
+    /// the future loses nothing.
     ///
     /// # Errors
-    /// An error with `Retry::Never` is final: for example, the stream or the group was deleted. Any other error reports
-    /// that the cluster was unavailable for the client's deadline; the member keeps trying, so call this again.
+    /// An error with `Retry::Never` is final: for example, the stream or the group was deleted. Any
+    /// other error reports that the cluster was unavailable for the client's deadline; the member
+    /// keeps trying, so call this again.
     pub async fn next(&mut self) -> Result<Batch, Error> {
         loop {
             let batch = tokio::select! {
@@ -252,13 +260,15 @@ impl Member {
 #[must_use = "a batch is repeated until it is committed"]
 #[non_exhaustive]
 pub struct Batch {
-    /// The batch's ID. It stays the same when the batch is handed out again, to any member, and no other batch has it.
+    /// The batch's ID. It stays the same when the batch is handed out again, to any member, and no
+    /// other batch has it.
     pub id: BatchId,
     /// The shard.
     pub shard: ShardId,
     /// The hash key range of the shard.
     pub range: HashKeyRange,
-    /// At least one record, in order. A repeat has the same records, except those that have expired.
+    /// At least one record, in order. A repeat has the same records, except those that have
+    /// expired.
     pub records: Vec<StoredRecord>,
     /// How many of its first records have expired since the batch was first handed out.
     pub expired: usize,
@@ -276,7 +286,8 @@ pub struct Batch {
 pub enum Commit {
     /// The checkpoint is stored, and the batch is not handed out again.
     Done,
-    /// The member has lost the shard, and its next holder may repeat the batch. The member goes on with other shards.
+    /// The member has lost the shard, and its next holder may repeat the batch. The member goes on
+    /// with other shards.
     Fenced,
 }
 
@@ -284,10 +295,12 @@ impl Batch {
     /// Marks the batch as done by storing the shard's checkpoint in the cluster.
     ///
     /// # Errors
-    /// `Error::Unknown` if the cluster was unavailable for the client's deadline. The member keeps trying.
+    /// `Error::Unknown` if the cluster was unavailable for the client's deadline. The member keeps
+    /// trying.
     pub async fn commit(self) -> Result<Commit, Error> {
         let (reply, outcome) = oneshot::channel();
-        // If the shard's holder task has stopped, this drops `reply`, and the outcome is `Commit::Fenced`.
+        // If the shard's holder task has stopped, this drops `reply`, and the outcome is
+        // `Commit::Fenced`.
         let _ = self.commit.send(reply);
         match timeout(self.deadline, outcome).await {
             Ok(outcome) => Ok(outcome.unwrap_or(Commit::Fenced)),
@@ -298,7 +311,8 @@ impl Batch {
         }
     }
 
-    /// Whether the member knows that it has lost the shard, so that further work on the batch is wasted.
+    /// Whether the member knows that it has lost the shard, so that further work on the batch is
+    /// wasted.
     pub fn is_fenced(&self) -> bool {
         self.commit.is_closed()
     }
@@ -310,7 +324,8 @@ impl Batch {
     }
 }
 
-/// Identifies a batch: a digest of its group, shard, generation and bounds. It is shown as 32 hexadecimal digits.
+/// Identifies a batch: a digest of its group, shard, generation and bounds. It is shown as 32
+/// hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BatchId(u128);
 

@@ -1,17 +1,20 @@
-//! A *lane* is the queue of records that wait for one shard. This module decides in which order they may be sent, and
-//! is the pure core of the producer. `Lanes::shard_of` is where a record's key is mapped to a shard.
+//! A *lane* is the queue of records that wait for one shard. This module decides in which order
+//! they may be sent, and is the pure core of the producer. `Lanes::shard_of` is where a record's
+//! key is mapped to a shard.
 //!
-//! Invariant: no two requests in flight overlap in their hash keys, and the records of a key are sent in the order in
-//! which they came, also when a request is put back and when the shard map changes. A new map moves the waiting records
-//! to their new lanes at once, but a lane waits until all requests of older maps that overlap its range have ended. A
-//! lane whose request was refused for an outdated map is *held*: it sends nothing until there is a newer map.
+//! Invariant: no two requests in flight overlap in their hash keys, and the records of a key are
+//! sent in the order in which they came, also when a request is put back and when the shard map
+//! changes. A new map moves the waiting records to their new lanes at once, but a lane waits until
+//! all requests of older maps that overlap its range have ended. A lane whose request was refused
+//! for an outdated map is *held*: it sends nothing until there is a newer map.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use tristream_proto::domain::{HashKey, HashKeyRange, ShardId, ShardMap};
 
-/// The limit on concurrent requests. Without it, requests to thousands of shards would all miss their deadlines.
+/// The limit on concurrent requests. Without it, requests to thousands of shards would all miss
+/// their deadlines.
 pub(crate) const IN_FLIGHT_MAX: usize = 512;
 
 /// An item with a hash key and a size.
@@ -30,8 +33,8 @@ pub(crate) trait Keyed {
     }
 }
 
-/// An owner of a shard map. Lanes share the map instead of copying it, so the cost of a put does not grow with the
-/// number of shards.
+/// An owner of a shard map. Lanes share the map instead of copying it, so the cost of a put does
+/// not grow with the number of shards.
 pub(crate) trait Mapped {
     /// The map.
     fn map(&self) -> &ShardMap;
@@ -46,12 +49,14 @@ pub(crate) struct Lanes<T, M> {
     /// Requests in flight to shards that are closed in the current map.
     leaving: BTreeMap<ShardId, HashKeyRange>,
     held: BTreeSet<ShardId>,
-    /// The lane that was served last when sending had to pause. The lanes after it are served first, so none starves.
+    /// The lane that was served last when sending had to pause. The lanes after it are served
+    /// first, so none starves.
     last: Option<ShardId>,
 }
 
 impl<T: Keyed, M: Mapped> Lanes<T, M> {
-    /// A request has at most `records_max` records and `bytes_max` bytes; a single record may be larger.
+    /// A request has at most `records_max` records and `bytes_max` bytes; a single record may be
+    /// larger.
     pub(crate) fn new(routes: M, records_max: usize, bytes_max: usize) -> Lanes<T, M> {
         Lanes {
             records_max: records_max.max(1),
@@ -137,8 +142,8 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
         assert!(was_in_flight, "{shard} had no request in flight");
     }
 
-    /// The request of the shard failed: its records return to the front of their lanes, by the current map. With
-    /// `hold` these lanes send nothing until `reroute`.
+    /// The request of the shard failed: its records return to the front of their lanes, by the
+    /// current map. With `hold` these lanes send nothing until `reroute`.
     pub(crate) fn put_back(&mut self, shard: ShardId, items: Vec<T>, hold: bool) {
         self.done(shard);
 
@@ -152,8 +157,8 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
         }
     }
 
-    /// Moves all waiting records to their lanes in a new map, and releases the held lanes. The records of a lane keep
-    /// their order.
+    /// Moves all waiting records to their lanes in a new map, and releases the held lanes. The
+    /// records of a lane keep their order.
     pub(crate) fn reroute(&mut self, routes: M) {
         let before = std::mem::replace(&mut self.routes, routes);
         self.held.clear();
@@ -171,11 +176,13 @@ impl<T: Keyed, M: Mapped> Lanes<T, M> {
         }
     }
 
-    /// Removes and returns the items in held lanes for which `leaves` is true. Keeps the order of each lane.
+    /// Removes and returns the items in held lanes for which `leaves` is true. Keeps the order of
+    /// each lane.
     pub(crate) fn take_held(&mut self, mut leaves: impl FnMut(&mut T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
         for shard in std::mem::take(&mut self.held) {
-            let (mut stays, lane) = (VecDeque::new(), self.waiting.remove(&shard));
+            let mut stays = VecDeque::new();
+            let lane = self.waiting.remove(&shard);
             for mut item in lane.into_iter().flatten() {
                 if leaves(&mut item) { taken.push(item) } else { stays.push_back(item) }
             }

@@ -1,13 +1,13 @@
-//! The Rust client of Tristream, a self-hosted Kinesis Data Streams. It sends each record straight to the leader of its
-//! shard, and follows failovers, splits and merges.
+//! The Rust client of Tristream, a self-hosted Kinesis Data Streams. It sends each record straight
+//! to the leader of its shard, and follows failovers, splits and merges.
 //!
 //! ```sh
 //! cargo add tristream-client --path ../tristream/client    # the path leads into a checkout of Tristream
 //! cargo add tokio --features macros,rt-multi-thread
 //! ```
 //!
-//! Start a cluster with `docker compose up -d` or `tristream up`. This program then creates a stream, puts a record and
-//! reads it back:
+//! Start a cluster with `docker compose up -d` or `tristream up`. This program then creates a
+//! stream, puts a record and reads it back:
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -53,8 +53,9 @@
 //!
 //! # Errors
 //!
-//! The client retries a call until [`Options::deadline`], and the shard stores a retried put only once. If the call still
-//! fails, [`Error::retry`] tells whether another attempt can succeed, and [`Error::effect`] whether it may have taken effect.
+//! The client retries a call until [`Options::deadline`], and the shard stores a retried put only
+//! once. If the call still fails, [`Error::retry`] tells whether another attempt can succeed, and
+//! [`Error::effect`] whether it may have taken effect.
 
 // The layers of this crate:
 //
@@ -74,14 +75,15 @@
 //  whether and when to retry       put.rs, retry.rs
 //  a leader that does not respond  successor.rs
 //
-// `group` reads the shards that the cluster assigns to a member of a consumer group, each through a subscription.
-// `cursor` keeps the positions of a consumer that reads all shards together.
-// `access` encrypts the connections to a secured cluster, and signs the calls.
-// `aggregate` unpacks the aggregated records of the Kinesis Producer Library for all kinds of reader.
+// `group` reads the shards that the cluster assigns to a member of a consumer group, each through a
+// subscription. `cursor` keeps the positions of a consumer that reads all shards together.
+// `access` encrypts the connections to a secured cluster, and signs the calls. `aggregate` unpacks
+// the aggregated records of the Kinesis Producer Library for all kinds of reader.
 //
-// Invariant: after an unknown outcome the client repeats a put only if `Options::retry_unknown` is set, and only with
-// the same origins. An origin is a record's call ID and its position in that call, by which the shard detects
-// duplicates. Must not know Raft, logs, or more of a node than its addresses.
+// Invariant: after an unknown outcome the client repeats a put only if `Options::retry_unknown` is
+// set, and only with the same origins. An origin is a record's call ID and its position in that
+// call, by which the shard detects duplicates. Must not know Raft, logs, or more of a node than its
+// addresses.
 
 mod access;
 mod aggregate;

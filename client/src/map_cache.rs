@@ -1,8 +1,9 @@
 //! Caches the shard maps of streams, and the leader and the replicas of each shard.
-//! The producer maps a key to its shard in `lanes.rs`, and `Client::target` chooses the node to ask.
+//! The producer maps a key to its shard in `lanes.rs`, and `Client::target` chooses the node to
+//! ask.
 //!
-//! Invariant: a cached map is never replaced by one of an older incarnation or version. Leaders are hints: a wrong
-//! one costs one more request. Must not know how a map is fetched.
+//! Invariant: a cached map is never replaced by one of an older incarnation or version. Leaders are
+//! hints: a wrong one costs one more request. Must not know how a map is fetched.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -103,12 +104,12 @@ pub(crate) struct MapCache {
 #[derive(Default)]
 struct State {
     streams: HashMap<StreamName, Arc<StreamDescription>>,
-    /// The full name (with account and region) to which each name first resolved. It is kept even after that stream is
-    /// deleted.
+    /// The full name (with account and region) to which each name first resolved. It is kept even
+    /// after that stream is deleted.
     meant: HashMap<StreamName, StreamName>,
     leaders: HashMap<GroupId, NodeId>,
-    /// The replicas of each shard as last reported. They are kept apart from the shard map, because moving a replica to
-    /// another node does not change the map's version.
+    /// The replicas of each shard as last reported. They are kept apart from the shard map, because
+    /// moving a replica to another node does not change the map's version.
     replicas: HashMap<GroupId, Vec<NodeId>>,
 }
 
@@ -123,7 +124,8 @@ impl MapCache {
         self.state.lock().meant.get(name).cloned()
     }
 
-    /// Records that `name` resolves to the full name `stream`, and that the full name resolves to itself.
+    /// Records that `name` resolves to the full name `stream`, and that the full name resolves to
+    /// itself.
     pub(crate) fn means(&self, name: &StreamName, stream: &StreamName) {
         let mut state = self.state.lock();
         for name in [name, stream] {
@@ -131,12 +133,14 @@ impl MapCache {
         }
     }
 
-    /// Forgets the full name to which `name` resolved, because the caller has created a new stream with that name.
+    /// Forgets the full name to which `name` resolved, because the caller has created a new stream
+    /// with that name.
     pub(crate) fn forget_meaning(&self, name: &StreamName) {
         self.state.lock().meant.remove(name);
     }
 
-    /// Adds the response of a node. Returns the newest known map, because a node that lags may send an older one.
+    /// Adds the response of a node. Returns the newest known map, because a node that lags may send
+    /// an older one.
     pub(crate) fn insert(&self, fresh: StreamDescription) -> Arc<StreamDescription> {
         let mut state = self.state.lock();
         if state.streams.len() >= STREAMS_MAX {

@@ -1,8 +1,9 @@
-//! Watches a stream's shards and leaders by asking every node several times a second, and describes each change in a
-//! *note* for a recording.
+//! Watches a stream's shards and leaders by asking every node several times a second, and describes
+//! each change in a *note* for a recording.
 //!
-//! Invariants: each node has its own request in flight, so an unresponsive node does not delay the others. No
-//! connection or cache is shared with a client, so watching does not affect its routing. Must not know where notes go.
+//! Invariants: each node has its own request in flight, so an unresponsive node does not delay the
+//! others. No connection or cache is shared with a client, so watching does not affect its routing.
+//! Must not know where notes go.
 
 mod logs;
 
@@ -23,7 +24,8 @@ use tristream_proto::wire::{
 use crate::connections::{Connections, Stub};
 use crate::{Access, Error, Options, StreamDescription};
 
-/// The pause between two requests to a node. It grows by a millisecond per shard, since each lengthens the response.
+/// The pause between two requests to a node. It grows by a millisecond per shard, since each
+/// lengthens the response.
 const PAUSE: Duration = Duration::from_millis(100);
 /// A node that takes longer than this to respond counts as unresponsive.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -46,7 +48,8 @@ pub struct Onlooker {
     unheard: BTreeSet<usize>,
     sights: BTreeMap<usize, Sight>,
     changes: Changes,
-    /// The nodes that may lack replicas of the stream, each with the replica count in its last note.
+    /// The nodes that may lack replicas of the stream, each with the replica count in its last
+    /// note.
     receiving: BTreeMap<usize, Option<u64>>,
 }
 
@@ -56,8 +59,8 @@ pub struct Onlooker {
 pub struct Look {
     /// The zone of the node that was asked.
     pub zone: String,
-    /// The name of the node. Until a cluster status gives the name, this is the node's zone, with its address if the
-    /// zone has several nodes.
+    /// The name of the node. Until a cluster status gives the name, this is the node's zone, with
+    /// its address if the zone has several nodes.
     pub name: String,
     /// Whether the node has been removed from the cluster, so that its silence means nothing.
     pub is_removed: bool,
@@ -70,7 +73,8 @@ pub struct Look {
 }
 
 impl Onlooker {
-    /// Learns the nodes from the first of `addresses` that knows the stream, and waits until one does.
+    /// Learns the nodes from the first of `addresses` that knows the stream, and waits until one
+    /// does.
     pub async fn connect(addresses: Vec<String>, stream: &StreamName) -> Result<Onlooker, Error> {
         Onlooker::connect_with(addresses, stream, None).await
     }
@@ -94,10 +98,11 @@ impl Onlooker {
         };
         connections.learn(&nodes);
         let (questions, sights, changes) = Default::default();
-        let (stream, unheard) = (stream.clone(), (0..nodes.len()).collect());
+        let stream = stream.clone();
+        let unheard = (0..nodes.len()).collect();
         let receiving = (0..nodes.len()).map(|at| (at, None)).collect();
-        let (names, unlisted) =
-            (nodes.iter().map(|it| name(it, &nodes)).collect(), BTreeSet::new());
+        let names = nodes.iter().map(|it| name(it, &nodes)).collect();
+        let unlisted = BTreeSet::new();
         let onlooker = Onlooker {
             has_grown: nodes.len() > 3,
             routes: Vec::new(),
@@ -131,23 +136,26 @@ impl Onlooker {
         &self.names
     }
 
-    /// Whether the cluster has had more than three nodes. If so, the caller should pass the cluster status to
-    /// `take_status`, because only the status has the names of the nodes and the moves between them.
+    /// Whether the cluster has had more than three nodes. If so, the caller should pass the cluster
+    /// status to `take_status`, because only the status has the names of the nodes and the moves
+    /// between them.
     pub fn wants_status(&self) -> bool {
         self.has_grown
     }
 
-    /// Takes from the cluster status the names of the nodes that have had no `Look` yet, and begins to watch added
-    /// nodes. Returns notes on what has changed.
+    /// Takes from the cluster status the names of the nodes that have had no `Look` yet, and begins
+    /// to watch added nodes. Returns notes on what has changed.
     pub fn take_status(&mut self, status: ClusterStatusResponse) -> Vec<Note> {
-        let (known, mut notes) = (self.nodes.len(), Vec::new());
+        let known = self.nodes.len();
+        let mut notes = Vec::new();
         for node in &status.nodes {
             match self.nodes.iter().position(|known| known.peer == node.peer) {
                 Some(at) if self.unheard.contains(&at) => self.names[at] = node.name().to_owned(),
                 Some(_) => {}
                 None => {
-                    let (az, peer, kinesis) =
-                        (node.az.clone(), node.peer.clone(), node.kinesis.clone());
+                    let az = node.az.clone();
+                    let peer = node.peer.clone();
+                    let kinesis = node.kinesis.clone();
                     self.nodes.push(NodeAddress { node: node.id, az, peer, kinesis });
                     self.names.push(node.name().to_owned());
                     self.ask_after(self.nodes.len() - 1, Duration::ZERO);
@@ -167,7 +175,9 @@ impl Onlooker {
     /// Waits until any node responds or times out. Cancel safe.
     pub async fn look(&mut self) -> Look {
         let (at, answer) = self.questions.select_next_some().await;
-        let (zone, answered, mut pause) = (self.nodes[at].az.clone(), answer.is_some(), PAUSE);
+        let zone = self.nodes[at].az.clone();
+        let answered = answer.is_some();
+        let mut pause = PAUSE;
         let DescribeStreamResponse { stream, nodes, refusal } = answer.unwrap_or_default();
         let is_unavailable = refusal.is_some_and(|refusal| refusal.kind() == Kind::Unavailable);
         self.sights.remove(&at);
@@ -187,7 +197,8 @@ impl Onlooker {
         // Wait for the first result of every node, because any of them may lead a shard.
         let sights = self.sights.values().filter(|_| self.unheard.is_empty());
         notes.extend(self.changes.notes(&sights.collect::<Vec<_>>()));
-        let (name, is_removed) = (self.names[at].clone(), self.unlisted.contains(&at));
+        let name = self.names[at].clone();
+        let is_removed = self.unlisted.contains(&at);
         Look { zone, name, is_removed, answered, is_unavailable, notes }
     }
 
@@ -198,9 +209,11 @@ impl Onlooker {
         self.unlisted = (0..self.nodes.len()).filter(is_unlisted).collect();
     }
 
-    /// Learns the ids of nodes that have replaced lost ones, and notes how many of the shards they have received.
+    /// Learns the ids of nodes that have replaced lost ones, and notes how many of the shards they
+    /// have received.
     fn replacements(&mut self, reported: &[NodeAddress], map: &ShardMap) -> Vec<Note> {
-        let (mut notes, of) = (Vec::new(), map.shards().len() as u64);
+        let mut notes = Vec::new();
+        let of = map.shards().len() as u64;
         for (at, known) in self.nodes.iter_mut().enumerate() {
             // A node must hold every shard only if it is the sole node of its zone.
             let mut of_zone = reported.iter().filter(|it| it.az == known.az);

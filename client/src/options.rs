@@ -11,28 +11,33 @@ use crate::connector::Connector;
 pub struct Options {
     /// Deadline of a call, with all its attempts.
     pub deadline: Duration,
-    /// The timeout of one attempt. It applies to calls that can be retried: reads, and puts with `retry_unknown`.
+    /// The timeout of one attempt. It applies to calls that can be retried: reads, and puts with
+    /// `retry_unknown`.
     pub attempt_timeout: Duration,
     /// Deadline for opening a connection.
     pub connect_timeout: Duration,
-    /// A subscription that receives nothing for this time, not even a heartbeat, switches to another node.
+    /// A subscription that receives nothing for this time, not even a heartbeat, switches to
+    /// another node.
     pub silence_max: Duration,
     /// Upper bound of the random pause before the first retry. It doubles with each retry.
     pub backoff_min: Duration,
     /// The limit up to which that bound doubles.
     pub backoff_max: Duration,
-    /// Repeat a put whose outcome is unknown, until the deadline; after that the caller gets `Error::Unknown`. The
-    /// shard recognizes a repeated put and responds with the sequence number of the first, so the record is stored
-    /// once. The shard remembers puts for 10 minutes, up to a limit of 65,536 calls and 8 MiB, also through splits and
-    /// merges. On by default.
+    /// Repeat a put whose outcome is unknown, until the deadline; after that the caller gets
+    /// `Error::Unknown`. The shard recognizes a repeated put and responds with the sequence number
+    /// of the first, so the record is stored once. The shard remembers puts for 10 minutes, up to a
+    /// limit of 65,536 calls and 8 MiB, also through splits and merges. On by default.
     pub retry_unknown: bool,
-    /// The limit on the bytes of unacknowledged records in a producer. At the limit, `Producer::send` waits.
+    /// The limit on the bytes of unacknowledged records in a producer. At the limit,
+    /// `Producer::send` waits.
     pub waiting_bytes_max: usize,
     /// The maximum number of records in a request to a shard.
     pub request_records_max: usize,
-    /// The maximum size of a request to a shard, in bytes. Only a request with a single record may be larger.
+    /// The maximum size of a request to a shard, in bytes. Only a request with a single record may
+    /// be larger.
     pub request_bytes_max: usize,
-    /// The maximum number of shards that a consumer reads at a time. If there are more, they take turns.
+    /// The maximum number of shards that a consumer reads at a time. If there are more, they take
+    /// turns.
     pub subscriptions_max: usize,
     /// Opens the connections, in place of the operating system's TCP.
     pub connector: Option<Connector>,

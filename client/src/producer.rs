@@ -1,12 +1,12 @@
-//! `Producer`: stores many records. It batches them by shard, keeps one request per shard in flight, and limits the
-//! bytes of unacknowledged records.
+//! `Producer`: stores many records. It batches them by shard, keeps one request per shard in
+//! flight, and limits the bytes of unacknowledged records.
 //!
-//! A `Producer` runs a `Driver` in a task of its own; `put_to` runs one in the caller's task until all records have their
-//! outcomes.
+//! A `Producer` runs a `Driver` in a task of its own; `put_to` runs one in the caller's task until
+//! all records have their outcomes.
 //!
-//! Invariant: records of a key are stored in the order in which they were given, also through splits and merges. Each
-//! record gets its origin (the ID by which a shard detects duplicates) before it is first sent, and keeps it. If a
-//! record fails, the later ones are still stored.
+//! Invariant: records of a key are stored in the order in which they were given, also through
+//! splits and merges. Each record gets its origin (the ID by which a shard detects duplicates)
+//! before it is first sent, and keeps it. If a record fails, the later ones are still stored.
 
 mod driver;
 mod pacing;
@@ -36,9 +36,9 @@ type Outcome = Result<SequenceNumber, Error>;
 
 /// Writes many records to one stream, in order for each partition key.
 ///
-/// It batches the records by shard, and retries through failovers, splits and merges. A record that fails does not stop
-/// the later ones. End with [`finish`](Self::finish): dropping a producer discards its unsent records, and logs a warning
-/// through `tracing`.
+/// It batches the records by shard, and retries through failovers, splits and merges. A record that
+/// fails does not stop the later ones. End with [`finish`](Self::finish): dropping a producer
+/// discards its unsent records, and logs a warning through `tracing`.
 ///
 /// ```no_run
 /// # use tristream_client::*;
@@ -61,7 +61,8 @@ pub struct Producer {
     driver: JoinSet<()>,
 }
 
-/// Await it for the sequence number or the error of a record. Dropping it does not cancel the record.
+/// Await it for the sequence number or the error of a record. Dropping it does not cancel the
+/// record.
 pub struct Receipt(oneshot::Receiver<Outcome>);
 
 impl Receipt {
@@ -96,8 +97,9 @@ impl Producer {
         Producer { sender, room, room_bytes, tally, driver }
     }
 
-    /// Stores the records of a small put (see `small_puts`) by the deadline `until`, with one request per shard.
-    /// Dropping the future cancels the unsent records. Returns `None` if the buffer stayed full until the deadline.
+    /// Stores the records of a small put (see `small_puts`) by the deadline `until`, with one
+    /// request per shard. Dropping the future cancels the unsent records. Returns `None` if the
+    /// buffer stayed full until the deadline.
     pub(crate) async fn put_until(
         &self,
         records: Vec<Record>,
@@ -111,16 +113,19 @@ impl Producer {
         outcomes.await.ok()
     }
 
-    /// Queues a record, and returns a receipt for its outcome. It waits only while the buffer is full or a flush is in
-    /// progress. Records that one task sends keep their order for each partition key.
+    /// Queues a record, and returns a receipt for its outcome. It waits only while the buffer is
+    /// full or a flush is in progress. Records that one task sends keep their order for each
+    /// partition key.
     pub async fn send(&self, record: Record) -> Receipt {
         let (reply, receipt) = oneshot::channel();
         let room = self.room_for(std::slice::from_ref(&record)).await;
-        // Count the record as pending only after this last await, because the caller may cancel the future there.
+        // Count the record as pending only after this last await, because the caller may cancel the
+        // future there.
         let slot = self.sender.reserve().await;
         let reply = Reply::Receipt(reply, self.tally.add(), room);
         let item = Item::new(record.hash_key(), record, reply);
-        // If the driver's runtime has shut down, both the receipt and `flush` report the dropped item.
+        // If the driver's runtime has shut down, both the receipt and `flush` report the dropped
+        // item.
         if let Ok(slot) = slot {
             slot.send(vec![item]);
         }
@@ -132,18 +137,21 @@ impl Producer {
         self.room.clone().acquire_many_owned(bytes as u32).await.ok()
     }
 
-    /// Waits until every record sent so far is stored or has failed. Calls of [`send`](Self::send) wait meanwhile.
+    /// Waits until every record sent so far is stored or has failed. Calls of [`send`](Self::send)
+    /// wait meanwhile.
     ///
     /// # Errors
-    /// The error of the first record that has ever failed in this producer, so `Ok` always means that all its records are
-    /// stored. The receipts tell which records failed.
+    /// The error of the first record that has ever failed in this producer, so `Ok` always means
+    /// that all its records are stored. The receipts tell which records failed.
     pub async fn flush(&self) -> Result<(), Error> {
-        // Each record holds permits until it has its outcome, so acquiring all permits waits for all records.
+        // Each record holds permits until it has its outcome, so acquiring all permits waits for
+        // all records.
         let _all_room = self.room.acquire_many(self.room_bytes as u32).await;
         self.tally.result()
     }
 
-    /// Waits for all records like [`flush`](Self::flush), with the same result, and ends the producer.
+    /// Waits for all records like [`flush`](Self::flush), with the same result, and ends the
+    /// producer.
     pub async fn finish(self) -> Result<(), Error> {
         let result = self.flush().await;
         self.close().await;
@@ -184,8 +192,8 @@ struct Item {
     until: Option<Instant>,
     /// An attempt to store it had an unknown outcome.
     doubtful: bool,
-    /// The maximum number of records in its request. It is halved whenever a request is refused as invalid, to isolate
-    /// the invalid record.
+    /// The maximum number of records in its request. It is halved whenever a request is refused as
+    /// invalid, to isolate the invalid record.
     company_max: usize,
     reply: Reply,
 }
@@ -199,7 +207,8 @@ impl Item {
         self.until.is_some_and(|until| until <= now)
     }
 
-    /// Reports an error as the outcome: `Error::Unknown` if an earlier attempt may have stored the record.
+    /// Reports an error as the outcome: `Error::Unknown` if an earlier attempt may have stored the
+    /// record.
     fn fail(self, error: &Error) {
         let error = match error.effect() {
             Effect::None if self.doubtful => Error::Unknown(format!(
@@ -224,8 +233,8 @@ impl Keyed for Item {
         self.company_max
     }
 
-    /// The records of a small put for one shard stay in one request. Otherwise one record could fail while a later one
-    /// with the same key is stored.
+    /// The records of a small put for one shard stay in one request. Otherwise one record could
+    /// fail while a later one with the same key is stored.
     fn belongs_with(&self, next: &Item) -> bool {
         self.reply.is_of_same_small_put(&next.reply)
     }

@@ -1,8 +1,10 @@
-//! One request to one shard: finds the leader, and retries until the records are stored or no retry is allowed.
+//! One request to one shard: finds the leader, and retries until the records are stored or no retry
+//! is allowed.
 //!
-//! Every record has the same origin (an ID by which the shard detects duplicates) in each attempt, so an attempt with
-//! an unknown outcome may be repeated. Invariant: after an unknown outcome the request is marked `doubtful` unless a
-//! later attempt succeeds. Must not know how records are batched, nor how they are rerouted by a newer shard map.
+//! Every record has the same origin (an ID by which the shard detects duplicates) in each attempt,
+//! so an attempt with an unknown outcome may be repeated. Invariant: after an unknown outcome the
+//! request is marked `doubtful` unless a later attempt succeeds. Must not know how records are
+//! batched, nor how they are rerouted by a newer shard map.
 
 use std::time::Duration;
 
@@ -24,18 +26,19 @@ use crate::map_cache::StreamDescription;
 use crate::retry::{Policy, Retries, Step};
 use crate::successor::{follow_moves, successor_of};
 
-/// Time that the client waits for a response after the deadline that it gave the node. The node's response at its
-/// deadline says more than a timeout of the client.
+/// Time that the client waits for a response after the deadline that it gave the node. The node's
+/// response at its deadline says more than a timeout of the client.
 const ANSWER_GRACE: Duration = Duration::from_secs(1);
 
-/// The lowest bandwidth that the client expects. It determines the extra time for an unusually large request.
+/// The lowest bandwidth that the client expects. It determines the extra time for an unusually
+/// large request.
 const LINE_BYTES_PER_SECOND: u32 = 5 << 20;
 
 /// How a request ended.
 #[derive(Debug)]
 pub(crate) enum Ended {
-    /// The sequence numbers of the records. Some may be of a parent shard, which stored them in an earlier attempt.
-    /// `is_busy`: the node is short of CPU time.
+    /// The sequence numbers of the records. Some may be of a parent shard, which stored them in an
+    /// earlier attempt. `is_busy`: the node is short of CPU time.
     Stored { numbers: Vec<SequenceNumber>, is_busy: bool },
     /// The shard map is outdated: the records must be routed by a map of at least this version.
     Stale(MapVersion),
@@ -50,11 +53,13 @@ pub(crate) enum Ended {
 pub(crate) struct Put {
     /// How it ended.
     pub(crate) ended: Ended,
-    /// An attempt ended with an unknown outcome, so the records may be stored although the request failed.
+    /// An attempt ended with an unknown outcome, so the records may be stored although the request
+    /// failed.
     pub(crate) doubtful: bool,
 }
 
-/// Stores `records`, whose keys belong to `shard`, in one log entry: all or none. Retries until the time `until`.
+/// Stores `records`, whose keys belong to `shard`, in one log entry: all or none. Retries until the
+/// time `until`.
 pub(crate) async fn store(
     client: &Client,
     stream: &StreamDescription,
@@ -156,8 +161,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// An attempt that can be retried gets only part of the remaining time, because the node may be paused. Any other
-    /// attempt gets all of it.
+    /// An attempt that can be retried gets only part of the remaining time, because the node may be
+    /// paused. Any other attempt gets all of it.
     fn new(policy: Policy, attempt_timeout: Duration, rest: Duration) -> Limits {
         match policy {
             Policy::OnlyWithoutEffect => Limits { deadline: rest, answer: rest + ANSWER_GRACE },
@@ -231,7 +236,8 @@ fn numbers(
         return Err(Error::Protocol(what));
     }
 
-    // An earlier attempt may have stored a record in an ancestor shard, which has a lower id. A higher id is an error.
+    // An earlier attempt may have stored a record in an ancestor shard, which has a lower id. A
+    // higher id is an error.
     match numbers.iter().find(|number| number.shard > shard.id) {
         Some(odd) => {
             Err(Error::Protocol(format!("sent to {}, but stored in {}", shard.id, odd.shard)))

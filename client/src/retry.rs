@@ -1,8 +1,8 @@
-//! Retries: decides whether a failed attempt is repeated, and after which pause (exponential backoff with full
-//! jitter).
+//! Retries: decides whether a failed attempt is repeated, and after which pause (exponential
+//! backoff with full jitter).
 //!
-//! Pure: randomness and time are arguments. Invariant: an attempt with an unknown outcome is repeated only if the
-//! caller said that a repetition does no harm.
+//! Pure: randomness and time are arguments. Invariant: an attempt with an unknown outcome is
+//! repeated only if the caller said that a repetition does no harm.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use tristream_proto::domain::{Effect, Retry};
 use crate::error::Error;
 use crate::options::Options;
 
-/// How many leader hints in a row are followed without a pause. This limits the request rate when two nodes name each
-/// other as leader.
+/// How many leader hints in a row are followed without a pause. This limits the request rate when
+/// two nodes name each other as leader.
 const HOPS_MAX: u32 = 3;
 
 /// After which errors the call is repeated.

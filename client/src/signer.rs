@@ -14,14 +14,16 @@ use tristream_proto::sigv4::Credentials;
 type Key = BoxFuture<'static, Result<(Credentials, HeaderMap), Status>>;
 type Find = dyn Fn(Option<&str>) -> Key + Send + Sync;
 
-/// Provides the access key for each request. It may return a different key each time, as when a temporary key expires.
+/// Provides the access key for each request. It may return a different key each time, as when a
+/// temporary key expires.
 #[doc(hidden)]
 #[derive(Clone)]
 pub struct Signer(Arc<AssertUnwindSafe<Box<Find>>>);
 
 impl Signer {
-    /// Makes a signer that calls `find` for the key of each request. `find` receives the address of a Kinesis port, or
-    /// `None` for a native call. It must fail with `Unavailable` if a retry can succeed.
+    /// Makes a signer that calls `find` for the key of each request. `find` receives the address of
+    /// a Kinesis port, or `None` for a native call. It must fail with `Unavailable` if a retry can
+    /// succeed.
     pub fn new(find: impl Fn(Option<&str>) -> Key + Send + Sync + 'static) -> Signer {
         Signer(Arc::new(AssertUnwindSafe(Box::new(find))))
     }
@@ -31,7 +33,8 @@ impl Signer {
         Signer::new(move |_| Box::pin(ok((key.clone(), HeaderMap::new()))))
     }
 
-    /// Returns the key for a request to the Kinesis port at `address`, and adds the key's headers to `head`.
+    /// Returns the key for a request to the Kinesis port at `address`, and adds the key's headers
+    /// to `head`.
     pub async fn prepare(&self, address: &str, head: &mut Builder) -> std::io::Result<Credentials> {
         let found = (self.0.0)(Some(address)).await;
         let (key, headers) = found.map_err(|it| std::io::Error::other(it.message()))?;

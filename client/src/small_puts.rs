@@ -1,8 +1,9 @@
-//! Batches the small puts of concurrent callers. The first few get their own requests, and the rest share requests. A
-//! put is small if it has few records per shard: a single record, or a batch that is spread over many shards.
+//! Batches the small puts of concurrent callers. The first few get their own requests, and the rest
+//! share requests. A put is small if it has few records per shard: a single record, or a batch that
+//! is spread over many shards.
 //!
-//! Invariant: a put without concurrent ones is sent at once. Must not know how records are batched: a shared
-//! [`Producer`] does that.
+//! Invariant: a put without concurrent ones is sent at once. Must not know how records are batched:
+//! a shared [`Producer`] does that.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -20,8 +21,8 @@ use crate::producer::{self, Producer};
 
 /// How many concurrent single-record puts to a stream get their own requests.
 const SINGLES_ALONE_MAX: usize = 4;
-/// A log entry costs the nodes about as much work as this many records. A put with at least this many records per shard
-/// therefore gains little from sharing requests.
+/// A log entry costs the nodes about as much work as this many records. A put with at least this
+/// many records per shard therefore gains little from sharing requests.
 const RECORDS_WORTH_AN_ENTRY: usize = 20;
 
 /// An incarnation of a stream, and a kind of put.
@@ -65,7 +66,8 @@ impl Drop for Alone<'_> {
     }
 }
 
-/// Stores records, together with those of other callers if they are a small put. Returns their outcomes in their order.
+/// Stores records, together with those of other callers if they are a small put. Returns their
+/// outcomes in their order.
 pub(crate) async fn put(
     client: &Client,
     name: &StreamName,
@@ -77,7 +79,8 @@ pub(crate) async fn put(
         Err(error) => return records.iter().map(|_| Err(error.clone())).collect(),
     };
     let keys = hash_keys(&records);
-    let (count, small) = (records.len(), small(client.options(), &stream, &records, &keys));
+    let count = records.len();
+    let small = small(client.options(), &stream, &records, &keys);
     match small.map(|(kind, requests)| enter(client, &stream, kind, requests)).transpose() {
         Ok(_alone) => producer::put_to(client, stream, records, keys).await,
         Err(producer) => producer.put_until(records, keys, until).await.unwrap_or_else(|| {
@@ -96,24 +99,25 @@ fn hash_keys(records: &[Record]) -> Vec<HashKey> {
     runs.flat_map(|run| std::iter::repeat_n(run[0].hash_key(), run.len())).collect()
 }
 
-/// If the put is small and may share requests with others, returns its kind and how many requests it needs alone.
+/// If the put is small and may share requests with others, returns its kind and how many requests
+/// it needs alone.
 fn small(
     options: &Options,
     stream: &StreamDescription,
     records: &[Record],
     keys: &[HashKey],
 ) -> Option<(Kind, usize)> {
-    // Two kinds of put never share a request. A caller that sets origins may retry a put that is still in flight, and
-    // the retry must not join the original's request. A caller that turned off `retry_unknown` must not get an unknown
-    // outcome because of another caller's deadline.
+    // Two kinds of put never share a request. A caller that sets origins may retry a put that is
+    // still in flight, and the retry must not join the original's request. A caller that turned off
+    // `retry_unknown` must not get an unknown outcome because of another caller's deadline.
     if !options.retry_unknown || records.iter().any(|record| record.origin.is_some()) {
         return None;
     }
     if records.len() == 1 {
         return Some((Kind::Single, 1));
     }
-    // A put on the shared producer has one deadline for all its records, which may be too short for a batch that does
-    // not fit in one request.
+    // A put on the shared producer has one deadline for all its records, which may be too short for
+    // a batch that does not fit in one request.
     let fits_a_request = records.len() <= options.request_records_max
         && records.iter().map(producer::cost).sum::<usize>() <= options.request_bytes_max;
     let is_scattered =
@@ -132,7 +136,8 @@ fn enter<'a>(
     kind: Kind,
     requests: usize,
 ) -> Result<Alone<'a>, Arc<Producer>> {
-    let (small_puts, key) = (client.small_puts(), (stream.name.clone(), stream.incarnation, kind));
+    let small_puts = client.small_puts();
+    let key = (stream.name.clone(), stream.incarnation, kind);
     let mut streams = small_puts.streams.lock();
     if !streams.contains_key(&key) {
         streams.retain(|_, puts| puts.alone > 0 || puts.together.strong_count() > 0);
@@ -140,8 +145,8 @@ fn enter<'a>(
     let puts = streams.entry(key.clone()).or_default();
     let goes_alone = match kind {
         Kind::Single => puts.alone < SINGLES_ALONE_MAX,
-        // If other batches already share requests, join them. Alone, this batch would need as many requests as all of
-        // them together.
+        // If other batches already share requests, join them. Alone, this batch would need as many
+        // requests as all of them together.
         Kind::Batch if puts.together.strong_count() > 0 => false,
         Kind::Batch => puts.alone == 0 || puts.alone + requests <= IN_FLIGHT_MAX,
     };

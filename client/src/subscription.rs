@@ -1,8 +1,8 @@
 //! `Subscription`: reads one shard, and reconnects to other nodes when a connection breaks.
 //!
-//! Invariant: it returns every record from the start on once and in order, from whichever nodes they come. A new
-//! connection asks for the position after the last event, and records that come again are dropped. Must not know what
-//! is read after the shard's end.
+//! Invariant: it returns every record from the start on once and in order, from whichever nodes
+//! they come. A new connection asks for the position after the last event, and records that come
+//! again are dropped. Must not know what is read after the shard's end.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ pub struct Event {
     pub stale: bool,
     /// The position after this event. There may be no record there yet.
     pub next: Option<SequenceNumber>,
-    /// Only in the last event of a shard: it was split or merged, and all its records were returned.
+    /// Only in the last event of a shard: it was split or merged, and all its records were
+    /// returned.
     pub end: Option<End>,
 }
 
@@ -66,7 +67,8 @@ pub struct End {
 
 /// A subscription to one shard.
 pub struct Subscription {
-    /// Whether it has given up its connection before, as it does at the end of each turn in a consumer.
+    /// Whether it has given up its connection before, as it does at the end of each turn in a
+    /// consumer.
     pub(crate) was_parked: bool,
     client: Client,
     stream: StreamName,
@@ -122,9 +124,10 @@ impl Subscription {
         self.client.options().subscriptions_max.max(1)
     }
 
-    /// The next event, or `None` after the last one, which has an `end`. Reconnects by itself, and returns an error
-    /// when that failed for the whole deadline or a retry cannot succeed. After an error other than `Retry::Never`
-    /// the next call continues at the same position. Dropping the future loses no event.
+    /// The next event, or `None` after the last one, which has an `end`. Reconnects by itself, and
+    /// returns an error when that failed for the whole deadline or a retry cannot succeed. After an
+    /// error other than `Retry::Never` the next call continues at the same position. Dropping the
+    /// future loses no event.
     pub async fn next(&mut self) -> Result<Option<Event>, Error> {
         if let Some(outcome) = self.read_ahead.take() {
             return *outcome;
@@ -157,7 +160,8 @@ impl Subscription {
         Ok(self.next().await?.map(|event| UnpackedEvent { event, range: self.range() }))
     }
 
-    /// The events as a [`futures::Stream`], which ends with the shard or after an error with [`Retry::Never`].
+    /// The events as a [`futures::Stream`], which ends with the shard or after an error with
+    /// [`Retry::Never`].
     pub fn into_stream(self) -> BoxStream<'static, Result<Event, Error>> {
         stream::unfold(Some(self), |subscription| async {
             let mut subscription = subscription?;
@@ -169,16 +173,16 @@ impl Subscription {
         .boxed()
     }
 
-    /// Reads the first event, which tells the starting position, and keeps that event or the error for `next`. Closes
-    /// the connection unless `stays_open`.
+    /// Reads the first event, which tells the starting position, and keeps that event or the error
+    /// for `next`. Closes the connection unless `stays_open`.
     pub(crate) async fn fix_position(&mut self, stays_open: bool) {
         self.read_ahead = Some(Box::new(self.next().await));
         self.open.take_if(|_| !stays_open);
     }
 
-    /// The records that were skipped since the last call because they had expired. Call it after each event. With
-    /// `Start::TrimHorizon` or `Start::Timestamp`, records that had expired before the subscription began are not a
-    /// gap.
+    /// The records that were skipped since the last call because they had expired. Call it after
+    /// each event. With `Start::TrimHorizon` or `Start::Timestamp`, records that had expired before
+    /// the subscription began are not a gap.
     pub fn take_gap(&mut self) -> Option<Gap> {
         let taken = std::mem::replace(&mut self.taken_gap, self.gap);
         self.gap.filter(|gap| Some(*gap) != taken)
@@ -290,8 +294,8 @@ impl Place {
     /// The position at which the next connection starts.
     fn ask_from(&self) -> WireFrom {
         match (self.next, self.last, self.start) {
-            // Use the reported position even if no record has arrived yet. Asking for `Latest` again would skip the
-            // records that were put between the two connections.
+            // Use the reported position even if no record has arrived yet. Asking for `Latest`
+            // again would skip the records that were put between the two connections.
             (Some(next), _, _) => WireFrom::AtSequenceNumber(next.to_string()),
             (None, Some(last), _) => WireFrom::AfterSequenceNumber(last.to_string()),
             (None, None, Start::TrimHorizon) => WireFrom::TrimHorizon(true),
@@ -330,7 +334,8 @@ impl Place {
             (Some(known), Some(next)) if next.counter < known.counter => Some(known),
             (known, next) => next.or(known.filter(|known| after(*known, last))),
         };
-        let (millis_behind, stale) = (event.millis_behind, event.stale);
+        let millis_behind = event.millis_behind;
+        let stale = event.stale;
         Ok(Event { shard, records, millis_behind, stale, next: self.next, end })
     }
 }
@@ -458,7 +463,8 @@ mod tests {
         assert_eq!(take(&mut place, event(&[1], Some(20))), Ok(vec![1]));
         assert_eq!(take(&mut place, event(&[], Some(5))), Ok(vec![]));
         assert_eq!(place.ask_from(), WireFrom::AtSequenceNumber(number(20).to_string()));
-        // This event has no position, and its records are past the known one, which is therefore dropped.
+        // This event has no position, and its records are past the known one, which is therefore
+        // dropped.
         assert_eq!(take(&mut place, event(&[25], None)), Ok(vec![25]));
         assert_eq!(place.ask_from(), WireFrom::AfterSequenceNumber(number(25).to_string()));
     }

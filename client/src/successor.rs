@@ -1,9 +1,9 @@
-//! Detects that an unresponsive leader has been replaced, since a paused or partitioned node can keep its connection
-//! open. Also finds the replicas of a shard that has moved.
+//! Detects that an unresponsive leader has been replaced, since a paused or partitioned node can
+//! keep its connection open. Also finds the replicas of a shard that has moved.
 //!
-//! A *look* is a request to another replica for the leaders of all shards of a stream. Invariant: each stream has at
-//! most one look in flight, however many requests wait. The client waits for an unresponsive node once, not once per
-//! shard.
+//! A *look* is a request to another replica for the leaders of all shards of a stream. Invariant:
+//! each stream has at most one look in flight, however many requests wait. The client waits for an
+//! unresponsive node once, not once per shard.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,12 +23,13 @@ use crate::map_cache::StreamDescription;
 const SILENCE: Duration = Duration::from_millis(500);
 /// The shortest pause between looks. Waiting requests check the latest result at this interval.
 const PAUSE_MIN: Duration = Duration::from_millis(40);
-/// The pause is this many times as long as the look took, so that a large stream does not keep a node busy.
+/// The pause is this many times as long as the look took, so that a large stream does not keep a
+/// node busy.
 const PAUSE_TIMES: u32 = 4;
 /// How long a look may take, and the longest pause.
 const LOOK_TIMEOUT: Duration = Duration::from_millis(200);
-/// For this long after an unresponsive leader was found replaced, other requests to that node wait only `PAUSE_MIN`
-/// instead of `SILENCE` before their first look.
+/// For this long after an unresponsive leader was found replaced, other requests to that node wait
+/// only `PAUSE_MIN` instead of `SILENCE` before their first look.
 const DOUBT: Duration = Duration::from_secs(2);
 /// A look that nobody needs any more is forgotten after this time.
 const KEPT: Duration = Duration::from_secs(10);
@@ -39,7 +40,8 @@ const ROUND: usize = 3;
 #[derive(Default)]
 pub(crate) struct Looks {
     streams: Mutex<HashMap<StreamName, Look>>,
-    /// The unresponsive node that was most recently found replaced as a shard's leader, and when that was found.
+    /// The unresponsive node that was most recently found replaced as a shard's leader, and when
+    /// that was found.
     replaced: watch::Sender<Option<(NodeId, Instant)>>,
     /// A lock that allows only one request at a time to ask where a shard has moved.
     learning: tokio::sync::Mutex<()>,
@@ -48,7 +50,8 @@ pub(crate) struct Looks {
 struct Look {
     /// When the next look is due.
     next: Instant,
-    /// How many looks have begun. This number selects the replica to ask, so that successive looks ask each in turn.
+    /// How many looks have begun. This number selects the replica to ask, so that successive looks
+    /// ask each in turn.
     count: usize,
     /// The start time of the last completed look.
     begun: Instant,
@@ -64,8 +67,8 @@ pub(crate) async fn successor_of(
     silent: NodeId,
 ) -> NodeId {
     let asked = Instant::now();
-    // A node that has joined in place of `silent` has the same address, so the request has already gone to it. It does
-    // not count as another node.
+    // A node that has joined in place of `silent` has the same address, so the request has already
+    // gone to it. It does not count as another node.
     let current = |node| client.connections().current(node);
     let is_other = |node: &NodeId| current(*node) != current(silent);
     let mut others: Vec<NodeId> = client.replicas(shard).into_iter().filter(is_other).collect();
@@ -96,9 +99,9 @@ pub(crate) async fn successor_of(
     }
 }
 
-/// Fetches the shard's current replicas if a failed attempt suggests that the shard has moved: `error` names a leader
-/// that is not a known replica, or every replica has been asked. Only one request at a time does this; the others keep
-/// trying the known replicas.
+/// Fetches the shard's current replicas if a failed attempt suggests that the shard has moved:
+/// `error` names a leader that is not a known replica, or every replica has been asked. Only one
+/// request at a time does this; the others keep trying the known replicas.
 pub(crate) async fn follow_moves(
     client: &Client,
     stream: &StreamName,
@@ -107,7 +110,8 @@ pub(crate) async fn follow_moves(
     attempt: usize,
     error: &Error,
 ) {
-    let (connections, replicas) = (client.connections(), client.replicas(shard));
+    let connections = client.connections();
+    let replicas = client.replicas(shard);
     let (responder, leader) = match error {
         Error::NotLeader { leader, .. } => {
             (asked.and_then(|node| connections.address_of(node)), *leader)
@@ -123,7 +127,8 @@ pub(crate) async fn follow_moves(
         // The node that named this leader has newer metadata than the client.
         responder
     } else if is_leader_unknown || has_asked_all_replicas {
-        // Also ask nodes that are not known as replicas, because the known replicas may all be gone.
+        // Also ask nodes that are not known as replicas, because the known replicas may all be
+        // gone.
         let tried =
             Vec::from_iter(replicas.iter().filter_map(|node| connections.address_of(*node)));
         let others = connections.addresses().into_iter().filter(|address| !tried.contains(address));
@@ -141,7 +146,8 @@ pub(crate) async fn follow_moves(
 }
 
 impl Looks {
-    /// Gives `node` time to respond before the first look. The wait is shorter if `node` was recently found replaced.
+    /// Gives `node` time to respond before the first look. The wait is shorter if `node` was
+    /// recently found replaced.
     async fn wait_for(&self, node: NodeId) {
         sleep(PAUSE_MIN).await;
         let mut replaced = self.replaced.subscribe();
@@ -154,17 +160,19 @@ impl Looks {
         self.replaced.send_replace(Some((node, Instant::now())));
     }
 
-    /// Returns the current time and the number of the look if the caller should start one. If the caller never
-    /// completes it, another request takes over after the timeout.
+    /// Returns the current time and the number of the look if the caller should start one. If the
+    /// caller never completes it, another request takes over after the timeout.
     fn begin(&self, stream: &StreamName) -> Option<(Instant, usize)> {
-        let (now, mut streams) = (Instant::now(), self.streams.lock());
+        let now = Instant::now();
+        let mut streams = self.streams.lock();
         if streams.get(stream).is_some_and(|look| now < look.next) {
             return None;
         }
         streams.retain(|_, look| now < look.next + KEPT);
         let none = || Look { next: now, count: 0, begun: now, leaders: HashMap::new() };
         let look = streams.entry(stream.clone()).or_insert_with(none);
-        (look.next, look.count) = (now + LOOK_TIMEOUT, look.count.wrapping_add(1));
+        look.next = now + LOOK_TIMEOUT;
+        look.count = look.count.wrapping_add(1);
         Some((now, look.count))
     }
 
@@ -172,7 +180,9 @@ impl Looks {
         let now = Instant::now();
         let next = now + ((now - begun) * PAUSE_TIMES).clamp(PAUSE_MIN, LOOK_TIMEOUT);
         if let Some(look) = self.streams.lock().get_mut(stream).filter(|look| look.begun <= begun) {
-            (look.next, look.begun, look.leaders) = (next, begun, leaders);
+            look.next = next;
+            look.begun = begun;
+            look.leaders = leaders;
         }
     }
 
@@ -184,7 +194,8 @@ impl Looks {
     }
 }
 
-/// The leaders of a stream's shards as one node knows them. The client also learns the nodes and the replicas.
+/// The leaders of a stream's shards as one node knows them. The client also learns the nodes and
+/// the replicas.
 pub(crate) async fn look_at(
     client: &Client,
     node: Option<Stub>,
@@ -232,7 +243,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_request_looks_for_all_and_old_looks_do_not_count() {
-        let ((looks, orders), asked) = (looks(), Instant::now());
+        let (looks, orders) = looks();
+        let asked = Instant::now();
         sleep(SILENCE).await;
         let (begun, _) = looks.begin(&orders).expect("nobody looks");
         assert_eq!(looks.begin(&orders), None, "somebody looks already");
@@ -244,7 +256,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_stays_while_the_next_look_is_under_way() {
-        let ((looks, orders), asked) = (looks(), Instant::now());
+        let (looks, orders) = looks();
+        let asked = Instant::now();
         sleep(SILENCE).await;
         let (begun, _) = looks.begin(&orders).expect("nobody looks");
         looks.end(&orders, begun, HashMap::from([(GROUP, NodeId(2))]));

@@ -1,18 +1,21 @@
 //! Decides in which order the shards of a stream are read. The pure core of the consumer.
 //!
-//! Invariant: each shard is read once, and only after all its parents were read to their ends, except expired ones.
-//! So the records of a key come in the order in which they were stored, through any number of splits and merges. Must
-//! not know how a shard is read.
+//! Invariant: each shard is read once, and only after all its parents were read to their ends,
+//! except expired ones. So the records of a key come in the order in which they were stored,
+//! through any number of splits and merges. Must not know how a shard is read.
 //!
-//! Rule: a shard waits for every shard with a lower id whose range overlaps its own. Of two shards that overlap, the
-//! one with the lower id is the older, so its records come first. The rule does not use parent links. If a shard's
-//! parent is not known yet, an older ancestor is still unread, so the shard waits; the end of that ancestor then names
-//! its children. The rule also holds if shards in between have expired.
+//! Rule: a shard waits for every shard with a lower id whose range overlaps its own. Of two shards
+//! that overlap, the one with the lower id is the older, so its records come first. The rule does
+//! not use parent links. If a shard's parent is not known yet, an older ancestor is still unread,
+//! so the shard waits; the end of that ancestor then names its children. The rule also holds if
+//! shards in between have expired.
 //!
-//! The walker learns of shards in two ways: the end of a shard names its children, and a listing has all shards of
-//! one shard map. A listing may come from a node that lags, and name shards that have expired.
+//! The walker learns of shards in two ways: the end of a shard names its children, and a listing
+//! has all shards of one shard map. A listing may come from a node that lags, and name shards that
+//! have expired.
 //!
-//! Memory: the walker keeps every shard that is still to be read, and about forty bytes for each finished one.
+//! Memory: the walker keeps every shard that is still to be read, and about forty bytes for each
+//! finished one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -52,8 +55,9 @@ enum State {
 }
 
 impl Walker {
-    /// Makes a walker for the shards in `listing` that may have records from `start` on, and for all their descendants.
-    /// The caller must not pass a sequence number as `start`, because that belongs to a single shard.
+    /// Makes a walker for the shards in `listing` that may have records from `start` on, and for
+    /// all their descendants. The caller must not pass a sequence number as `start`, because that
+    /// belongs to a single shard.
     pub fn new<'a>(listing: impl IntoIterator<Item = &'a Shard>, start: Start) -> Walker {
         let mut walker = Walker {
             start,
@@ -89,8 +93,8 @@ impl Walker {
         self.promote(None);
     }
 
-    /// Records that `shard` was read to its end, and adds the `children` that its last event named. For an expired
-    /// shard `children` is empty, because a listing has already named them.
+    /// Records that `shard` was read to its end, and adds the `children` that its last event named.
+    /// For an expired shard `children` is empty, because a listing has already named them.
     pub fn ended(&mut self, shard: ShardId, children: &[Shard]) {
         self.ready.remove(&shard);
         let range = self.shards.remove(&shard).map(|known| known.shard.range);
@@ -116,7 +120,8 @@ impl Walker {
         known.state = State::Open;
         let start = match self.start {
             Start::Latest if !known.first => Start::TrimHorizon,
-            // A child keeps a start time instead of beginning at its first record, which may be older than that time.
+            // A child keeps a start time instead of beginning at its first record, which may be
+            // older than that time.
             start => start,
         };
         Some((known.shard.clone(), start))
@@ -149,13 +154,15 @@ impl Walker {
         read.chain(reading.map(|known| &known.shard.range)).any(|r| overlap(r, &shard.range))
     }
 
-    /// Makes the shards `Ready` for which no older one has to be read first. With `within`, checks only those that
-    /// overlap this range.
+    /// Makes the shards `Ready` for which no older one has to be read first. With `within`, checks
+    /// only those that overlap this range.
     fn promote(&mut self, within: Option<HashKeyRange>) {
-        // The hash key ranges of the older unfinished shards, merged so that none overlap: first key to last key.
+        // The hash key ranges of the older unfinished shards, merged so that none overlap: first
+        // key to last key.
         let mut taken = BTreeMap::new();
         for known in self.shards.values_mut() {
-            let (mut range, mut is_free) = (known.shard.range, true);
+            let mut range = known.shard.range;
+            let mut is_free = true;
             while let Some((&first, &last)) = taken.range(..=range.last).next_back()
                 && last >= range.first
             {

@@ -13,7 +13,8 @@ pub(super) enum Value {
     Other,
 }
 
-/// The fields that have not been read yet, each with its number. Iteration also stops at a malformed field.
+/// The fields that have not been read yet, each with its number. Iteration also stops at a
+/// malformed field.
 pub(super) struct Fields(Bytes);
 
 impl Fields {

@@ -1,4 +1,5 @@
-//! Tests unpacking against a record of AWS's own aggregator, and against messages that `prost` encodes.
+//! Tests unpacking against a record of AWS's own aggregator, and against messages that `prost`
+//! encodes.
 
 use prost::Message;
 use rand::rngs::SmallRng;
@@ -7,7 +8,8 @@ use tristream_proto::domain::ShardId;
 
 use super::*;
 
-/// Written by the Python package aws-kinesis-agg 1.2.3: tea for alice, coffee for bob, and cake for alice.
+/// Written by the Python package aws-kinesis-agg 1.2.3: tea for alice, coffee for bob, and cake for
+/// alice.
 const FROM_AWS: &[u8] = b"\xf3\x89\x9a\xc2\n\x05alice\n\x03bob\x1a\x07\x08\x00\x1a\x03tea\
     \x1a\n\x08\x01\x1a\x06coffee\x1a\x08\x08\x00\x1a\x04cakeK2rp\xb6\xad,\xb4S\xa2gco\xbcF^";
 
@@ -62,7 +64,8 @@ fn stored(data: &[u8]) -> StoredRecord {
 
 /// The user records of one record in the first of so many shards.
 fn unpack(data: &[u8], shards: u32) -> Vec<UserRecord> {
-    let (shard, records) = (ShardId::from(0), vec![stored(data)]);
+    let shard = ShardId::from(0);
+    let records = vec![stored(data)];
     let event = Event { shard, records, millis_behind: 0, stale: false, next: None, end: None };
     UnpackedEvent { event, range: HashKeyRange::uniform(shards)[0] }.user_records().collect()
 }
@@ -109,7 +112,8 @@ fn what_is_not_a_valid_aggregate_is_returned_whole() {
 
 #[test]
 fn one_hash_key_outside_the_shard_skips_the_whole_aggregate() {
-    // The hash of "alice" is in the lower half of the key space, and that of "bob" in the upper half.
+    // The hash of "alice" is in the lower half of the key space, and that of "bob" in the upper
+    // half.
     assert_eq!(unpack(FROM_AWS, 2), []);
     let last = HashKeyRange::uniform(2)[0].last.0;
     for (key, hash_key, count) in [("bob", last, 2), ("alice", last + 1, 0)] {

@@ -1,5 +1,5 @@
-//! Calls that change the shards of a stream: split, merge, number of shards, mode. Each returns when the change has
-//! begun; the stream is `Updating` until it is done.
+//! Calls that change the shards of a stream: split, merge, number of shards, mode. Each returns
+//! when the change has begun; the stream is `Updating` until it is done.
 
 use tristream_proto::domain::{HashKey, ShardId, StreamName};
 use tristream_proto::wire;
@@ -9,7 +9,8 @@ use crate::error::{Error, accepted};
 use crate::retry::Policy;
 
 impl Client {
-    /// Begins to split a shard in two. The second child begins at the hash key `at`, or in the middle of the range.
+    /// Begins to split a shard in two. The second child begins at the hash key `at`, or in the
+    /// middle of the range.
     pub async fn split_shard(
         &self,
         stream: &StreamName,
@@ -49,7 +50,8 @@ impl Client {
         .await
     }
 
-    /// Begins to reshard a stream into `target` open shards (at least 1) with equal hash key ranges.
+    /// Begins to reshard a stream into `target` open shards (at least 1) with equal hash key
+    /// ranges.
     pub async fn update_shard_count(&self, stream: &StreamName, target: u32) -> Result<(), Error> {
         let request = wire::UpdateShardCountRequest { stream: stream.to_string(), target };
         self.ask(Policy::OnlyWithoutEffect, |mut node| {
@@ -59,7 +61,8 @@ impl Client {
         .await
     }
 
-    /// Turns autoscaling of the stream on or off. It also succeeds if the stream is already in that mode.
+    /// Turns autoscaling of the stream on or off. It also succeeds if the stream is already in that
+    /// mode.
     pub async fn update_stream_mode(
         &self,
         stream: &StreamName,

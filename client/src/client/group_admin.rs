@@ -1,7 +1,7 @@
 //! Calls that inspect and maintain consumer groups: KCL applications and native groups alike.
 //!
-//! A node of release 0.4.0 supports none of them, which gives `Error::Protocol`. A name that selects no group, or
-//! several where one is needed, gives `Error::Invalid`.
+//! A node of release 0.4.0 supports none of them, which gives `Error::Protocol`. A name that
+//! selects no group, or several where one is needed, gives `Error::Invalid`.
 
 use tonic::{Response, Status};
 use tristream_proto::domain::ShardId;
@@ -22,7 +22,8 @@ impl Client {
         self.list_lags(wire::ListGroupLagsRequest { only_jobs: false }).await
     }
 
-    /// The lag of the consumer groups that belong to Firehose deliveries and Lambda mappings. Each has its `job` set.
+    /// The lag of the consumer groups that belong to Firehose deliveries and Lambda mappings. Each
+    /// has its `job` set.
     pub async fn job_lags(&self) -> Result<Vec<GroupLag>, Error> {
         let mut groups = self.list_lags(wire::ListGroupLagsRequest { only_jobs: true }).await?;
         groups.retain(|group| group.job.is_some());
@@ -44,10 +45,12 @@ impl Client {
         Ok(response.await?.groups)
     }
 
-    /// Moves the checkpoints of one shard or of all shards, and returns the group with the shards that were moved.
+    /// Moves the checkpoints of one shard or of all shards, and returns the group with the shards
+    /// that were moved.
     ///
-    /// A seek across a split or merge is refused while workers are active. For a KCL application the node needs up to
-    /// 40 s to find out whether any are, so `Options::deadline` must be longer than its default.
+    /// A seek across a split or merge is refused while workers are active. For a KCL application
+    /// the node needs up to 40 s to find out whether any are, so `Options::deadline` must be longer
+    /// than its default.
     pub async fn seek_group(
         &self,
         group: &GroupSelector,
@@ -72,9 +75,11 @@ impl Client {
         response.await?.groups.pop().ok_or_else(|| Error::Protocol("it has no group".to_owned()))
     }
 
-    /// Deletes a group's checkpoints, and returns the names of the tables that were deleted with them.
+    /// Deletes a group's checkpoints, and returns the names of the tables that were deleted with
+    /// them.
     ///
-    /// Without `force` it is refused while workers are active. That check takes as long as in [`Client::seek_group`].
+    /// Without `force` it is refused while workers are active. That check takes as long as in
+    /// [`Client::seek_group`].
     pub async fn delete_group(
         &self,
         group: &GroupSelector,

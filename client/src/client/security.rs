@@ -34,8 +34,9 @@ impl Client {
         call!(self, Policy::Always, describe_security, wire::DescribeSecurityRequest {})
     }
 
-    /// Replaces the secrets of the node that responds with those in the text of a secret file. To choose the node, use a
-    /// new client that has only its address. A client without TLS refuses to send them.
+    /// Replaces the secrets of the node that responds with those in the text of a secret file. To
+    /// choose the node, use a new client that has only its address. A client without TLS refuses to
+    /// send them.
     pub async fn set_secrets(&self, secrets: String) -> Result<(), Error> {
         if self.access().is_none() {
             return Err(Error::Invalid("secrets are only sent over TLS".to_owned()));
@@ -43,8 +44,8 @@ impl Client {
         call!(self, Policy::Always, set_secrets, wire::SetSecretsRequest { secrets }).map(drop)
     }
 
-    /// Ends the trial stage of securing a cluster, in which violations are only audited. From then on the nodes refuse
-    /// them. This cannot be undone.
+    /// Ends the trial stage of securing a cluster, in which violations are only audited. From then
+    /// on the nodes refuse them. This cannot be undone.
     pub async fn enforce(&self) -> Result<(), Error> {
         call!(self, Policy::Always, enforce, wire::EnforceRequest {}).map(drop)
     }
@@ -68,8 +69,8 @@ impl Client {
         call!(self, Policy::Always, check_access, request)
     }
 
-    /// Issues a bearer token that is bound to this client's key. The lifetime `valid` applies only if the token's
-    /// purpose is observing.
+    /// Issues a bearer token that is bound to this client's key. The lifetime `valid` applies only
+    /// if the token's purpose is observing.
     pub async fn issue_token(
         &self,
         purpose: Purpose,

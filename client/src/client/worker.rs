@@ -12,11 +12,13 @@ use super::{Client, answer};
 use crate::error::{Error, accepted};
 use crate::retry::Policy;
 
-/// How long to wait for each node that only receives the report. A slower node may miss it, and gets the next one.
+/// How long to wait for each node that only receives the report. A slower node may miss it, and
+/// gets the next one.
 const REPORT_TIME: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// Sends a report to every node, and asks one of them for the jobs. This is only for `tristream worker`.
+    /// Sends a report to every node, and asks one of them for the jobs. This is only for
+    /// `tristream worker`.
     #[doc(hidden)]
     pub async fn work(&self, report: &WorkRequest) -> Result<WorkResponse, Error> {
         let call = |route, wants_jobs| async move {

@@ -1,4 +1,5 @@
-//! The addresses of the cluster, and the rule that decides whether an address leads to the expected node.
+//! The addresses of the cluster, and the rule that decides whether an address leads to the expected
+//! node.
 //!
 //! Invariant: the client stays with the first cluster that it reached, unless that cluster is gone
 //! and another one has taken over its addresses. Must not open connections.
@@ -42,8 +43,8 @@ impl Directory {
         Directory { given, ..Directory::default() }
     }
 
-    /// Replaces the nodes by those of one report, and returns the addresses that are no longer known. If the report is
-    /// from a node that lags, a later one brings the missing nodes back.
+    /// Replaces the nodes by those of one report, and returns the addresses that are no longer
+    /// known. If the report is from a node that lags, a later one brings the missing nodes back.
     pub(super) fn learn(&mut self, reported: BTreeMap<NodeId, Node>) -> Vec<String> {
         if reported.is_empty() {
             return Vec::new();
@@ -115,9 +116,9 @@ impl Directory {
         }
     }
 
-    /// Whether no node of the client's cluster is left, and the cluster `other` has taken over its addresses, as
-    /// happens when a cluster is re-created. It is not enough that one stale host name leads to `other` while the
-    /// client's cluster restarts.
+    /// Whether no node of the client's cluster is left, and the cluster `other` has taken over its
+    /// addresses, as happens when a cluster is re-created. It is not enough that one stale host
+    /// name leads to `other` while the client's cluster restarts.
     fn is_replaced_by(&self, other: &Option<String>) -> bool {
         let reported = || self.nodes.values().map(|node| &node.address);
         let is_gone = |address| self.found.get(address).is_some_and(|found| *found != self.cluster);
@@ -142,7 +143,8 @@ impl Directory {
         if expected().any(|node| node.zone != *zone) {
             return Err(format!("the address leads to {zone} instead"));
         }
-        // Reject only a node that is known to have another address. An unknown id may belong to a successor.
+        // Reject only a node that is known to have another address. An unknown id may belong to a
+        // successor.
         match self.nodes.get(id).filter(|it| it.address != address && expected().next().is_some()) {
             Some(other) => {
                 Err(format!("the address leads to the node at {} instead", other.address))
@@ -166,7 +168,9 @@ mod tests {
             directory.check(address, &found).is_ok()
         };
         assert!(!accepts("a:1", 4));
-        assert!(accepts("a:1", 1) && accepts("a:1", 7) && accepts("balancer:1", 4));
+        assert!(accepts("a:1", 1));
+        assert!(accepts("a:1", 7));
+        assert!(accepts("balancer:1", 4));
         let found =
             |id| Identity { cluster: "ours".to_owned(), zone: "a".to_owned(), id: NodeId(id) };
         directory.reached("balancer:1", Some(&found(4)));

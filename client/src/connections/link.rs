@@ -1,13 +1,15 @@
 //! The connection to one address, which is used only after the node there has identified itself.
 //!
-//! Invariants: no call is sent to a node that the `Directory` rejects; that connection is dropped, and the next call
-//! resolves the name again. Opening continues in the background when a call stops waiting, so even a slow DNS lookup
-//! completes. Every failure here is a `ConnectError`, since the call was not sent, except when the node denies the
-//! *probe* (the request that asks for its identity). Must not know what the calls are.
+//! Invariants: no call is sent to a node that the `Directory` rejects; that connection is dropped,
+//! and the next call resolves the name again. Opening continues in the background when a call stops
+//! waiting, so even a slow DNS lookup completes. Every failure here is a `ConnectError`, since the
+//! call was not sent, except when the node denies the *probe* (the request that asks for its
+//! identity). Must not know what the calls are.
 //!
-//! A node's advertised address may be unreachable, as `az-a:5567` is from the host of a compose cluster. Until that
-//! address has worked once, calls for it may use an *alias*: a given address at which the same node has identified itself.
-//! The advertised address takes precedence, because a given one may be a load balancer.
+//! A node's advertised address may be unreachable, as `az-a:5567` is from the host of a compose
+//! cluster. Until that address has worked once, calls for it may use an *alias*: a given address at
+//! which the same node has identified itself. The advertised address takes precedence, because a
+//! given one may be a load balancer.
 
 use std::error::Error as _;
 use std::io;
@@ -39,7 +41,8 @@ use crate::access::{Access, NodeChannel};
 use crate::connector::{Connection, Connector};
 use crate::error::{Error, root_cause};
 
-/// The time limit for the TLS handshake, and again for the probe. A longer connect timeout takes its place.
+/// The time limit for the TLS handshake, and again for the probe. A longer connect timeout takes
+/// its place.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often an advertised address is tried while an alias is in use.
 const ADVERTISED_RETRY: Duration = Duration::from_secs(30);
@@ -73,7 +76,8 @@ pub(super) struct Link {
 /// One connection.
 pub(super) struct Session {
     channel: NodeChannel,
-    /// What the node said about itself. It is `None` behind a proxy that does not pass the probe on.
+    /// What the node said about itself. It is `None` behind a proxy that does not pass the probe
+    /// on.
     identity: Option<Identity>,
     is_closed: Arc<AtomicBool>,
 }
@@ -92,7 +96,8 @@ impl Route {
         Route { link, aliases, was_sent: None }
     }
 
-    /// Also returns a function that tells whether a call over this route has been handed to a connection.
+    /// Also returns a function that tells whether a call over this route has been handed to a
+    /// connection.
     pub(crate) fn tracked(self) -> (Route, impl Fn() -> bool) {
         let flag = Arc::new(AtomicBool::new(false));
         (Route { was_sent: Some(flag.clone()), ..self }, move || flag.load(Ordering::Relaxed))
@@ -182,8 +187,9 @@ impl Link {
         }?;
         let Some(identity) = &session.identity else { return Ok(session) };
         let verdict = self.directory.lock().check(&self.address, identity);
-        // Drop the connection if the node was rejected or has not joined a cluster yet. In the latter case the node
-        // refuses this call, and must identify itself again before the next one.
+        // Drop the connection if the node was rejected or has not joined a cluster yet. In the
+        // latter case the node refuses this call, and must identify itself again before the next
+        // one.
         if verdict.is_err() || identity.cluster.is_empty() {
             self.opening.lock().take_if(|current| current.ptr_eq(&opening));
         }

@@ -1,7 +1,9 @@
-//! The records of a shard that have been read but not yet handed out, and the rule that divides them into batches.
+//! The records of a shard that have been read but not yet handed out, and the rule that divides
+//! them into batches.
 //!
-//! Pure: time is an argument. Invariant: the size limits apply only when a batch is fixed, that is, when its bounds are
-//! chosen and stored. A batch that another member fixed keeps its bounds. Must not know where records come from.
+//! Pure: time is an argument. Invariant: the size limits apply only when a batch is fixed, that is,
+//! when its bounds are chosen and stored. A batch that another member fixed keeps its bounds. Must
+//! not know where records come from.
 
 use std::collections::VecDeque;
 
@@ -16,7 +18,8 @@ pub(super) struct Buffer {
     /// The records, each with the time at which it was read.
     records: VecDeque<(StoredRecord, Instant)>,
     bytes: usize,
-    /// Every record whose sequence number has a lower `counter` than this has been read, or has expired.
+    /// Every record whose sequence number has a lower `counter` than this has been read, or has
+    /// expired.
     read_to: u64,
     /// Whether the shard has no more records.
     pub(super) is_at_end: bool,
@@ -54,19 +57,22 @@ impl Buffer {
         records
     }
 
-    /// Whether the next batch cannot grow, because the buffer has reached a limit of a batch or the shard has ended.
+    /// Whether the next batch cannot grow, because the buffer has reached a limit of a batch or the
+    /// shard has ended.
     pub(super) fn is_full(&self, options: &GroupOptions) -> bool {
         self.is_at_end
             || self.records.len() >= options.batch_records_max
             || self.bytes >= options.batch_bytes_max
     }
 
-    /// The time at which the oldest record has waited for `batch_window`, or `None` if the buffer is empty.
+    /// The time at which the oldest record has waited for `batch_window`, or `None` if the buffer
+    /// is empty.
     pub(super) fn due_at(&self, options: &GroupOptions) -> Option<Instant> {
         self.records.front().map(|(_, read)| *read + options.batch_window)
     }
 
-    /// The last sequence number and the record count of the next batch, if it is full or its window has passed.
+    /// The last sequence number and the record count of the next batch, if it is full or its window
+    /// has passed.
     pub(super) fn next_batch(
         &self,
         options: &GroupOptions,
@@ -121,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_batch_closes_at_its_count_its_bytes_its_window_or_the_end_of_the_shard() {
-        let (now, window) = (Instant::now(), Duration::from_secs(5));
+        let now = Instant::now();
+        let window = Duration::from_secs(5);
         let options = |batch_records_max, batch_bytes_max| GroupOptions {
             batch_records_max,
             batch_bytes_max,
@@ -146,7 +153,8 @@ mod tests {
     fn a_fixed_batch_is_complete_once_the_reader_has_passed_it_even_if_its_records_expired() {
         let mut buffer = Buffer::default();
         buffer.add(event(&[3], 4), Instant::now());
-        assert!(buffer.covers(number(3)) && !buffer.covers(number(4)));
+        assert!(buffer.covers(number(3)));
+        assert!(!buffer.covers(number(4)));
         let mut buffer = Buffer::default();
         buffer.add(event(&[9], 10), Instant::now());
         assert!(buffer.covers(number(4)));

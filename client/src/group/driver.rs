@@ -1,9 +1,10 @@
-//! The background task of a member. It runs one *holder* task for each shard that the cluster assigns to the member,
-//! and asks the holder to release the shard, or stops it, when the assignment changes.
+//! The background task of a member. It runs one *holder* task for each shard that the cluster
+//! assigns to the member, and asks the holder to release the shard, or stops it, when the
+//! assignment changes.
 //!
-//! Invariant: only one holder reads a shard in each epoch, and it starts from the first assignment with that epoch.
-//! Only that assignment is certain to have current batch bounds, because from then on the holder, and no one else,
-//! changes them. Must not know batches.
+//! Invariant: only one holder reads a shard in each epoch, and it starts from the first assignment
+//! with that epoch. Only that assignment is certain to have current batch bounds, because from then
+//! on the holder, and no one else, changes them. Must not know batches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,10 +55,11 @@ impl Outlets {
 
 struct Driver {
     shared: Arc<Shared>,
-    /// The cluster that sent the first assignment. A different one later means that it was restored from a backup.
+    /// The cluster that sent the first assignment. A different one later means that it was restored
+    /// from a backup.
     cluster: Option<String>,
-    /// For each shard, the newest epoch in which the member has held it, and the channel to its holder while it is
-    /// assigned.
+    /// For each shard, the newest epoch in which the member has held it, and the channel to its
+    /// holder while it is assigned.
     leases: BTreeMap<ShardId, (u64, Option<watch::Sender<Wish>>)>,
     holders: JoinSet<()>,
     failures: mpsc::Sender<Error>,
@@ -116,13 +118,14 @@ impl Driver {
             let wish = if lease.is_recalled { Wish::Release } else { Wish::Hold };
             match self.leases.get(&shard.id) {
                 Some((epoch, Some(holder))) if *epoch == lease.epoch && !holder.is_closed() => {
-                    // Notify the holder only if the wish has changed, because every notification interrupts its read.
+                    // Notify the holder only if the wish has changed, because every notification
+                    // interrupts its read.
                     holder.send_if_modified(|it| std::mem::replace(it, wish) != wish);
                 }
                 known => {
                     let (sender, wishes) = watch::channel(wish);
-                    // A recovery can bring back a lease that this member has already finished. Its new holder gets no
-                    // sender, so it releases the shard at once.
+                    // A recovery can bring back a lease that this member has already finished. Its
+                    // new holder gets no sender, so it releases the shard at once.
                     if known.is_none_or(|(epoch, _)| *epoch < lease.epoch) {
                         self.leases.insert(shard.id, (lease.epoch, Some(sender)));
                     } else {

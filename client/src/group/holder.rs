@@ -1,9 +1,11 @@
-//! The holder of one shard in one epoch. It reads the shard, *fixes* each batch by storing its bounds in the cluster,
-//! hands the batch out, and stores its commit. A *step* is a request that stores bounds, or ends or releases the shard.
+//! The holder of one shard in one epoch. It reads the shard, *fixes* each batch by storing its
+//! bounds in the cluster, hands the batch out, and stores its commit. A *step* is a request that
+//! stores bounds, or ends or releases the shard.
 //!
-//! Invariants: a batch is handed out only while its bounds are the stored ones, as far as the holder knows. A step is
-//! repeated until the cluster accepts it or fences the holder. The holder finishes by ending or releasing its shard, so
-//! that a live member never keeps a lease on a shard that it does not read. Must not know other shards.
+//! Invariants: a batch is handed out only while its bounds are the stored ones, as far as the
+//! holder knows. A step is repeated until the cluster accepts it or fences the holder. The holder
+//! finishes by ending or releasing its shard, so that a live member never keeps a lease on a shard
+//! that it does not read. Must not know other shards.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -53,8 +55,9 @@ pub(super) struct Holder {
     request: wire::StepRequest,
     instance: u64,
     generation: u64,
-    /// The batch bounds that the cluster has stored: the records after `position` are not done, and `upto` has the last
-    /// sequence number and the record count of the fixed batch, if there is one.
+    /// The batch bounds that the cluster has stored: the records after `position` are not done, and
+    /// `upto` has the last sequence number and the record count of the fixed batch, if there is
+    /// one.
     position: SequenceNumber,
     upto: Option<(SequenceNumber, u32)>,
     wishes: watch::Receiver<Wish>,
@@ -91,7 +94,9 @@ impl Holder {
             epoch: lease.epoch,
             ..Default::default()
         };
-        let (shard, instance, generation) = (shard.clone(), assignment.instance, lease.generation);
+        let shard = shard.clone();
+        let instance = assignment.instance;
+        let generation = lease.generation;
         Ok(Holder { shared, shard, request, instance, generation, position, upto, wishes, reader })
     }
 
@@ -152,8 +157,8 @@ impl Holder {
         }
     }
 
-    /// Hands out the fixed batch until the application commits it, and stores the commit. Returns `false` if the holder
-    /// must stop, because it was asked to release the shard or is fenced.
+    /// Hands out the fixed batch until the application commits it, and stores the commit. Returns
+    /// `false` if the holder must stop, because it was asked to release the shard or is fenced.
     async fn finish(
         &mut self,
         records: &[StoredRecord],
@@ -178,7 +183,8 @@ impl Holder {
         Ok(is_held)
     }
 
-    /// Hands out a batch once, and reads ahead meanwhile. Returns `None` if the batch is dropped without a commit.
+    /// Hands out a batch once, and reads ahead meanwhile. Returns `None` if the batch is dropped
+    /// without a commit.
     async fn hand_out(
         &mut self,
         records: &[StoredRecord],
@@ -214,7 +220,8 @@ impl Holder {
 
     fn batch_id(&self, upto: SequenceNumber) -> BatchId {
         let Holder { request: wire::StepRequest { stream, group, .. }, shard, position, .. } = self;
-        let (instance, generation) = (self.instance, self.generation);
+        let instance = self.instance;
+        let generation = self.generation;
         let name =
             format!("{stream} {group} {instance} {} {generation} {position} {upto}", shard.id);
         BatchId(u128::from_be_bytes(Md5::digest(name).into()))
@@ -227,11 +234,13 @@ impl Holder {
         upto: Option<(SequenceNumber, u32)>,
     ) -> Result<bool, Error> {
         let is_held = self.step(Step::Advance(bounds(position, upto))).await?;
-        (self.position, self.upto) = (position, upto);
+        self.position = position;
+        self.upto = upto;
         Ok(is_held)
     }
 
-    /// Repeats a step until the cluster has accepted it (`true`) or has fenced the holder (`false`).
+    /// Repeats a step until the cluster has accepted it (`true`) or has fenced the holder
+    /// (`false`).
     async fn step(&mut self, step: Step) -> Result<bool, Error> {
         let bounds = Some(bounds(self.position, self.upto));
         let expired_unread =

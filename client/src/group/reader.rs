@@ -1,7 +1,8 @@
 //! Fills the buffer of a shard from a subscription.
 //!
-//! Invariants: dropping a future loses no record. A member has at most `Options::subscriptions_max` subscriptions open;
-//! if it holds more shards, they take turns. Must not know the bounds of batches.
+//! Invariants: dropping a future loses no record. A member has at most `Options::subscriptions_max`
+//! subscriptions open; if it holds more shards, they take turns. Must not know the bounds of
+//! batches.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,18 +17,20 @@ use super::is_final;
 use crate::error::Error;
 use crate::subscription::Subscription;
 
-/// How long a shard is read before another one takes its turn, if there are more than `Options::subscriptions_max`.
+/// How long a shard is read before another one takes its turn, if there are more than
+/// `Options::subscriptions_max`.
 const TURN: Duration = Duration::from_secs(1);
 /// The pause after a node has refused the shard, or has had no leader for it.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Nodes refuse an expired shard until its lease is removed, so an error is reported only after this many refusals in a
-/// row.
+/// Nodes refuse an expired shard until its lease is removed, so an error is reported only after
+/// this many refusals in a row.
 const REFUSALS_MAX: u32 = 100;
 
 pub(super) struct Reader {
     subscription: Subscription,
     pub(super) buffer: Buffer,
-    /// The last record that was skipped because it had expired, until the holder reports it to the cluster.
+    /// The last record that was skipped because it had expired, until the holder reports it to the
+    /// cluster.
     pub(super) skipped: Option<SequenceNumber>,
     turn: Option<OwnedSemaphorePermit>,
     /// When this shard's turn ends. It is set when the first event of the turn arrives.
@@ -87,14 +90,15 @@ impl Reader {
                 shared.outlets.report_gap(gap);
                 self.turn_end.get_or_insert(now + TURN);
                 if event.stale && event.records.is_empty() {
-                    // The node has no quorum. Switch to another one, because no other member may read this shard in our
-                    // place.
+                    // The node has no quorum. Switch to another one, because no other member may
+                    // read this shard in our place.
                     self.subscription.switch_node();
                     self.paused_until = Some(now + PAUSE);
                 }
                 let catches_up = !self.has_caught_up && event.millis_behind == 0;
                 self.buffer.add(event, now);
-                // Any earlier, each event of a backlog would become a batch. Any later, a wrong clock would shorten every window.
+                // Any earlier, each event of a backlog would become a batch. Any later, a wrong
+                // clock would shorten every window.
                 if let Some(clock) = shared.options.clock.filter(|_| catches_up) {
                     self.buffer.backdate(now, clock());
                 }
@@ -119,7 +123,8 @@ impl Reader {
 
     pub(super) fn end_turn(&mut self) {
         self.subscription.park();
-        (self.turn, self.turn_end) = (None, None);
+        self.turn = None;
+        self.turn_end = None;
     }
 }
 

@@ -1,7 +1,8 @@
-//! A member's session with the leader of the lease tables: finds the leader, pings it, and receives assignments.
+//! A member's session with the leader of the lease tables: finds the leader, pings it, and receives
+//! assignments.
 //!
-//! Invariant: the member keeps its id through all reconnections, so it keeps its shards through an election. Must not
-//! know what the member does with its shards.
+//! Invariant: the member keeps its id through all reconnections, so it keeps its shards through an
+//! election. Must not know what the member does with its shards.
 
 use std::time::Duration;
 
@@ -21,14 +22,16 @@ use crate::retry::{Policy, Retries, Step};
 use crate::successor::look_at;
 
 const PING_PERIOD: Duration = Duration::from_millis(250);
-/// The leader responds to each ping. After this long without a response, the member looks for another leader.
+/// The leader responds to each ping. After this long without a response, the member looks for
+/// another leader.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) join: wire::GroupJoin,
     retries: Retries,
-    /// When the member lost its session, or last reported the loss as an error. It is `None` while it has a session.
+    /// When the member lost its session, or last reported the loss as an error. It is `None` while
+    /// it has a session.
     failing_since: Option<Instant>,
     /// The errors of the nodes since `failing_since`.
     asked: Asked,
@@ -108,7 +111,8 @@ impl Session {
             let deadline = self.client.options().deadline;
             if let Some(assignment) = event.assignment {
                 self.join.instance = Some(assignment.instance);
-                (self.failing_since, self.asked) = (None, Asked::default());
+                self.failing_since = None;
+                self.asked = Asked::default();
                 self.retries = Retries::new(Policy::Always, self.client.options());
                 // Send checkpoints to the leader too, so that they need not be forwarded.
                 self.client.connections().prefer(address);
@@ -137,8 +141,8 @@ impl Session {
     }
 }
 
-/// The address of `leader`. If it is unknown, the lease tables may have moved to new nodes, so this fetches the list of
-/// nodes from the node at the address `asked`.
+/// The address of `leader`. If it is unknown, the lease tables may have moved to new nodes, so this
+/// fetches the list of nodes from the node at the address `asked`.
 async fn find(
     client: &Client,
     join: &wire::GroupJoin,

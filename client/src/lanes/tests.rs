@@ -175,14 +175,15 @@ fn random_map(random: &mut SmallRng, next: &mut u32, old: &[(u32, u32)]) -> Vec<
     open
 }
 
-/// A random walk of pushes, answers, lost responses and map changes. The shards behind are simulated: they
-/// store a request or refuse it, a response may be lost, and what was stored before is not stored again.
-/// Every key's items are stored once and in order.
+/// A random walk of pushes, answers, lost responses and map changes. The shards behind are
+/// simulated: they store a request or refuse it, a response may be lost, and what was stored before
+/// is not stored again. Every key's items are stored once and in order.
 #[test]
 fn keys_keep_their_order_whatever_happens() {
     for seed in 0..400 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let (mut open, mut next) = (vec![(0, 0), (1, 8)], 1);
+        let mut open = vec![(0, 0), (1, 8)];
+        let mut next = 1;
         let mut lanes: Lanes<Item, ShardMap> = Lanes::new(map(&open), 3, 1000);
         let mut flying: Vec<(ShardId, Vec<Item>)> = vec![];
         let mut stored: BTreeSet<Item> = BTreeSet::new();
@@ -245,7 +246,8 @@ impl Keyed for HashKey {
 
 #[test]
 fn requests_in_flight_are_bounded_and_every_shard_gets_its_turn() {
-    let (most, like) = (IN_FLIGHT_MAX as u32, halves().shards()[0].clone());
+    let most = IN_FLIGHT_MAX as u32;
+    let like = halves().shards()[0].clone();
     let ranges = HashKeyRange::uniform(most + 1);
     let shards = (0..).zip(&ranges).map(|(id, range)| Shard {
         id: shard(id),

@@ -1,5 +1,5 @@
-//! `Driver`: owns the lanes of one stream, sends their requests, and gives each record its outcome. It takes one event at
-//! a time and applies it.
+//! `Driver`: owns the lanes of one stream, sends their requests, and gives each record its outcome.
+//! It takes one event at a time and applies it.
 //!
 //! Invariant: see `producer`. Must not know how callers wait for space in the producer's buffer.
 
@@ -54,7 +54,8 @@ pub(super) struct Driver {
     stream: Arc<StreamDescription>,
     lanes: Lanes<Item, Arc<StreamDescription>>,
     running: FuturesUnordered<BoxFuture<'static, Answered>>,
-    /// The shard map version that is needed by the held lanes, whose requests were refused for an outdated map.
+    /// The shard map version that is needed by the held lanes, whose requests were refused for an
+    /// outdated map.
     wanted: MapVersion,
     refreshing: Option<BoxFuture<'static, Result<Arc<StreamDescription>, Error>>>,
     /// The earliest deadline of the records in held lanes.
@@ -66,7 +67,8 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(client: Client, stream: Arc<StreamDescription>) -> Driver {
         let options = client.options();
-        let (records_max, bytes_max) = (options.request_records_max, options.request_bytes_max);
+        let records_max = options.request_records_max;
+        let bytes_max = options.request_bytes_max;
         Driver {
             lanes: Lanes::new(stream.clone(), records_max, bytes_max),
             running: FuturesUnordered::new(),
@@ -159,7 +161,8 @@ impl Driver {
                 self.put_back(shard, items, until.max(Instant::now()), &error, false);
             }
             Ended::Stale(known) => {
-                // Wait for a newer map than the one that routed the request, even if the node reports an older version.
+                // Wait for a newer map than the one that routed the request, even if the node
+                // reports an older version.
                 let wanted = known.max(MapVersion(map_version.0 + 1));
                 let hold = self.stream.map.version() < wanted;
                 if hold {
@@ -170,7 +173,8 @@ impl Driver {
         }
     }
 
-    /// Fails the records whose deadline was before `now`, and puts the others back into their lanes.
+    /// Fails the records whose deadline was before `now`, and puts the others back into their
+    /// lanes.
     fn put_back(
         &mut self,
         shard: ShardId,
@@ -190,10 +194,11 @@ impl Driver {
         late.into_iter().for_each(|item| item.fail(&error));
     }
 
-    /// Fails the held records whose deadline has passed. The others in held lanes get a deadline, if they have none,
-    /// because a newer map may never come.
+    /// Fails the held records whose deadline has passed. The others in held lanes get a deadline,
+    /// if they have none, because a newer map may never come.
     fn fail_overdue(&mut self) {
-        let (now, deadline) = (Instant::now(), self.client.options().deadline);
+        let now = Instant::now();
+        let deadline = self.client.options().deadline;
         let mut first: Option<Instant> = None;
         let late = self.lanes.take_held(|item| {
             let until = *item.until.get_or_insert(now + deadline);
@@ -211,12 +216,14 @@ impl Driver {
         if !self.lanes.awaits_map() {
             self.refreshing = None;
         } else if self.refreshing.is_none() {
-            let (client, name, wanted) =
-                (self.client.clone(), self.stream.name.clone(), self.wanted);
+            let client = self.client.clone();
+            let name = self.stream.name.clone();
+            let wanted = self.wanted;
             self.refreshing =
                 Some(Box::pin(async move { client.stream_from(&name, wanted).await }));
         }
-        let (shards, now) = (self.stream.map.shards().len(), Instant::now());
+        let shards = self.stream.map.shards().len();
+        let now = Instant::now();
         self.paced_until = self.pacing.wait(shards, now);
         while self.paced_until.is_none()
             && let Some((shard, items)) = self.lanes.take()
@@ -236,8 +243,8 @@ impl Driver {
         }
     }
 
-    /// Fails the records whose deadline has passed, drops those of cancelled puts, and returns the rest. A cancelled
-    /// put must not be stored after its caller's later puts.
+    /// Fails the records whose deadline has passed, drops those of cancelled puts, and returns the
+    /// rest. A cancelled put must not be stored after its caller's later puts.
     fn still_wanted(&self, mut items: Vec<Item>) -> Vec<Item> {
         let now = Instant::now();
         for late in items.extract_if(.., |item| item.is_late(now)) {
@@ -255,7 +262,8 @@ impl Driver {
             until = until.min(*item.until.get_or_insert(now + self.client.options().deadline));
         }
         assign_origins(&mut items, || self.client.mint_call());
-        let (client, stream) = (self.client.clone(), self.stream.clone());
+        let client = self.client.clone();
+        let stream = self.stream.clone();
         Box::pin(async move {
             let records: Vec<&Record> = items.iter().map(|item| &item.record).collect();
             let put = match stream.map.get(shard) {
@@ -267,8 +275,8 @@ impl Driver {
     }
 }
 
-/// Gives every record that has none an origin, the ID by which a shard detects duplicates. The records of a request
-/// share a call ID, so that the shard remembers them as one call.
+/// Gives every record that has none an origin, the ID by which a shard detects duplicates. The
+/// records of a request share a call ID, so that the shard remembers them as one call.
 fn assign_origins(items: &mut [Item], mut mint: impl FnMut() -> CallId) {
     let without_origin = items.iter_mut().filter(|item| item.record.origin.is_none());
     let mut call = None;

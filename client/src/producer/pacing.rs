@@ -1,8 +1,9 @@
-//! Limits the requests in flight while the nodes are short of CPU time, so that the shards of a stream take turns.
-//! Records then wait in the client instead of in a node, and more of them are sent in each request.
+//! Limits the requests in flight while the nodes are short of CPU time, so that the shards of a
+//! stream take turns. Records then wait in the client instead of in a node, and more of them are
+//! sent in each request.
 //!
-//! Pure. Invariant: a request counts toward the limit for at most [`COUNTS_FOR`], so a shard that does not respond
-//! blocks no other.
+//! Pure. Invariant: a request counts toward the limit for at most [`COUNTS_FOR`], so a shard that
+//! does not respond blocks no other.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use tristream_proto::domain::ShardId;
 
 /// This many requests may always be in flight.
 const REQUESTS_MIN: usize = 24;
-/// The limit grows with the number of shards, so that this many rounds of requests are enough to serve them all.
+/// The limit grows with the number of shards, so that this many rounds of requests are enough to
+/// serve them all.
 const ROUNDS_MAX: usize = 5;
 const COUNTS_FOR: Duration = Duration::from_millis(100);
 
@@ -36,8 +38,8 @@ impl Pacing {
         }
     }
 
-    /// The time until which the next request must wait, unless another request ends first, or `None` if it may be sent
-    /// now. `shards` is the number of shards in the stream.
+    /// The time until which the next request must wait, unless another request ends first, or
+    /// `None` if it may be sent now. `shards` is the number of shards in the stream.
     pub(super) fn wait(&self, shards: usize, now: Instant) -> Option<Instant> {
         let limit = REQUESTS_MIN.max(shards.div_ceil(ROUNDS_MAX));
         let (_, end) = self.counted.get(self.counted.len().checked_sub(limit)?)?;
@@ -49,9 +51,11 @@ impl Pacing {
 mod tests {
     use super::*;
 
-    /// How long it takes to send to every shard, if none responds, while others keep reporting `is_busy`.
+    /// How long it takes to send to every shard, if none responds, while others keep reporting
+    /// `is_busy`.
     fn time_for(shards: u32, is_busy: bool) -> Duration {
-        let (mut pacing, start) = (Pacing::default(), Instant::now());
+        let mut pacing = Pacing::default();
+        let start = Instant::now();
         let mut now = start;
         for shard in 0..shards {
             pacing.ended(ShardId::from(shards), is_busy, now);

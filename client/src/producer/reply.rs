@@ -1,7 +1,7 @@
 //! Takes the outcome of a record to its caller. The records of one put share a channel.
 //!
-//! Invariant: the caller of a put gets one outcome per record, all at once, when the last record has its outcome or is
-//! dropped.
+//! Invariant: the caller of a put gets one outcome per record, all at once, when the last record
+//! has its outcome or is dropped.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ pub(super) enum Reply {
 pub(super) struct Call {
     outcomes: Mutex<Vec<Option<Outcome>>>,
     caller: Option<oneshot::Sender<Vec<Outcome>>>,
-    /// The put's space in the buffer of the shared producer. It is `None` if the put has requests of its own.
+    /// The put's space in the buffer of the shared producer. It is `None` if the put has requests
+    /// of its own.
     room: Option<OwnedSemaphorePermit>,
 }
 

@@ -1,4 +1,5 @@
-//! Tracks the outcomes of a producer's records for `flush`, and warns if the producer is dropped before it has them all.
+//! Tracks the outcomes of a producer's records for `flush`, and warns if the producer is dropped
+//! before it has them all.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,8 +33,8 @@ impl Tally {
         Pending(self.shared.clone())
     }
 
-    /// Returns `Ok` if all records were stored. Call this only when the driver holds no records. A record that is still
-    /// pending then was lost when the driver's task stopped.
+    /// Returns `Ok` if all records were stored. Call this only when the driver holds no records. A
+    /// record that is still pending then was lost when the driver's task stopped.
     pub(super) fn result(&self) -> Result<(), Error> {
         match self.shared.first_error.get() {
             Some(error) => Err(error.clone()),

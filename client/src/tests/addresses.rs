@@ -1,4 +1,5 @@
-//! Names that are slow to resolve or lead to the wrong node, on a network in memory and paused time.
+//! Names that are slow to resolve or lead to the wrong node, on a network in memory and paused
+//! time.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -64,15 +65,16 @@ impl Network {
 
     #[allow(clippy::disallowed_methods)]
     fn client_with(&self, given: &[&str], options: Options) -> Client {
-        let (network, resolver) = (self.clone(), self.clone());
+        let network = self.clone();
+        let resolver = self.clone();
         let connector = Connector::new(move |address: String| {
             let network = network.clone();
             async move {
                 let (cluster, zone) =
                     address.split_once('/').ok_or(io::ErrorKind::ConnectionRefused)?;
                 let node = (cluster.to_owned(), zone.to_owned());
-                let ((ours, mut near), (mut far, theirs)) =
-                    (tokio::io::duplex(1 << 16), tokio::io::duplex(1 << 16));
+                let (ours, mut near) = tokio::io::duplex(1 << 16);
+                let (mut far, theirs) = tokio::io::duplex(1 << 16);
                 let wire = async move { tokio::io::copy_bidirectional(&mut near, &mut far).await };
                 network.0.lock().wires.push(tokio::spawn(wire).abort_handle());
                 let service = tower::service_fn(move |request| respond(node.clone(), request));
@@ -84,7 +86,8 @@ impl Network {
         let connector = connector.with_resolver(move |name| {
             let mut state = resolver.0.lock();
             state.lookups += 1;
-            let (address, time) = (state.names[&name].clone(), state.lookup_time);
+            let address = state.names[&name].clone();
+            let time = state.lookup_time;
             async move {
                 sleep(time).await;
                 Ok(vec![address])
@@ -95,8 +98,8 @@ impl Network {
     }
 }
 
-/// Serves `Probe` and `ClusterStatus`. The latter has the node's address in `durability`, and never returns in the
-/// cluster `hung`.
+/// Serves `Probe` and `ClusterStatus`. The latter has the node's address in `durability`, and never
+/// returns in the cluster `hung`.
 async fn respond(
     (cluster, az): (String, String),
     request: Request<Body>,
@@ -163,7 +166,8 @@ async fn a_connection_that_was_opened_before_the_nodes_were_known_is_checked_too
 async fn the_client_changes_its_cluster_only_when_that_was_replaced() {
     let network = Network::default();
     network.point(["ours/a", "ours/b", "ours/c"]);
-    let (one, all) = (network.client(&["a:1"]), network.client(&["a:1", "b:1", "c:1"]));
+    let one = network.client(&["a:1"]);
+    let all = network.client(&["a:1", "b:1", "c:1"]);
     for client in [&one, &all] {
         any(client).await.unwrap();
     }
@@ -202,10 +206,8 @@ async fn a_deadline_that_ends_while_connecting_keeps_the_cause_and_leaves_no_dou
         let cause = if millis < 100 { "timed out" } else { "connection refused" };
         for error in [read, write] {
             let text = error.to_string();
-            assert!(
-                error.is_unreachable() && text.ends_with(&format!("({cause})")),
-                "{millis}: {text}"
-            );
+            assert!(error.is_unreachable(), "{millis}: {text}");
+            assert!(text.ends_with(&format!("({cause})")), "{millis}: {text}");
         }
     }
 }

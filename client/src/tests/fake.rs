@@ -1,5 +1,6 @@
-//! A fake cluster for tests: gRPC servers that share one script. It seals and splits shards when a test
-//! tells it to, recognizes records by their origins, loses responses, and lets nodes fall silent.
+//! A fake cluster for tests: gRPC servers that share one script. It seals and splits shards when a
+//! test tells it to, recognizes records by their origins, loses responses, and lets nodes fall
+//! silent.
 
 mod serving;
 
@@ -106,7 +107,8 @@ impl Fake {
         let mut fake = Fake { state: Arc::default(), servers: BTreeMap::new() };
         {
             let mut state = fake.state.lock();
-            (state.incarnation, state.map_version) = (1, 1);
+            state.incarnation = 1;
+            state.map_version = 1;
             let ranges = HashKeyRange::uniform(shards);
             state.shards = (0..).zip(ranges).map(|(i, range)| shard(i, range)).collect();
             state.leaders = (0..shards).map(|i| (ShardId::from(i), 1)).collect();
@@ -185,7 +187,8 @@ impl Fake {
             let first = range.map_or(closed.range.first, |range| range.first);
             range = Some(HashKeyRange { first, last: closed.range.last });
         }
-        let (next, range) = (state.shards.len() as u32, range.expect("a parent"));
+        let next = state.shards.len() as u32;
+        let range = range.expect("a parent");
         let width = (range.last.0 - range.first.0) / u128::from(children);
         for i in 0..children {
             let first = HashKey(range.first.0 + (width + 1) * u128::from(i));
@@ -254,9 +257,10 @@ impl Node {
         state.described += 1;
         let status = state.statuses.pop_front().unwrap_or(wire::StreamStatus::Active);
         let shard = |shard: &Shard| wire::Shard {
-            leader: match state.leaders_untold {
-                true => 0,
-                false => state.leaders.get(&shard.id).copied().unwrap_or_default(),
+            leader: if state.leaders_untold {
+                0
+            } else {
+                state.leaders.get(&shard.id).copied().unwrap_or_default()
             },
             ..wire::Shard::from(shard)
         };

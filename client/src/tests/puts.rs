@@ -102,7 +102,8 @@ async fn a_dead_leader_is_left_for_its_successor() {
 #[tokio::test]
 async fn a_paused_leader_is_waited_for_once_and_not_for_each_shard() {
     let fake = Fake::start(2).await;
-    let (client, stream) = (fake.client(&[2], options()), orders());
+    let client = fake.client(&[2], options());
+    let stream = orders();
     let put = |high| client.put(&stream, record(&key_in(high), "d"));
     put(false).await.expect("stored by node 1");
     {
@@ -190,7 +191,8 @@ async fn a_split_shard_is_found_again_and_keys_keep_their_order() {
         state.shards = vec![parent, shard(1, halves[0]), shard(2, halves[1])];
         state.leaders = [1, 2].map(|i| (ShardId::from(i), u64::from(i) + 1)).into();
     }
-    let (low, high) = (key_in(false), key_in(true));
+    let low = key_in(false);
+    let high = key_in(true);
     let records: Vec<Record> = (0..1200)
         .map(|i| record(if i % 2 == 0 { &low } else { &high }, &format!("{i:04}")))
         .collect();
@@ -214,7 +216,8 @@ async fn a_stream_made_anew_is_found_again() {
     put(&client).await.expect("stored");
     {
         let mut state = fake.state.lock();
-        (state.incarnation, state.map_version) = (2, 5);
+        state.incarnation = 2;
+        state.map_version = 5;
     }
     put(&client).await.expect("stored in the new stream");
 }
@@ -234,7 +237,8 @@ async fn a_stream_that_is_gone_is_not_replaced_by_one_of_another_region() {
         assert_eq!(fake.state.lock().described, 1, "the map is cached");
         {
             let mut state = fake.state.lock();
-            (state.incarnation, state.map_version) = (2, 5);
+            state.incarnation = 2;
+            state.map_version = 5;
             state.full_name = then.to_owned();
         }
         for _ in 0..2 {

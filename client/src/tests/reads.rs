@@ -157,7 +157,8 @@ async fn a_consumer_merges_all_shards() {
     let end = SubscribeEvent { refusal: Some(gone), ..Default::default() };
     let feed = Feed::ThenEnd(vec![SubscribeEvent::default(), end]);
     fake.state.lock().feeds.extend([feed.clone(), feed]);
-    let (mut shards, mut ends) = (vec![], 0);
+    let mut shards = vec![];
+    let mut ends = 0;
     while let Some(event) = consumer.next().await {
         match event {
             Ok(event) => shards.push(event.shard.index()),

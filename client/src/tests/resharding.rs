@@ -1,5 +1,5 @@
-//! Tests splits, merges and lost responses: no record is stored twice, the caller sees no error, and the records of
-//! every key are stored and read in order.
+//! Tests splits, merges and lost responses: no record is stored twice, the caller sees no error,
+//! and the records of every key are stored and read in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,7 +63,8 @@ async fn a_put_that_meets_a_seal_waits_for_the_map_that_is_named() {
         until("a map is asked for", || fake.state.lock().described > described).await;
         fake.publish(&[0], 2);
     };
-    let (orders, key) = (orders(), key_in(true));
+    let orders = orders();
+    let key = key_in(true);
     let (outcome, ()) = tokio::join!(client.put(&orders, record(&key, "after")), publishing);
     assert_eq!(outcome, Ok(number(2, 1)));
     let state = fake.state.lock();
@@ -81,7 +82,8 @@ async fn a_lost_answer_is_found_again_at_the_child() {
         until("the seal is met", || fake.state.lock().described > 1).await;
         fake.publish(&[0], 2);
     };
-    let (orders, key) = (orders(), key_in(false));
+    let orders = orders();
+    let key = key_in(false);
     let (outcome, ()) = tokio::join!(client.put(&orders, record(&key, "d")), publishing);
     assert_eq!(outcome, Ok(number(0, 1)), "the parent's number");
     assert_eq!((fake.stored(0), fake.stored(1)), (vec!["d".to_owned()], vec![]));
@@ -146,7 +148,8 @@ async fn a_silent_node_is_left_for_the_leader_before_the_deadline() {
     let fake = Fake::start(1).await;
     {
         let mut state = fake.state.lock();
-        (state.leaders_untold, state.paused) = (true, [1].into());
+        state.leaders_untold = true;
+        state.paused = [1].into();
         state.leaders.insert(ShardId::from(0), 2);
     }
     let short = Options { attempt_timeout: Duration::from_secs(1), ..options() };
@@ -197,7 +200,8 @@ async fn reshard(fake: &Fake, mut random: SmallRng, reshards: usize) {
 
 /// Reads until `count` records have come; by key, the numbers in their order.
 async fn read(mut consumer: Consumer, count: usize) -> BTreeMap<String, Vec<usize>> {
-    let (mut read, mut seen) = (BTreeMap::<String, Vec<usize>>::new(), 0);
+    let mut read = BTreeMap::<String, Vec<usize>>::new();
+    let mut seen = 0;
     let end = Instant::now() + LIMIT;
     while seen < count {
         let event = timeout_at(end, consumer.next()).await.expect("all come in time");
@@ -291,7 +295,8 @@ async fn a_consumer_does_not_go_on_in_another_stream_of_the_name() {
     let mut consumer = client.consumer(&orders(), Start::TrimHorizon).await.expect("a stream");
     {
         let mut state = fake.state.lock();
-        (state.incarnation, state.map_version) = (2, 7);
+        state.incarnation = 2;
+        state.map_version = 7;
         // The node that is asked refuses the shard: it is not of this stream.
         let other = state.shards[0].clone();
         state.shards = vec![Shard { id: ShardId::from(1), ..other }];
@@ -347,6 +352,7 @@ async fn a_subscription_ends_where_its_shard_does() {
     let mut chosen =
         Consumer::new([client.subscribe(&orders(), shard, Start::Latest).await.expect("a shard")]);
     let event = chosen.next().await.expect("an event").expect("no error");
-    assert!(event.end.is_some() && event.records.is_empty());
+    assert!(event.end.is_some());
+    assert!(event.records.is_empty());
     assert!(chosen.next().await.is_none(), "children are read by who asks for the stream");
 }

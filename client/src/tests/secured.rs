@@ -1,4 +1,5 @@
-//! Tests a client with an `Access` against the fake cluster, behind a custom connector that terminates TLS.
+//! Tests a client with an `Access` against the fake cluster, behind a custom connector that
+//! terminates TLS.
 
 use std::convert::Infallible;
 use std::io;
@@ -37,7 +38,8 @@ impl Gate {
     fn client(&self, fake: &Fake, access: Access, options: Options) -> Client {
         let gate = self.clone();
         let connector = Connector::new(move |address: String| {
-            let (gate, (ours, theirs)) = (gate.clone(), tokio::io::duplex(1 << 16));
+            let gate = gate.clone();
+            let (ours, theirs) = tokio::io::duplex(1 << 16);
             tokio::spawn(async move {
                 let tls = TlsAcceptor::from(NodeTls::new(&secrets(1), "a").unwrap().server);
                 let mut encrypted = tls.accept(theirs).await?;
@@ -45,7 +47,8 @@ impl Gate {
                 let node =
                     Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy();
                 let service = tower::service_fn(move |request: Request<Body>| {
-                    let ((parts, body), node) = (request.into_parts(), node.clone());
+                    let (parts, body) = request.into_parts();
+                    let node = node.clone();
                     let refusal = gate.judge(&parts);
                     async move {
                         Ok::<Response<Body>, Infallible>(match refusal {
@@ -111,13 +114,15 @@ fn record() -> Record {
 #[track_caller]
 fn assert_denied(error: Option<Error>) {
     let error = error.expect("an error");
-    assert!(error.is_denied() && error.effect() == Effect::None, "{error}");
+    assert!(error.is_denied(), "{error}");
+    assert!(error.effect() == Effect::None, "{error}");
     assert!(error.to_string().starts_with("access denied: "), "{error}");
 }
 
 #[tokio::test]
 async fn signed_calls_work_without_the_cluster_status_and_outlast_a_lagging_node() {
-    let (fake, gate) = (Fake::start(1).await, Gate::default());
+    let fake = Fake::start(1).await;
+    let gate = Gate::default();
     fake.state.lock().live = true;
     *gate.refusals.lock() = ("Probe", vec![Code::Unavailable; 3]);
     let client = gate.client(&fake, access(1, 1), options());
@@ -129,14 +134,16 @@ async fn signed_calls_work_without_the_cluster_status_and_outlast_a_lagging_node
 
 #[tokio::test]
 async fn a_refused_key_ends_the_call_at_the_probe() {
-    let (fake, gate) = (Fake::start(1).await, Gate::default());
+    let fake = Fake::start(1).await;
+    let gate = Gate::default();
     assert_denied(gate.client(&fake, access(1, 2), options()).put(&orders(), record()).await.err());
     assert_eq!(*gate.calls.lock(), ["Probe"]);
 }
 
 #[tokio::test]
 async fn a_denied_call_is_not_repeated() {
-    let (fake, gate) = (Fake::start(1).await, Gate::default());
+    let fake = Fake::start(1).await;
+    let gate = Gate::default();
     let client = gate.client(&fake, access(1, 1), options());
     let deny = |method| *gate.refusals.lock() = (method, vec![Code::PermissionDenied]);
 
@@ -158,13 +165,15 @@ async fn a_denied_call_is_not_repeated() {
 
 #[tokio::test]
 async fn nothing_is_sent_to_another_cluster_or_in_the_clear() {
-    let (fake, gate) = (Fake::start(1).await, Gate::default());
+    let fake = Fake::start(1).await;
+    let gate = Gate::default();
     let short = || Options { deadline: Duration::from_secs(1), ..options() };
     let foreign = gate.client(&fake, access(2, 1), short());
     let clear = Client::connect_secure([fake.address(1)], short(), access(1, 1)).unwrap();
     for (client, why) in [(foreign, "another cluster"), (clear, "TLS")] {
         let error = client.describe_stream(&orders()).await.unwrap_err();
-        assert!(error.is_unreachable() && error.to_string().contains(why), "{error}");
+        assert!(error.is_unreachable(), "{error}");
+        assert!(error.to_string().contains(why), "{error}");
     }
     assert_eq!((gate.calls.lock().len(), fake.state.lock().described), (0, 0));
     let open = fake.client(&[1], options());

@@ -46,7 +46,8 @@ async fn batches_that_scatter_share_requests_and_keep_the_order_of_each_key() {
     let batch = |caller: usize| {
         let record = |at: usize| {
             let key = format!("{caller}-{}", at % 20);
-            let (partition_key, data) = (PartitionKey::new(&key), format!("{key} {}", at / 20));
+            let partition_key = PartitionKey::new(&key);
+            let data = format!("{key} {}", at / 20);
             let partition_key = partition_key.expect("a key");
             Record { partition_key, explicit_hash_key: None, origin: None, data: data.into() }
         };
@@ -92,7 +93,8 @@ async fn an_invalid_record_spoils_no_other_callers_put() {
     let client = fake.client(&[1], options());
     put(&client, "warm").await.expect("stored");
     let puts = (0..CALLERS).map(|caller| {
-        let (client, data) = (&client, if caller == 77 { INVALID } else { "good" });
+        let client = &client;
+        let data = if caller == 77 { INVALID } else { "good" };
         async move { (data, put(client, data).await) }
     });
     let outcomes = tokio::time::timeout(Duration::from_secs(30), join_all(puts)).await;

@@ -26,8 +26,8 @@ fn ranged(index: u32, range: (u128, u128), parents: &[u32], closed: Option<u64>)
     }
 }
 
-/// A shard with a range of the lineage by which the first tests go: 0 has the keys below 10 and 1 the keys
-/// from there on; the split of 0 is at 5, that of 1 at 15.
+/// A shard with a range of the lineage by which the first tests go: 0 has the keys below 10 and 1
+/// the keys from there on; the split of 0 is at 5, that of 1 at 15.
 fn shard(index: u32, parents: &[u32], closed: Option<u64>) -> Shard {
     let range = match (index, parents) {
         (0, _) => (0, 9),
@@ -146,7 +146,8 @@ impl World {
             Published { shard, version: 1, expired: false }
         };
         let shards = (0..count).zip(ranges).map(new).collect();
-        let (under_way, order) = (vec![], (0..count).collect());
+        let under_way = vec![];
+        let order = (0..count).collect();
         World { random, version: 1, next: count, shards, under_way, order }
     }
 
@@ -208,7 +209,8 @@ impl World {
         }
     }
 
-    /// What some node says that has a map of at least this version, and perhaps has yet to drop shards.
+    /// What some node says that has a map of at least this version, and perhaps has yet to drop
+    /// shards.
     fn listing(&mut self, version: u64) -> (u64, Vec<Shard>) {
         let version = self.random.random_range(version..=self.version);
         let lags = self.random.random_bool(0.5);
@@ -258,7 +260,8 @@ impl Reader {
         let open: Vec<ShardId> = self.open.iter().copied().collect();
         let Some(&shard) = open.choose(&mut world.random) else { return };
         let known = world.get(shard.index());
-        let (closed, expired) = (known.shard.closed_second, known.expired);
+        let closed = known.shard.closed_second;
+        let expired = known.expired;
         let Some(closed) = closed else { return };
         if expired && world.random.random_bool(0.5) {
             // Refused: the listing shows that it has expired.
@@ -287,7 +290,8 @@ impl Reader {
 fn every_shard_is_read_once_and_after_its_parents() {
     for seed in 0..600 {
         let mut world = World::new(seed);
-        let (mut before, mut after) = (world.random.random_range(0..20), 40);
+        let mut before = world.random.random_range(0..20);
+        let mut after = 40;
         while before > 0 {
             before -= 1;
             world.evolve();
@@ -300,7 +304,8 @@ fn every_shard_is_read_once_and_after_its_parents() {
             _ => Start::Timestamp(Timestamp(newest * 1000)),
         };
         let walker = Walker::new(&listing, start);
-        let (open, ended) = (BTreeSet::new(), BTreeSet::new());
+        let open = BTreeSet::new();
+        let ended = BTreeSet::new();
         let mut reader = Reader { walker, version, open, ended };
         // Many more steps than there are shards to read.
         for _ in 0..500 {

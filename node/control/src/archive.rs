@@ -1,6 +1,8 @@
-//! Runs the archive: leaders of shards upload, and the leader of the metadata writes restore points and deletes.
+//! Runs the archive: leaders of shards upload, and the leader of the metadata writes restore points
+//! and deletes.
 //!
-//! Invariant: each kind of work has a task of its own, and no put or local read waits for any of them.
+//! Invariant: each kind of work has a task of its own, and no put or local read waits for any of
+//! them.
 
 mod metrics;
 mod uploads;
@@ -41,7 +43,8 @@ pub fn start(
         ))
         };
         refusal(&router.view()).map_or(Ok(()), |why| Err(anyhow::Error::msg(why)))?;
-        let (mut views, failing) = (router.watch_view(), tasks.clone());
+        let mut views = router.watch_view();
+        let failing = tasks.clone();
         tasks.spawn(Kind::Helper, async move {
             if let Some(why) =
                 views.wait_for(|view| view.archive.is_some()).await.ok().and_then(|it| refusal(&it))
@@ -76,12 +79,14 @@ struct Keeper {
 }
 
 impl Keeper {
-    /// Stops the node if its archive setting is new and certainly wrong. An outage never prevents a node from starting.
+    /// Stops the node if its archive setting is new and certainly wrong. An outage never prevents a
+    /// node from starting.
     async fn check_setting(self: Arc<Self>, nonce: u64) {
         while !self.router.fresh_view().await.is_confirmed {
             sleep(TICK).await;
         }
-        let (url, state) = (&self.archive.settings().url, self.router.view().archive.clone());
+        let url = &self.archive.settings().url;
+        let state = self.router.view().archive.clone();
         let why = match state {
             None => match self.archive.probe(nonce).await {
                 Err(error @ Error::Refused(_)) => error.to_string(),
@@ -114,7 +119,8 @@ impl Keeper {
 
     /// Shows the failure of a kind of `work` in `status`, until that work succeeds.
     fn report(&self, work: &'static str, failure: Option<String>) {
-        let (warnings, subject) = (self.metrics.warnings(), format!("archive: {work}"));
+        let warnings = self.metrics.warnings();
+        let subject = format!("archive: {work}");
         let has_changed = self.gauges.set_failing(work, failure.is_some());
         let Some(why) = failure else { return warnings.clear(&subject) };
         let text = format!("cannot {work}, and will retry: {why}");
@@ -126,7 +132,8 @@ impl Keeper {
 
     async fn write_points(self: Arc<Self>) {
         const WORK: &str = "write a restore point";
-        let (mut has_written, mut failures) = (false, 0);
+        let mut has_written = false;
+        let mut failures = 0;
         loop {
             self.tasks.tick(TICK).await;
             let elapsed = self.router.since_last_point();
@@ -134,8 +141,8 @@ impl Keeper {
                 self.report(WORK, None);
                 continue;
             }
-            let (state, interval) =
-                (self.router.view().archive.clone().unwrap_or_default(), self.interval());
+            let state = self.router.view().archive.clone().unwrap_or_default();
+            let interval = self.interval();
             // Repeated restarts must not postpone a restore point indefinitely.
             let is_overdue =
                 !has_written && self.router.now().since(Timestamp(state.newest_ms)) >= interval;
@@ -153,7 +160,9 @@ impl Keeper {
 
     async fn sweep(self: Arc<Self>) {
         const WORK: &str = "delete from the archive";
-        let (mut swept, mut listed, mut done) = (Swept::new(), Instant::now(), None);
+        let mut swept = Swept::new();
+        let mut listed = Instant::now();
+        let mut done = None;
         loop {
             self.tasks.tick(TICK).await;
             let Some(state) = self.router.view().archive.clone().filter(|_| self.leads()) else {
@@ -163,7 +172,8 @@ impl Keeper {
                 continue;
             };
             if listed.elapsed() > RELIST_PAUSE {
-                (swept, listed) = (Swept::new(), Instant::now());
+                swept = Swept::new();
+                listed = Instant::now();
             }
             if done.as_ref() != Some(&state.newest) {
                 let sweep = async {

@@ -1,8 +1,9 @@
-//! Lowers the durability level when all nodes are set to the same lower level, and tells the operator.
+//! Lowers the durability level when all nodes are set to the same lower level, and tells the
+//! operator.
 //!
-//! Invariant: a node acks at a lower level only while all others, when they last responded, were set to it too. So one
-//! node with a wrong setting endangers nothing. A node at the default level polls no peers. Must not know how a level
-//! is reached.
+//! Invariant: a node acks at a lower level only while all others, when they last responded, were
+//! set to it too. So one node with a wrong setting endangers nothing. A node at the default level
+//! polls no peers. Must not know how a level is reached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ pub fn start(
     put_in_force(Durability::QuorumFsync, None);
     let Some(turned_down) = set.warning() else { return };
     tasks.spawn(Kind::Helper, async move {
-        let (mut others, mut told) = (Others::new(), String::new());
+        let mut others = Others::new();
+        let mut told = String::new();
         loop {
             let newest = |(name, answer): (String, Option<Durability>)| {
                 let level = answer.or(others.get(&name).copied().flatten());

@@ -1,11 +1,12 @@
-//! How a data directory comes to belong to a cluster: three empty ones found it, or an empty one joins it, in place of a
-//! lost node or as an additional one.
+//! How a data directory comes to belong to a cluster: three empty ones found it, or an empty one
+//! joins it, in place of a lost node or as an additional one.
 //!
-//! The node of the first AZ (by name) founds the cluster: it waits until both others respond that their directories are
-//! empty, writes the founding document with the nonces of all three, and syncs it before it shows it to a peer. A later
-//! node asks the metadata leader to admit it. Either way, a node probes its peers until it finds its own nonce.
-//! Invariants: a directory takes only an id that was given to its own nonce, so an empty one never votes in place of a
-//! lost one; no node founds a cluster while a peer belongs to one. Must not know Raft.
+//! The node of the first AZ (by name) founds the cluster: it waits until both others respond that
+//! their directories are empty, writes the founding document with the nonces of all three, and
+//! syncs it before it shows it to a peer. A later node asks the metadata leader to admit it. Either
+//! way, a node probes its peers until it finds its own nonce. Invariants: a directory takes only an
+//! id that was given to its own nonce, so an empty one never votes in place of a lost one; no node
+//! founds a cluster while a peer belongs to one. Must not know Raft.
 
 pub mod eligibility;
 mod probe;
@@ -73,7 +74,8 @@ enum Step {
     Refuse(String),
 }
 
-/// Decides the next step. `zones` are all AZs of the configuration, or none for an additional node, which founds nothing.
+/// Decides the next step. `zones` are all AZs of the configuration, or none for an additional node,
+/// which founds nothing.
 fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Responses) -> Step {
     let clusters: Vec<_> = responses.values().filter(|one| !one.cluster.is_empty()).collect();
     let mut entered = clusters.iter().map(|response| probe::within(me, response));
@@ -140,7 +142,8 @@ fn document(cluster: String, me: &Identity, responses: &Responses) -> Founding {
     Founding { cluster, is_restored: me.restored_ids_from.is_some(), founders: founders.collect() }
 }
 
-/// Probes the other nodes until this directory belongs to a cluster. `waits` receives the reason for the wait.
+/// Probes the other nodes until this directory belongs to a cluster. `waits` receives the reason
+/// for the wait.
 pub async fn join_or_found(
     folder: &Folder,
     portrait: &SelfPortrait,
@@ -157,7 +160,9 @@ pub async fn join_or_found(
         tracing::info!("empty data directory: waiting for the other nodes to found a cluster");
     }
     let zones = if portrait.address.is_none() { zones } else { &[] };
-    let (began, mut reports, mut has_applied) = (Instant::now(), Repeated::default(), false);
+    let began = Instant::now();
+    let mut reports = Repeated::default();
+    let mut has_applied = false;
     let mut identity = loop {
         let probe = wire::ProbeRequest { az: me.az.clone(), ..Default::default() };
         let (responses, mut missing) = probe_all(others, &probe).await;
@@ -173,9 +178,10 @@ pub async fn join_or_found(
                         restore_advice(folder.path())
                     )
                 }));
-                match missing.is_empty() {
-                    true => waits("the other nodes respond, but none belongs to a cluster yet"),
-                    false => waits(&missing.join("; ")),
+                if missing.is_empty() {
+                    waits("the other nodes respond, but none belongs to a cluster yet")
+                } else {
+                    waits(&missing.join("; "))
                 }
             }
             Step::Enter(identity) => break *identity,
@@ -205,12 +211,13 @@ pub async fn join_or_found(
         let refusal = Refusal::of_former(former, &identity.successors, &identity.removed);
         refusal.store(folder).await;
         let aside = folder.set_aside(former).await?;
-        let advice = match refusal.is_given_up() {
-            true => format!(
+        let advice = if refusal.is_given_up() {
+            format!(
                 "keep it, because it may hold records that a recovery has lost. To get them back, {}",
                 restore_advice(&aside)
-            ),
-            false => "delete it once this node has caught up".to_owned(),
+            )
+        } else {
+            "delete it once this node has caught up".to_owned()
         };
         tracing::info!("moved the old data to {}; {advice}", aside.display());
     }
@@ -219,14 +226,15 @@ pub async fn join_or_found(
     if founding.is_some_and(|it| it.is_restored || it.names(&identity).is_none()) {
         identity.format = FORMAT_JOINED;
     }
-    // Persist the identity before a peer sees it, because a founder that lost its document could found a second
-    // cluster.
+    // Persist the identity before a peer sees it, because a founder that lost its document could
+    // found a second cluster.
     portrait.change(folder, |saved| *saved = identity).await?;
     tracing::info!(%cluster, "this node belongs to a cluster");
     Ok(())
 }
 
-/// Asks the other nodes in turn to admit this one. The error is the reason of the metadata leader, if there is one.
+/// Asks the other nodes in turn to admit this one. The error is the reason of the metadata leader,
+/// if there is one.
 async fn apply(others: &Others, me: &Identity, portrait: &SelfPortrait) -> Result<(), String> {
     let request = wire::JoinRequest {
         az: me.az.clone(),

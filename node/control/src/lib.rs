@@ -11,9 +11,9 @@
 //! | [`archive`] | Uploads old records to the archive. |
 //! | [`durability`], [`upgrade`], [`securing`] | Agree on the durability level, the cluster version and the secret. |
 //!
-//! Expiry frees disk space in three steps. In `retention/mod.rs`, the leader trims a shard, and each
-//! replica then purges the trimmed entries. `log/src/compaction/` finally removes or rewrites the
-//! segments that held them. `reshard/expire.rs` only removes closed shards from the shard map.
+//! Expiry frees disk space in three steps. In `retention/mod.rs`, the leader trims a shard, and
+//! each replica then purges the trimmed entries. `log/src/compaction/` finally removes or rewrites
+//! the segments that held them. `reshard/expire.rs` only removes closed shards from the shard map.
 //!
 //! No record passes through this crate.
 

@@ -1,4 +1,5 @@
-//! Moves replicas between the nodes of a zone. The metadata leader decides and drives this from its view.
+//! Moves replicas between the nodes of a zone. The metadata leader decides and drives this from its
+//! view.
 //!
 //! ```text
 //!  AdmitNode (a successor) ---------------------------.
@@ -7,9 +8,9 @@
 //!                                                                 (raft/group/membership.rs)
 //! ```
 //!
-//! Invariants: neither the steward nor the driver keeps any state that the view and the groups do not show, except for
-//! timers and rates, so any metadata leader can resume the moves. The view names a node as a replica only after it
-//! votes in that group. Must not know how a step is taken.
+//! Invariants: neither the steward nor the driver keeps any state that the view and the groups do
+//! not show, except for timers and rates, so any metadata leader can resume the moves. The view
+//! names a node as a replica only after it votes in that group. Must not know how a step is taken.
 
 mod driver;
 mod plan;
@@ -25,9 +26,11 @@ use tristream_raft::Groups;
 use tristream_router::router::Router;
 use tristream_state::metadata::{self, Reason};
 
-/// The rate at which a node receives replicas that move only for balance, unless an operator has set one.
+/// The rate at which a node receives replicas that move only for balance, unless an operator has
+/// set one.
 const BALANCE_BYTES_PER_SECOND: u64 = 64 << 20;
-/// How many moves one command begins or records. Every command makes all nodes plan all groups again.
+/// How many moves one command begins or records. Every command makes all nodes plan all groups
+/// again.
 const MOVES_PER_COMMAND: usize = 256;
 /// How often the leader reads the view, and records what has changed.
 const TICK: Duration = Duration::from_millis(250);
@@ -44,7 +47,8 @@ pub struct Parts {
     pub groups: Groups,
     /// Lets a test pause or kill the node after each step.
     pub failpoints: Arc<dyn Failpoints>,
-    /// How long a node may be unresponsive before its replicas are rebuilt on other nodes. `None` disables this.
+    /// How long a node may be unresponsive before its replicas are rebuilt on other nodes. `None`
+    /// disables this.
     pub repair_after: Option<Duration>,
     /// Whether replicas move for balance.
     pub balances: bool,

@@ -1,5 +1,5 @@
-//! Recovery: rebuilds the groups that have lost their majority permanently. This file has the steps that every
-//! surviving node runs.
+//! Recovery: rebuilds the groups that have lost their majority permanently. This file has the steps
+//! that every surviving node runs.
 //!
 //! ```text
 //!  operator --> coordinator --order--> each survivor stores it, and restarts without consensus
@@ -7,8 +7,9 @@
 //!               plan (stored) --------> each survivor writes its part, deletes the order, and starts
 //! ```
 //!
-//! Invariants: a plan is made from logs that cannot change until it is written to them. Every step may be repeated after a
-//! crash. A newer order replaces an unfinished one, so the loss of a further node does not block the recovery.
+//! Invariants: a plan is made from logs that cannot change until it is written to them. Every step
+//! may be repeated after a crash. A newer order replaces an unfinished one, so the loss of a
+//! further node does not block the recovery.
 
 mod archived;
 mod coordinator;
@@ -58,7 +59,8 @@ const WRITES_AT_ONCE: usize = 64;
 /// An operator's confirmed request. If there are two orders, the greater one takes precedence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Order {
-    /// The least term of the recovered metadata, by which a node knows that it has carried out the order.
+    /// The least term of the recovered metadata, by which a node knows that it has carried out the
+    /// order.
     term: u64,
     coordinator: NodeId,
     lost: BTreeMap<String, NodeId>,
@@ -123,13 +125,15 @@ pub struct Recovery {
     waits_for: watch::Sender<Option<String>>,
 }
 
-/// The file name includes the node ID, so that a directory that has rejoined ignores an order for its former ID.
+/// The file name includes the node ID, so that a directory that has rejoined ignores an order for
+/// its former ID.
 fn file_name(roster: &Roster) -> String {
     format!("{FILE_PREFIX}{}", roster.now().me)
 }
 
 impl Recovery {
-    /// Reads the pending order, if there is one. No group may open before [`Recovery::finish`] has returned.
+    /// Reads the pending order, if there is one. No group may open before [`Recovery::finish`] has
+    /// returned.
     #[boxed]
     pub async fn open(
         folder: Arc<Folder>,
@@ -219,10 +223,11 @@ impl Recovery {
         })
     }
 
-    /// Stores an order and restarts the node, unless the order is known or outdated. Canceling the caller cannot leave
-    /// this half done.
+    /// Stores an order and restarts the node, unless the order is known or outdated. Canceling the
+    /// caller cannot leave this half done.
     async fn adopt(self: &Arc<Self>, order: Order) -> anyhow::Result<()> {
-        let (this, (done, result)) = (self.clone(), oneshot::channel());
+        let this = self.clone();
+        let (done, result) = oneshot::channel();
         self.tasks.spawn(Kind::Boot, async move {
             let stored = this.store(order).await;
             let is_new = matches!(stored, Ok(true));
@@ -269,8 +274,8 @@ impl Recovery {
 
     async fn standing(&self, pending: Option<&Pending>) -> anyhow::Result<Standing> {
         let examined = offline::examine(&self.log.group(GroupId::META)).await;
-        let ((metadata, view), members) =
-            (examined.context("cannot read its metadata")?, self.roster.now());
+        let (metadata, view) = examined.context("cannot read its metadata")?;
+        let members = self.roster.now();
         Ok(Standing {
             metadata,
             view: String::from_utf8(offline::encode(view)?.into())?,
@@ -283,7 +288,8 @@ impl Recovery {
     }
 
     async fn replicas(&self, view: String) -> anyhow::Result<Replicas> {
-        let (view, mut replicas) = (offline::decode(view.into())?, Replicas::new());
+        let view = offline::decode(view.into())?;
+        let mut replicas = Replicas::new();
         let streams = view.streams.values();
         let shards: BTreeMap<_, _> = streams
             .flat_map(|it| it.all_shards().map(move |shard| (shard.group, (it, shard))))
@@ -309,11 +315,14 @@ impl Recovery {
         Ok(replicas)
     }
 
-    /// The metadata comes first, so that a later recovery knows every group that this one has begun.
+    /// The metadata comes first, so that a later recovery knows every group that this one has
+    /// begun.
     async fn write(&self, mut plan: Plan) -> anyhow::Result<()> {
-        let (state, me) = (Bytes::from(plan.view), self.roster.now().me);
+        let state = Bytes::from(plan.view);
+        let me = self.roster.now().me;
         plan.metadata.replace(&self.log.group(GroupId::META), &state, &plan.nodes).await?;
-        let (view, log) = (offline::decode(state)?, self.log.group(GroupId::TABLES));
+        let view = offline::decode(state)?;
+        let log = self.log.group(GroupId::TABLES);
         if let Some(tables) = plan.groups.get(&GroupId::TABLES).filter(|it| it.last().node == me) {
             let (_, rows) = table_group::offline::examine(&log).await?;
             let (rows, rewound) = clamp::rows(rows, &view, &plan.ends)?;

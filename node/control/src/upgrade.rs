@@ -1,8 +1,9 @@
-//! Raises the cluster version when every node speaks a newer one, on the node that leads the metadata group. That node
-//! also stores the settings that all nodes share, and marks the streams of deliveries that an older version created.
+//! Raises the cluster version when every node speaks a newer one, on the node that leads the
+//! metadata group. That node also stores the settings that all nodes share, and marks the streams
+//! of deliveries that an older version created.
 //!
-//! Invariant: it proposes a version or settings only after every node of the cluster has responded. Must not know what
-//! the settings mean.
+//! Invariant: it proposes a version or settings only after every node of the cluster has responded.
+//! Must not know what the settings mean.
 
 mod agreement;
 
@@ -18,23 +19,26 @@ use tristream_state::metadata::{self, View};
 
 pub use agreement::Agreement;
 
-/// The pause between two polls while a node is down or runs an older release. It doubles from `PAUSE_MIN` to
-/// `PAUSE_MAX`, starting low because the last node of a new cluster joins only a moment after the others.
+/// The pause between two polls while a node is down or runs an older release. It doubles from
+/// `PAUSE_MIN` to `PAUSE_MAX`, starting low because the last node of a new cluster joins only a
+/// moment after the others.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Starts the loop, and opens the node to clients as soon as it may. [`Agreement::start`] also shares the settings.
+/// Starts the loop, and opens the node to clients as soon as it may. [`Agreement::start`] also
+/// shares the settings.
 pub fn start(router: Router, metadata: metadata::Handle, tasks: &Tasks) {
-    match awaits_first_rise(&metadata) {
-        true => tasks.spawn(Kind::Helper, open_to_clients(router.clone(), metadata.clone())),
-        false => router.finish_starting(),
+    if awaits_first_rise(&metadata) {
+        tasks.spawn(Kind::Helper, open_to_clients(router.clone(), metadata.clone()))
+    } else {
+        router.finish_starting()
     }
     tasks.spawn(Kind::Helper, run(router, metadata, None));
 }
 
-/// A cluster is founded with the first version, in which a stream would belong to every account and region. One that has
-/// had streams in this version is being upgraded, and keeps serving.
+/// A cluster is founded with the first version, in which a stream would belong to every account and
+/// region. One that has had streams in this version is being upgraded, and keeps serving.
 fn awaits_first_rise(metadata: &metadata::Handle) -> bool {
     let view = metadata.view();
     let is_new = view.next_incarnation == View::default().next_incarnation;
@@ -52,7 +56,8 @@ pub async fn first_rise(router: &Router, metadata: &metadata::Handle) {
     let _ = tokio::time::timeout(Duration::from_secs(10), await_version(router, metadata)).await;
 }
 
-/// Waits until a new cluster has its version, or turns out to have a node that speaks only the first.
+/// Waits until a new cluster has its version, or turns out to have a node that speaks only the
+/// first.
 async fn await_version(router: &Router, metadata: &metadata::Handle) {
     let mut views = metadata.watch();
     while awaits_first_rise(metadata) {
@@ -69,11 +74,12 @@ async fn await_version(router: &Router, metadata: &metadata::Handle) {
 }
 
 async fn run(router: Router, metadata: metadata::Handle, agreement: Option<Agreement>) {
-    let (mut views, mut leader) = (metadata.watch(), metadata.watch_leader());
+    let mut views = metadata.watch();
+    let mut leader = metadata.watch_leader();
     let mut pause = PAUSE_MIN;
     loop {
-        let (view, leads) =
-            (views.borrow_and_update().clone(), leader.borrow_and_update().ready_here);
+        let view = views.borrow_and_update().clone();
+        let leads = leader.borrow_and_update().ready_here;
         let asks = leads
             && (view.cluster_version < metadata.cluster_version_max()
                 || agreement.as_ref().is_some_and(|it| it.is_pending(&view)));

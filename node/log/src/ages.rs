@@ -1,9 +1,9 @@
 //! Tracks a lower bound on the age of each group's entries, without trusting any wall clock.
 //!
-//! A node notes its total running time when it sees an entry. The entry's age is the time that the node has run since
-//! then, or more if another node reports so. Invariant: no age is overestimated. Downtime and changes of the clock add
-//! nothing, and lost or damaged notes only make entries seem younger. Must not know what an entry holds, or what
-//! happens to old entries.
+//! A node notes its total running time when it sees an entry. The entry's age is the time that the
+//! node has run since then, or more if another node reports so. Invariant: no age is overestimated.
+//! Downtime and changes of the clock add nothing, and lost or damaged notes only make entries seem
+//! younger. Must not know what an entry holds, or what happens to old entries.
 //!
 //! | part | file |
 //! |---|---|
@@ -28,7 +28,8 @@ use tristream_proto::domain::GroupId;
 use file::Content;
 use marks::{Lived, Mark, Marks};
 
-/// A group that has not been updated or checked for this long is assumed to be gone, and is forgotten.
+/// A group that has not been updated or checked for this long is assumed to be gone, and is
+/// forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
 /// An entry and its minimum age.
@@ -64,7 +65,8 @@ struct Known {
 }
 
 impl Ages {
-    /// Loads the ages from the data directory `dir`. Without a readable file, all entries count as new.
+    /// Loads the ages from the data directory `dir`. Without a readable file, all entries count as
+    /// new.
     #[boxed]
     pub async fn open(disk: Arc<dyn Disk>, dir: &Path) -> Ages {
         let begun = Instant::now();
@@ -82,7 +84,8 @@ impl Ages {
         Ages { inner: Arc::new(inner) }
     }
 
-    /// Whether the data directory had no file of ages, because it is new or was last used by an older version.
+    /// Whether the data directory had no file of ages, because it is new or was last used by an
+    /// older version.
     pub fn begins_anew(&self) -> bool {
         self.inner.begins_anew
     }
@@ -105,8 +108,9 @@ impl Ages {
         groups.get(&group).map_or(vec![], |known| known.marks.iter().map(aged).collect())
     }
 
-    /// Adopts ages that another node reported, or that come from timestamps. `kept` is the retention period. Call this
-    /// only after the report has arrived, so that a delay in transit makes entries seem younger, never older.
+    /// Adopts ages that another node reported, or that come from timestamps. `kept` is the
+    /// retention period. Call this only after the report has arrived, so that a delay in transit
+    /// makes entries seem younger, never older.
     pub fn believe(&self, group: GroupId, told: &[Aged], kept: Duration) {
         self.with(group, |marks, now| {
             for Aged { index, age } in told {
@@ -115,7 +119,8 @@ impl Ages {
         });
     }
 
-    /// Creates the file of ages, and syncs the data directory so that the file survives a power loss.
+    /// Creates the file of ages, and syncs the data directory so that the file survives a power
+    /// loss.
     #[boxed]
     pub async fn begin(&self) -> io::Result<()> {
         self.save().await?;
@@ -139,8 +144,8 @@ impl Ages {
         self.inner.before.after(self.inner.begun.elapsed())
     }
 
-    /// Calls `speak` with a group's marks and the current running time. The time is read here, after the caller has
-    /// learned of the entries, so that no age is overestimated.
+    /// Calls `speak` with a group's marks and the current running time. The time is read here,
+    /// after the caller has learned of the entries, so that no age is overestimated.
     fn with<T>(&self, group: GroupId, speak: impl FnOnce(&mut Marks, Lived) -> T) -> T {
         let (now, spoken) = (self.lived(), Instant::now());
         let mut groups = self.inner.groups.lock();

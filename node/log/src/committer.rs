@@ -61,7 +61,8 @@ impl Committer {
         Committer { shared, active, next_batch }
     }
 
-    /// Commits batches until the log is closed or the node stops. Writes that were already queued are finished.
+    /// Commits batches until the log is closed or the node stops. Writes that were already queued
+    /// are finished.
     pub(super) async fn run(mut self) {
         loop {
             // `writing_since` lets other tasks notice a disk that has stalled.
@@ -230,7 +231,8 @@ impl Committer {
         Ok(heads.map(|(at, head)| (Place { segment, offset: block_offset + at }, head)).collect())
     }
 
-    /// Whether the segment has room for this block and a footer. An empty segment accepts a block of any size.
+    /// Whether the segment has room for this block and a footer. An empty segment accepts a block
+    /// of any size.
     fn fits(&self, active: &Writer, block_bytes: u64, frames: usize) -> bool {
         let state = self.shared.state.lock();
         let account = state.segments.get(&active.header.sequence);
@@ -327,8 +329,8 @@ impl Committer {
         }
     }
 
-    /// Writes the committed ids that are still unsaved, and then an empty block, which proves to recovery that the
-    /// previous block was durable.
+    /// Writes the committed ids that are still unsaved, and then an empty block, which proves to
+    /// recovery that the previous block was durable.
     async fn close(&mut self) -> io::Result<()> {
         let noted = self.shared.state.lock().take_noted();
         if let Some(noted) = noted {

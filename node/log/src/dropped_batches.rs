@@ -1,7 +1,7 @@
 //! The list of dropped batches: those whose segments compaction removed.
 //!
-//! When the log opens, this list distinguishes a dropped segment from a lost one. Pure. Invariant: the ranges are
-//! sorted, and neither overlap nor adjoin. Must not know about segments.
+//! When the log opens, this list distinguishes a dropped segment from a lost one. Pure. Invariant:
+//! the ranges are sorted, and neither overlap nor adjoin. Must not know about segments.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -15,11 +15,13 @@ impl DroppedBatches {
         if after >= upto {
             return;
         }
-        let (mut from, mut to) = (after, upto);
+        let mut from = after;
+        let mut to = upto;
         self.0.retain(|&(other_from, other_to)| {
             let apart = other_to < from || other_from > to;
             if !apart {
-                (from, to) = (from.min(other_from), to.max(other_to));
+                from = from.min(other_from);
+                to = to.max(other_to);
             }
             apart
         });

@@ -1,4 +1,5 @@
-//! Reads frames at known offsets from one segment, and combines nearby frames into a single disk read.
+//! Reads frames at known offsets from one segment, and combines nearby frames into a single disk
+//! read.
 //!
 //! Invariant: a frame that it returns as intact matches both its checksums. Callers check that it
 //! is the frame they want. Must not know the index.
@@ -12,8 +13,9 @@ use super::frame::{HEAD_BYTES, Head};
 
 /// Two byte ranges are read in one call only if the gap between them is at most this large.
 const GAP_BYTES_MAX: u64 = 64 << 10;
-/// The gap must also be at most this many times the size of the range after it. Gaps stay in memory as long as the
-/// frames do, so a reader of small, scattered frames would otherwise keep a whole segment in memory.
+/// The gap must also be at most this many times the size of the range after it. Gaps stay in memory
+/// as long as the frames do, so a reader of small, scattered frames would otherwise keep a whole
+/// segment in memory.
 const GAP_TIMES_MAX: u64 = 16;
 /// Byte ranges are joined into reads of at most this size.
 const READ_BYTES_MAX: u64 = 4 << 20;
@@ -40,7 +42,8 @@ pub(super) enum Fetched {
     Nothing,
 }
 
-/// Reads frames from a segment whose checksums start from `salt`. The results have the order of `wanted`.
+/// Reads frames from a segment whose checksums start from `salt`. The results have the order of
+/// `wanted`.
 pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<Fetched> {
     let head_of = |want: &Wanted| {
         let near = u64::from(want.len).min(NEAR_BYTES_MAX);
@@ -73,7 +76,8 @@ pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<
         let (from, to) = payload_of(want, &head);
         let payload = match ahead.get(from, to - from).or_else(|| more.get(from, to - from)) {
             Some(payload) => Ok(payload),
-            // The combined read failed. Read this payload alone, so that one bad sector does not fail its neighbors.
+            // The combined read failed. Read this payload alone, so that one bad sector does not
+            // fail its neighbors.
             None => file.read_at(from, (to - from) as usize).await,
         };
         fetched.push(match payload {
@@ -174,7 +178,8 @@ mod tests {
             (0..5).map(|at| Frame::new(GroupId(1), What::Vote, payload(at))).collect();
         let position = Position { salt: 3, sequence: 1, prev_crc: 0, batch: 1, durable_upto: 0 };
         let encoded = block::encode(position, &frames.iter().collect::<Vec<_>>());
-        let (disk, dir) = (SimulatedDisk::new(), Path::new("/log"));
+        let disk = SimulatedDisk::new();
+        let dir = Path::new("/log");
         disk.create_dir_all(dir).unwrap();
         let path = dir.join("file");
         let file = disk.open(&path, Open::New).unwrap();

@@ -1,4 +1,5 @@
-//! Caches a bounded number of segment files that are open for reading, and closes the least recently used first.
+//! Caches a bounded number of segment files that are open for reading, and closes the least
+//! recently used first.
 //!
 //! Invariant: once compaction has taken the file of a segment it removes, no reader gets that file,
 //! so that none reads while the pool overwrites it. Must not know what files hold.
@@ -26,8 +27,9 @@ pub(super) struct Files {
 #[derive(Default)]
 struct State {
     open: BTreeMap<u64, (Arc<dyn File>, u64)>,
-    /// Files that were evicted from `open` but that readers still hold. Their handles are reused, because the pool
-    /// checks a handle's reference count for readers, and would miss those of a second handle.
+    /// Files that were evicted from `open` but that readers still hold. Their handles are reused,
+    /// because the pool checks a handle's reference count for readers, and would miss those of a
+    /// second handle.
     lent: BTreeMap<u64, Weak<dyn File>>,
     /// Segments that compaction is removing.
     leaving: BTreeSet<u64>,
@@ -80,8 +82,8 @@ impl Files {
         }
     }
 
-    /// Ends the effect of `take`, which makes `get` fail for this segment. Call it once the removal has succeeded or
-    /// failed.
+    /// Ends the effect of `take`, which makes `get` fail for this segment. Call it once the removal
+    /// has succeeded or failed.
     pub(super) fn left(&self, sequence: u64) {
         self.state.lock().leaving.remove(&sequence);
     }
@@ -125,18 +127,21 @@ mod tests {
         files.get(OPEN_MAX as u64).unwrap();
         let state = files.state.lock();
         assert_eq!(state.open.len(), OPEN_MAX);
-        assert!(state.open.contains_key(&0) && !state.open.contains_key(&1));
+        assert!(state.open.contains_key(&0));
+        assert!(!state.open.contains_key(&1));
     }
 
     #[test]
     fn what_is_being_read_is_in_use_even_when_it_was_closed() {
         let files = files(OPEN_MAX as u64 + 3);
-        let (held, again) = (files.get(0).unwrap(), files.get(1).unwrap());
+        let held = files.get(0).unwrap();
+        let again = files.get(1).unwrap();
         for sequence in 2..OPEN_MAX as u64 + 3 {
             files.get(sequence).unwrap();
         }
         let state = files.state.lock();
-        assert!(!state.open.contains_key(&0) && !state.open.contains_key(&2));
+        assert!(!state.open.contains_key(&0));
+        assert!(!state.open.contains_key(&2));
         assert_eq!(state.lent.keys().copied().collect::<Vec<_>>(), [0, 1]);
         drop(state);
         let mut taken = files.take(0).unwrap();

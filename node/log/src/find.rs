@@ -1,7 +1,8 @@
 //! Finds the first entry at or after a timestamp, for readers that start at a given time.
 //!
-//! Invariant: if a group's timestamps never decrease, every entry before the result is older than the requested time,
-//! and the first timestamped entry at or after the result is at least as new as that time. Must not change the log.
+//! Invariant: if a group's timestamps never decrease, every entry before the result is older than
+//! the requested time, and the first timestamped entry at or after the result is at least as new as
+//! that time. Must not change the log.
 
 use std::io;
 
@@ -34,7 +35,8 @@ impl Shared {
         group: GroupId,
         stamp_ms: u64,
     ) -> io::Result<Option<u64>> {
-        let (mut from, mut tries) = (0, 0);
+        let mut from = 0;
+        let mut tries = 0;
         loop {
             let candidate = candidate(&self.state.lock(), group, stamp_ms, from)?;
             let (run, trailer, salt) = match candidate {
@@ -44,8 +46,8 @@ impl Shared {
             };
             match self.search(&run, &trailer, salt, stamp_ms).await? {
                 Some(Some(index)) => return Ok(Some(index)),
-                // The run matched only because its `stamp_max` came from an entry that was since removed. Continue
-                // after the run.
+                // The run matched only because its `stamp_max` came from an entry that was since
+                // removed. Continue after the run.
                 Some(None) => from = run.end(),
                 None => tries += 1,
             }
@@ -58,8 +60,8 @@ impl Shared {
         }
     }
 
-    /// Does a binary search over a run's frame heads on disk. Returns `None` if compaction has removed the segment, and
-    /// `Some(None)` if all entries of the run are older than `stamp_ms`.
+    /// Does a binary search over a run's frame heads on disk. Returns `None` if compaction has
+    /// removed the segment, and `Some(None)` if all entries of the run are older than `stamp_ms`.
     async fn search(
         &self,
         run: &Run,
@@ -68,7 +70,8 @@ impl Shared {
         stamp_ms: u64,
     ) -> io::Result<Option<Option<u64>>> {
         let Some(file) = self.file(run.segment)? else { return Ok(None) };
-        let (mut low, mut high) = (0, run.count);
+        let mut low = 0;
+        let mut high = run.count;
         while low < high {
             let middle = low + (high - low) / 2;
             let mut at = middle;

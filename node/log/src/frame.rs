@@ -1,9 +1,9 @@
 //! Frames: the unit of the shared log, one fact about one group.
 //!
-//! A frame has a head of fixed length and a payload, which lies elsewhere in the same block: all heads of a block come
-//! first, so that damage in a payload leaves its head readable. Invariant: a head that decodes is unchanged and was
-//! written for this segment, because its checksum starts from the segment's salt, and covers the payload's checksum.
-//! Must not know about files.
+//! A frame has a head of fixed length and a payload, which lies elsewhere in the same block: all
+//! heads of a block come first, so that damage in a payload leaves its head readable. Invariant: a
+//! head that decodes is unchanged and was written for this segment, because its checksum starts
+//! from the segment's salt, and covers the payload's checksum. Must not know about files.
 //!
 //! Layout of a head, little-endian, `HEAD_BYTES` long:
 //!
@@ -186,13 +186,19 @@ impl Head {
     pub(super) fn decode(bytes: &[u8], salt: u32) -> Result<Head, Bad> {
         let Some(bytes) = bytes.get(..HEAD_BYTES) else { return Err(Bad::Checksum) };
         let mut from = bytes;
-        let (tag, detail, zero) = (from.get_u8(), from.get_u8(), from.get_u16_le());
+        let tag = from.get_u8();
+        let detail = from.get_u8();
+        let zero = from.get_u16_le();
         let len = from.get_u32_le();
         let group = GroupId(from.get_u64_le());
-        let (index, term, node) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
+        let index = from.get_u64_le();
+        let term = from.get_u64_le();
+        let node = from.get_u64_le();
         let stamp_ms = from.get_u64_le();
-        let (payload_at, payload_crc) = (from.get_u32_le(), from.get_u32_le());
-        let (zeros, crc) = (from.get_u32_le(), from.get_u32_le());
+        let payload_at = from.get_u32_le();
+        let payload_crc = from.get_u32_le();
+        let zeros = from.get_u32_le();
+        let crc = from.get_u32_le();
         if crc != crc32c::crc32c_append(salt, &bytes[..60]) {
             return Err(Bad::Checksum);
         }

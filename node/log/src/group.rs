@@ -1,7 +1,9 @@
-//! The index of one group: where its entries are stored, and its newest marks (vote, checkpoints and the like).
+//! The index of one group: where its entries are stored, and its newest marks (vote, checkpoints
+//! and the like).
 //!
-//! Pure. The entries in one sealed segment share a *run*, which takes about 60 bytes however many they are. An entry
-//! has a *slot* of its own while its segment is not sealed, or while its payload is in memory.
+//! Pure. The entries in one sealed segment share a *run*, which takes about 60 bytes however many
+//! they are. An entry has a *slot* of its own while its segment is not sealed, or while its payload
+//! is in memory.
 //!
 //! ```text
 //!  purged |  run  |   run   |  run  |
@@ -9,9 +11,9 @@
 //!         first         base              ^ durable       next
 //! ```
 //!
-//! Invariants: entries are consecutive and follow the purge point; slots end at `next`, and entries before `base` are
-//! in runs; all entries in runs are durable. A `place` is the location of the newest *durable* frame, even while a
-//! newer value waits to be written. Must not know about files.
+//! Invariants: entries are consecutive and follow the purge point; slots end at `next`, and entries
+//! before `base` are in runs; all entries in runs are durable. A `place` is the location of the
+//! newest *durable* frame, even while a newer value waits to be written. Must not know about files.
 
 mod marks;
 mod run;
@@ -43,7 +45,8 @@ pub(super) struct Place {
     pub(super) offset: u64,
 }
 
-/// The entries that a queued write removes, by segment. They count as dead only once that write is durable.
+/// The entries that a queued write removes, by segment. They count as dead only once that write is
+/// durable.
 #[derive(Debug, Default)]
 pub(super) struct Dying(pub(super) BTreeMap<u64, DyingIn>);
 
@@ -127,7 +130,8 @@ impl Group {
         self.base + self.slots.len() as u64
     }
 
-    /// The index after the purge point, or 0 if nothing was purged. The first entry, if any, has this index.
+    /// The index after the purge point, or 0 if nothing was purged. The first entry, if any, has
+    /// this index.
     pub(super) fn first(&self) -> u64 {
         self.purged.as_ref().map_or(0, |purged| purged.value.index + 1)
     }
@@ -152,7 +156,8 @@ impl Group {
             && self.next() == 0
     }
 
-    /// Returns each leader's last entry within `first..=last`, or `None` if the log lacks part of that range.
+    /// Returns each leader's last entry within `first..=last`, or `None` if the log lacks part of
+    /// that range.
     pub(super) fn lasts(&self, first: u64, last: u64) -> Option<Vec<EntryId>> {
         let known = self.first() <= first && first <= last && last < self.next();
         known.then(|| self.term_index.lasts(first, last))
@@ -207,10 +212,11 @@ impl Group {
         self.slots.push_back(slot);
     }
 
-    /// Appends a sealed segment's entries as a run. They must follow the last entry, and the group must have no slots
-    /// yet.
+    /// Appends a sealed segment's entries as a run. They must follow the last entry, and the group
+    /// must have no slots yet.
     pub(super) fn push_run(&mut self, run: Run, term_index: &TermIndex) {
-        assert!(run.first == self.next() && self.slots.is_empty(), "entries are consecutive");
+        assert!(run.first == self.next(), "entries are consecutive");
+        assert!(self.slots.is_empty(), "entries are consecutive");
         self.term_index.extend(term_index);
         self.base = run.end();
         self.durable_next = run.end();
@@ -260,7 +266,8 @@ impl Group {
         let old = |run: &&Run| sources.contains(&run.segment);
         let Some(first) = self.runs.iter().find(old).map(|run| run.first) else { return 0 };
         let end = self.runs.iter().rev().find(old).map_or(first, Run::end);
-        assert!(part.first <= first && end <= part.end(), "what counts was copied");
+        assert!(part.first <= first, "what counts was copied");
+        assert!(end <= part.end(), "what counts was copied");
         self.runs.retain(|run| !sources.contains(&run.segment));
         let at = self.runs.partition_point(|run| run.first < first);
         let run = Run::of(segment, part, first, end - first);
@@ -308,9 +315,10 @@ impl Group {
         slots_die(&gone, self.base, covered, dying);
         self.trim_slots();
         self.base = self.base.max(to);
-        match self.next() > to {
-            true => self.term_index.forget_before(to),
-            false => self.term_index.clear(),
+        if self.next() > to {
+            self.term_index.forget_before(to)
+        } else {
+            self.term_index.clear()
         }
         self.durable_next = self.durable_next.max(to);
         self.faulty = self.faulty.split_off(&to);
@@ -373,8 +381,8 @@ impl Group {
         self.id(id.index) == Some(id) || self.purged.as_ref().is_some_and(|kept| kept.value == id)
     }
 
-    /// Asserts that the purge point and the runs do not extend past the last durable entry, and that this entry is not
-    /// past the end of the group's log.
+    /// Asserts that the purge point and the runs do not extend past the last durable entry, and
+    /// that this entry is not past the end of the group's log.
     fn check_bounds(&self) {
         let bounds = || [self.first().max(self.runs_end()), self.durable_next, self.next()];
         invariant!(bounds().is_sorted(), "the bounds of a group are out of order: {:?}", bounds());
@@ -385,8 +393,8 @@ impl Group {
     }
 }
 
-/// Adds removed slots, which begin at index `first`, to `dying`. It skips those before `covered`, because they were
-/// already counted with their runs.
+/// Adds removed slots, which begin at index `first`, to `dying`. It skips those before `covered`,
+/// because they were already counted with their runs.
 fn slots_die(slots: &[Slot], first: u64, covered: u64, dying: &mut Dying) {
     for (index, slot) in (first..).zip(slots) {
         if let Some(place) = slot.place.filter(|_| index >= covered) {

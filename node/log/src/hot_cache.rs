@@ -15,8 +15,8 @@ use super::group::Slot;
 
 /// The overhead that is counted for each entry, in addition to its payload.
 const SLOT_BYTES: usize = 128;
-/// A payload is evicted after at least one and at most two periods of this length. Followers, subscribers and consumers
-/// that poll need it for a few seconds at most.
+/// A payload is evicted after at least one and at most two periods of this length. Followers,
+/// subscribers and consumers that poll need it for a few seconds at most.
 const PERIOD: Duration = Duration::from_secs(8);
 
 /// Evicts the payloads that are too old, until the node stops.
@@ -29,7 +29,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Tracks the cached payloads in the order in which they became durable, which is the order of eviction.
+/// Tracks the cached payloads in the order in which they became durable, which is the order of
+/// eviction.
 #[derive(Default)]
 pub(super) struct HotCache {
     order: VecDeque<(GroupId, u64, u64)>,
@@ -56,7 +57,8 @@ impl HotCache {
         self.order.shrink_to(2 * self.order.len());
     }
 
-    /// Subtracts an entry from the cache's size, because it was removed or its payload is being evicted.
+    /// Subtracts an entry from the cache's size, because it was removed or its payload is being
+    /// evicted.
     pub(super) fn forget(&mut self, slot: &Slot) {
         if slot.place.is_some() && slot.payload.is_some() {
             self.bytes -= slot.len as usize + SLOT_BYTES;
@@ -64,8 +66,9 @@ impl HotCache {
         }
     }
 
-    /// Pops the oldest item (group, index, ticket) if it is too old, the budget is exceeded, or most items refer to
-    /// removed entries. The entry of the returned item may itself have been removed.
+    /// Pops the oldest item (group, index, ticket) if it is too old, the budget is exceeded, or
+    /// most items refer to removed entries. The entry of the returned item may itself have been
+    /// removed.
     pub(super) fn pop_over(&mut self, budget_bytes: usize) -> Option<(GroupId, u64, u64)> {
         let stale = self.order.len() > 2 * self.held + 1024;
         let is_due = stale || self.expired > 0 || self.bytes > budget_bytes;

@@ -1,9 +1,10 @@
 //! The shared segmented log: one per node, for all Raft groups.
 //!
-//! Owns durability. Invariant: an append, vote or truncation that was reported as durable survives any crash. Opening
-//! the log cuts off a torn tail, and rewrites and syncs the blocks that it cannot prove durable. Must not know Raft's
-//! rules or what a payload means. In this crate, a *mark* is a frame that is not an entry, such as a vote, and a
-//! *stamp* is the arrival time of an entry's records.
+//! Owns durability. Invariant: an append, vote or truncation that was reported as durable survives
+//! any crash. Opening the log cuts off a torn tail, and rewrites and syncs the blocks that it
+//! cannot prove durable. Must not know Raft's rules or what a payload means. In this crate,
+//! a *mark* is a frame that is not an entry, such as a vote, and a *stamp* is the arrival time of
+//! an entry's records.
 //!
 //! ```text
 //!  append, save_vote, ..  change the index and the queue under one lock   (write, state, group)
@@ -26,8 +27,9 @@
 //! their entries, which makes them dead; `ages` tells it how old they are. `recovery/tail.rs`
 //! distinguishes a torn tail from corruption, and `watermark` detects a log that has lost its end.
 //!
-//! Memory use besides the hot cache is about 60 bytes per group in each sealed segment that has entries of that group
-//! (a hundred-thousandth of the data), and about 120 bytes for each entry of the newest segment.
+//! Memory use besides the hot cache is about 60 bytes per group in each sealed segment that has
+//! entries of that group (a hundred-thousandth of the data), and about 120 bytes for each entry of
+//! the newest segment.
 //!
 //! A write or sync of the committer that fails stops the log: every pending and every later call
 //! gets an error, and the log tries nothing again. Only the next `open` shows which of the failed
@@ -116,8 +118,8 @@ pub struct Entry {
     pub id: EntryId,
     /// Its kind.
     pub kind: EntryKind,
-    /// When its records arrived, in milliseconds since 1970, or 0 if it has no timestamp. Callers must ensure that the
-    /// timestamps of a group never decrease.
+    /// When its records arrived, in milliseconds since 1970, or 0 if it has no timestamp. Callers
+    /// must ensure that the timestamps of a group never decrease.
     pub stamp_ms: u64,
     /// Its content.
     pub payload: Bytes,
@@ -138,8 +140,9 @@ pub struct GroupState {
     pub checkpoint: Option<EntryId>,
 }
 
-/// An entry that was appended is damaged on this disk; replicas that hold it can repair it. It is wrapped in an
-/// `io::Error` of kind `InvalidData`. A read succeeds again once the entry is repaired.
+/// An entry that was appended is damaged on this disk; replicas that hold it can repair it. It is
+/// wrapped in an `io::Error` of kind `InvalidData`. A read succeeds again once the entry is
+/// repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("group {group}: entry {index} is damaged on disk")]
 pub struct Faulty {
@@ -246,8 +249,8 @@ struct Shared {
 }
 
 impl Shared {
-    /// Refuses every later write, and fails all queued writes. If the log has already stopped, the earlier reason is
-    /// kept.
+    /// Refuses every later write, and fails all queued writes. If the log has already stopped, the
+    /// earlier reason is kept.
     fn stop(&self, reason: Stop) {
         let (queue, groups) = {
             let mut state = self.state.lock();
@@ -274,8 +277,9 @@ impl Log {
     /// makes durable what it read and cannot prove durable.
     ///
     /// # Errors
-    /// `InvalidData`: damage that is neither a torn tail nor limited to single entries. `Unsupported`: written by
-    /// another version. In both cases nothing was changed. Any other error comes from the disk, and can be retried.
+    /// `InvalidData`: damage that is neither a torn tail nor limited to single entries.
+    /// `Unsupported`: written by another version. In both cases nothing was changed. Any other
+    /// error comes from the disk, and can be retried.
     #[boxed]
     pub async fn open(
         config: Config,
@@ -302,7 +306,8 @@ impl Log {
         let survey = recovery::survey(&config.dir, &disk, watermark.as_ref()).await?;
         let segment_bytes = config.segment_bytes;
         let pool_metrics = Arc::clone(&metrics);
-        let (pool_disk, dir) = (Arc::clone(&disk), config.dir.clone());
+        let pool_disk = Arc::clone(&disk);
+        let dir = config.dir.clone();
         let pool = Pool::open(pool_disk, dir, segment_bytes, &tasks, pool_metrics).await?;
         let recovered = survey.recover(&config.dir, &disk, &*entropy, &pool, &metrics).await?;
         let mark = watermark::Mark { log: recovered.log, block: recovered.next_batch - 1 };
@@ -353,7 +358,8 @@ impl Log {
         known.map(|(id, _)| *id).collect()
     }
 
-    /// The number of the newest block that is known to be durable. It never falls, not even after a crash.
+    /// The number of the newest block that is known to be durable. It never falls, not even after a
+    /// crash.
     pub fn durable_block(&self) -> u64 {
         self.shared.durable_block.load(Ordering::Relaxed)
     }
@@ -414,22 +420,24 @@ impl GroupLog {
         self.shared.state.lock().groups.get(&self.group).map_or(0, |group| group.bytes_from(index))
     }
 
-    /// Whether the entry at `index` can be read without disk I/O. If so, the same is usually true of later entries.
+    /// Whether the entry at `index` can be read without disk I/O. If so, the same is usually true
+    /// of later entries.
     pub fn is_in_memory(&self, index: u64) -> bool {
         let state = self.shared.state.lock();
         let slot = state.groups.get(&self.group).and_then(|group| group.slot(index));
         slot.is_some_and(|slot| slot.payload.is_some())
     }
 
-    /// Returns the id of the last entry that each leader made within `first..=last`, in index order, including damaged
-    /// entries. Returns `None` if any entry of the range is purged or not appended yet.
+    /// Returns the id of the last entry that each leader made within `first..=last`, in index
+    /// order, including damaged entries. Returns `None` if any entry of the range is purged or not
+    /// appended yet.
     pub fn lasts(&self, first: u64, last: u64) -> Option<Vec<EntryId>> {
         let state = self.shared.state.lock();
         state.groups.get(&self.group).and_then(|group| group.lasts(first, last))
     }
 
-    /// Appends consecutive entries after the last one. They are readable when this returns, and durable when `flushed`
-    /// is called with `Ok`. Waits only for room in the queue.
+    /// Appends consecutive entries after the last one. They are readable when this returns, and
+    /// durable when `flushed` is called with `Ok`. Waits only for room in the queue.
     ///
     /// `flushed` is called exactly once, also when this returns an error. Callbacks run on the
     /// committer's task, in the order of the calls: they must not block.
@@ -448,8 +456,8 @@ impl GroupLog {
         self.shared.truncate_after(self.group, last).await
     }
 
-    /// Removes all entries, and asks compaction to free their space. The vote, the purge point and its checkpoint stay,
-    /// so that the group can get entries again.
+    /// Removes all entries, and asks compaction to free their space. The vote, the purge point and
+    /// its checkpoint stay, so that the group can get entries again.
     #[boxed]
     pub async fn clear(&self) -> io::Result<()> {
         self.save_committed(self.state().purged);
@@ -458,8 +466,8 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Removes the entries up to `upto`; durable when it returns. If `upto` lies beyond the last entry, the group's log
-    /// continues after `upto`. Purging below the purge point does nothing.
+    /// Removes the entries up to `upto`; durable when it returns. If `upto` lies beyond the last
+    /// entry, the group's log continues after `upto`. Purging below the purge point does nothing.
     #[boxed]
     pub async fn purge(&self, upto: EntryId) -> io::Result<()> {
         self.shared.purge(self.group, upto).await
@@ -479,16 +487,17 @@ impl GroupLog {
     /// Stores a checkpoint: the state machine's state after the entry `applied`. It becomes durable
     /// with the next sync, after the entries that it covers. Waits only for room in the queue.
     ///
-    /// The log keeps all checkpoints above the purge point, and the newest at or below it. If the log lacks the entry
-    /// `applied`, the checkpoint is stored, but `checkpoints` does not list it yet. That is the case for a snapshot
-    /// from the leader, until `purge` is called with `applied`.
+    /// The log keeps all checkpoints above the purge point, and the newest at or below it. If the
+    /// log lacks the entry `applied`, the checkpoint is stored, but `checkpoints` does not list it
+    /// yet. That is the case for a snapshot from the leader, until `purge` is called with
+    /// `applied`.
     #[boxed]
     pub async fn checkpoint(&self, applied: EntryId, state: Bytes) -> io::Result<()> {
         self.shared.checkpoint(self.group, applied, state).await
     }
 
-    /// Lists the checkpoints at or above the purge point in index order, each as the id of the last entry that it
-    /// covers.
+    /// Lists the checkpoints at or above the purge point in index order, each as the id of the last
+    /// entry that it covers.
     pub fn checkpoints(&self) -> Vec<EntryId> {
         let state = self.shared.state.lock();
         state.groups.get(&self.group).map(|group| group.checkpoints().collect()).unwrap_or_default()
@@ -503,15 +512,16 @@ impl GroupLog {
     /// none.
     ///
     /// # Errors
-    /// `InvalidData`: the checkpoint is damaged on disk; the log drops it from its list. Any other error comes from the
-    /// disk. Retrying is safe.
+    /// `InvalidData`: the checkpoint is damaged on disk; the log drops it from its list. Any other
+    /// error comes from the disk. Retrying is safe.
     #[boxed]
     pub async fn read_checkpoint(&self, applied: EntryId) -> io::Result<Option<Bytes>> {
         self.shared.read_checkpoint(self.group, applied).await
     }
 
-    /// Returns the index of the first entry whose stamp is at least `stamp_ms`, or `None` if there is none. If entries
-    /// without a stamp directly precede that entry, the result may be one of them.
+    /// Returns the index of the first entry whose stamp is at least `stamp_ms`, or `None` if there
+    /// is none. If entries without a stamp directly precede that entry, the result may be one of
+    /// them.
     ///
     /// # Errors
     /// Fails if the disk cannot be read. Retrying is safe.

@@ -1,6 +1,7 @@
 //! Rate limit for background work, in bytes per second.
 //!
-//! Invariant: the average rate over a long time does not exceed the limit. Must not know what the work is.
+//! Invariant: the average rate over a long time does not exceed the limit. Must not know what the
+//! work is.
 
 use std::time::Duration;
 

@@ -1,17 +1,18 @@
 //! Files for new segments, written from end to end before they are needed.
 //!
-//! An fsync of a file that grows also commits the file system's journal; an fsync of a file whose bytes were all
-//! written once does not. So the pool keeps a few fully written files ready: old segments that compaction dropped, and
-//! one file that it fills with zeros in the background.
+//! An fsync of a file that grows also commits the file system's journal; an fsync of a file whose
+//! bytes were all written once does not. So the pool keeps a few fully written files ready: old
+//! segments that compaction dropped, and one file that it fills with zeros in the background.
 //!
-//! Owns the names `free-N.tmp` (ready), `fill-N.tmp` (being filled) and `new-N.tmp` (taken when none was ready). A
-//! taken file keeps its name until the committer renames it: a crash before that leaves no segment. Invariants: after a
-//! power loss, no ready file also has the name of a segment; no commit waits for a file to be filled. Must not know
-//! what segments hold.
+//! Owns the names `free-N.tmp` (ready), `fill-N.tmp` (being filled) and `new-N.tmp` (taken when
+//! none was ready). A taken file keeps its name until the committer renames it: a crash before that
+//! leaves no segment. Invariants: after a power loss, no ready file also has the name of a segment;
+//! no commit waits for a file to be filled. Must not know what segments hold.
 //!
-//! A ready file begins with the *ready mark* shown below. The pool writes it once the file's new name is durable, and
-//! the header of the next segment overwrites it. A `free-N.tmp` without it may be a second name of a segment, left by a
-//! power loss during a rename. Opening the pool therefore removes that name and does not change the file's bytes.
+//! A ready file begins with the *ready mark* shown below. The pool writes it once the file's new
+//! name is durable, and the header of the next segment overwrites it. A `free-N.tmp` without it may
+//! be a second name of a segment, left by a power loss during a rename. Opening the pool therefore
+//! removes that name and does not change the file's bytes.
 //!
 //! ```text
 //!  0  8 bytes  "TSLOGFRE"
@@ -39,13 +40,16 @@ use tristream_base::disk::{Disk, File, Open, Storage};
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
 
-/// The most files that are kept ready. When the pool is full, it deletes a dropped segment instead of reusing it.
+/// The most files that are kept ready. When the pool is full, it deletes a dropped segment instead
+/// of reusing it.
 const READY_MAX: usize = 2;
-/// Zeros are written and synced in pieces of this size, so that a commit never waits behind a large write.
+/// Zeros are written and synced in pieces of this size, so that a commit never waits behind a large
+/// write.
 const PIECE_BYTES: u64 = 1 << 20;
 /// A file is filled with zeros only if at least `1 / SPARE_PART` of the disk stays free afterwards.
 const SPARE_PART: u64 = 10;
-/// A dropped segment's file is reused only if it is at most `segment_bytes / SHORT_PART` shorter than a full segment.
+/// A dropped segment's file is reused only if it is at most `segment_bytes / SHORT_PART` shorter
+/// than a full segment.
 const SHORT_PART: u64 = 16;
 const MARK_BYTES: usize = 32;
 const MARK_MAGIC: &[u8; 8] = b"TSLOGFRE";
@@ -89,8 +93,8 @@ struct State {
     coming: usize,
     /// The counter that numbers the names of the pool's files.
     next: u64,
-    /// Whether a file was taken before. The first `take` does not start filling another file, because a log that never
-    /// fills its first segment needs no second one.
+    /// Whether a file was taken before. The first `take` does not start filling another file,
+    /// because a log that never fills its first segment needs no second one.
     took: bool,
     /// The newest measurement of the disk.
     storage: Option<Storage>,
@@ -111,7 +115,9 @@ impl Pool {
         metrics: Arc<Metrics>,
     ) -> io::Result<Pool> {
         let state = recover(&*disk, &dir, segment_bytes).await?;
-        let (state, wanted, written) = (Mutex::new(state), Notify::new(), AtomicU64::new(0));
+        let state = Mutex::new(state);
+        let wanted = Notify::new();
+        let written = AtomicU64::new(0);
         let shared = Arc::new(Shared {
             disk,
             dir,
@@ -181,16 +187,17 @@ impl Pool {
     pub(super) async fn give(&self, path: &Path, mut file: Arc<dyn File>) -> io::Result<()> {
         let shared = &self.shared;
         let unused = Arc::get_mut(&mut file).is_some();
-        let coming = match unused && self.low().is_none() && shared.fits(&*file)? {
-            true => Coming::reserve(shared, READY_MAX),
-            false => None,
+        let coming = if unused && self.low().is_none() && shared.fits(&*file)? {
+            Coming::reserve(shared, READY_MAX)
+        } else {
+            None
         };
         let Some(coming) = coming else {
             shared.disk.remove(path)?;
             shared.disk.sync_dir(&shared.dir).await?;
             if unused {
-                // Closing the file would free its blocks on this thread, and stall other tasks for a tenth of a second.
-                // After an error, the close still frees them.
+                // Closing the file would free its blocks on this thread, and stall other tasks for
+                // a tenth of a second. After an error, the close still frees them.
                 let _ = file.set_len(0).await;
             }
             return Ok(());
@@ -253,8 +260,9 @@ impl Shared {
         self.dir.join(format!("{kind}-{number}.tmp"))
     }
 
-    /// Whether a dropped segment's file has a suitable length for reuse. A large block or footer may have made it
-    /// longer than usual, and a file that grew with its blocks may be a little shorter.
+    /// Whether a dropped segment's file has a suitable length for reuse. A large block or footer
+    /// may have made it longer than usual, and a file that grew with its blocks may be a little
+    /// shorter.
     fn fits(&self, file: &dyn File) -> io::Result<bool> {
         let shortest = self.segment_bytes - self.segment_bytes / SHORT_PART;
         Ok((shortest..=2 * self.segment_bytes).contains(&file.len()?))
@@ -293,12 +301,15 @@ impl Shared {
 
     /// Creates a file, fills it with zeros, and marks it as ready.
     async fn fill(&self, number: u64) -> io::Result<Taken> {
-        let (unfinished, path) = (self.path("fill", number), self.path("free", number));
+        let unfinished = self.path("fill", number);
+        let path = self.path("free", number);
         let file = self.disk.open(&unfinished, Open::New)?;
         let filled = async {
             // Allocate it all at once, to avoid fragmentation and to notice a full disk early.
             file.allocate(self.segment_bytes).await?;
-            let (mut at, mut since, mut written) = (0, Instant::now(), self.written());
+            let mut at = 0;
+            let mut since = Instant::now();
+            let mut written = self.written();
             let mut judged = (since, written);
             while at < self.segment_bytes {
                 // Measure the log's speed over several pieces, because the log writes in bursts.
@@ -315,9 +326,11 @@ impl Shared {
                 file.write_synced(at, zeros(piece)).await?;
                 self.metrics.observe_zero_fill(piece);
                 at += piece;
-                let (now, by_now) = (Instant::now(), self.written());
+                let now = Instant::now();
+                let by_now = self.written();
                 let pause = pace::pause(piece, by_now - written, now - since);
-                (since, written) = (now, by_now);
+                since = now;
+                written = by_now;
                 tokio::time::sleep(pause).await;
             }
             self.make_ready(&*file).await?;
@@ -330,15 +343,16 @@ impl Shared {
         Ok(Taken { file, path })
     }
 
-    /// Removes a file that did not become ready. If the removal fails too, the next `open` removes the file.
+    /// Removes a file that did not become ready. If the removal fails too, the next `open` removes
+    /// the file.
     fn drop_free(&self, path: &Path, error: &io::Error) {
         tracing::warn!(path = %path.display(), %error, "cannot prepare a file for the log: removing it");
         let _ = self.disk.remove(path);
     }
 }
 
-/// Fills a file whenever one is wanted and none is ready. After a failure, the log uses empty files that grow as they
-/// are written, and the pool tries again when the next file is wanted.
+/// Fills a file whenever one is wanted and none is ready. After a failure, the log uses empty files
+/// that grow as they are written, and the pool tries again when the next file is wanted.
 async fn fill_when_wanted(shared: Arc<Shared>, ended: CancellationToken) {
     loop {
         tokio::select! {
@@ -367,7 +381,8 @@ async fn fill_when_wanted(shared: Arc<Shared>, ended: CancellationToken) {
 
 /// Finds the ready files, and removes unfinished ones.
 async fn recover(disk: &dyn Disk, dir: &Path, segment_bytes: u64) -> io::Result<State> {
-    let (mut state, mut removed) = (State::default(), false);
+    let mut state = State::default();
+    let mut removed = false;
     for name in disk.list(dir)? {
         let Some((kind, number)) = parse(&name) else { continue };
         state.next = state.next.max(number);

@@ -25,8 +25,8 @@ use super::{Entry, EntryId, Faulty, Shared};
 
 /// Most entries that one step reads from a segment.
 const ENTRIES_MAX: u64 = 4096;
-/// How many times a read is retried when an entry is not where the index said, which happens if compaction has
-/// rewritten the segment meanwhile.
+/// How many times a read is retried when an entry is not where the index said, which happens if
+/// compaction has rewritten the segment meanwhile.
 const TRIES_MAX: usize = 16;
 
 /// What to read next.
@@ -63,7 +63,8 @@ impl Progress {
     /// How many of the next entries, with payloads of these lengths, still fit. The first entry of
     /// a read always fits.
     fn admits(&self, lens: impl Iterator<Item = usize>) -> usize {
-        let (mut count, mut left) = (0, self.bytes_left);
+        let mut count = 0;
+        let mut left = self.bytes_left;
         for len in lens {
             let bytes = len + HEAD_BYTES;
             if bytes > left && (count > 0 || !self.entries.is_empty()) {
@@ -217,9 +218,10 @@ impl Shared {
         match self.files.get(segment) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                match self.state.lock().segments.contains_key(&segment) {
-                    true => Err(error),
-                    false => Ok(None),
+                if self.state.lock().segments.contains_key(&segment) {
+                    Err(error)
+                } else {
+                    Ok(None)
                 }
             }
             Err(error) => Err(error),
@@ -241,7 +243,8 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
     if known.removed {
         return Err(removed(group));
     }
-    let (index, first) = (range.start, known.first());
+    let index = range.start;
+    let first = known.first();
     if index < first {
         let why = format!("group {group}: entry {index} was purged, the first is {first}");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
@@ -257,7 +260,8 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
     if known.faulty.contains_key(&index) {
         return Ok(Chunk::Faulty(Faulty { group, index }));
     }
-    // Stop before the next repaired entry, which is stored elsewhere, or the next faulty one, which cannot be read.
+    // Stop before the next repaired entry, which is stored elsewhere, or the next faulty one, which
+    // cannot be read.
     let odd = known.repairs.keys().chain(known.faulty.keys()).copied();
     let end = odd.filter(|odd| *odd > index).min().map_or(end, |odd| end.min(odd));
     let end = end.min(index + ENTRIES_MAX);
@@ -289,7 +293,8 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
 
 /// The entries at the beginning of `range` whose payloads are in memory.
 fn in_memory(known: &Group, range: Range<u64>, bytes_max: usize) -> Vec<Entry> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for index in range {
         let Some(slot) = known.slot(index) else { break };
         let (Some((kind, payload)), Some(id)) = (&slot.payload, known.id(index)) else { break };

@@ -8,12 +8,13 @@
 //!
 //! Invariants:
 //! - Recovery drops only bytes that were never acknowledged (a torn tail, see `recovery/tail.rs`).
-//! - A damaged payload whose head is intact makes that entry faulty. If damage leaves it unknown what was lost, the log
-//!   refuses to open, and nothing is changed.
-//! - A block is *proven* durable by a later block that was written after its sync, by the header of a later segment,
-//!   by the watermark, or because it was synced before its file got its name. After a kill or a failed sync, an
-//!   unproven block may exist only in the page cache, and a second sync might return `Ok` without writing it. So
-//!   recovery copies unproven blocks into a new segment, and syncs that segment before callers can see their content.
+//! - A damaged payload whose head is intact makes that entry faulty. If damage leaves it unknown
+//!   what was lost, the log refuses to open, and nothing is changed.
+//! - A block is *proven* durable by a later block that was written after its sync, by the header of
+//!   a later segment, by the watermark, or because it was synced before its file got its name.
+//!   After a kill or a failed sync, an unproven block may exist only in the page cache, and a
+//!   second sync might return `Ok` without writing it. So recovery copies unproven blocks into a
+//!   new segment, and syncs that segment before callers can see their content.
 
 mod found;
 pub(super) mod names;
@@ -52,9 +53,11 @@ pub(super) struct Survey {
     replay: Replay,
     /// Footers to write again, because they were damaged or never written.
     lost: Vec<(u64, footer::Encoded)>,
-    /// Segments that `recover` must remove, because a rewritten segment replaces them or they were dropped.
+    /// Segments that `recover` must remove, because a rewritten segment replaces them or they were
+    /// dropped.
     replaced: Vec<u64>,
-    /// The numbers of dropped segments whose names still exist, although the pool has reused their files.
+    /// The numbers of dropped segments whose names still exist, although the pool has reused their
+    /// files.
     used_again: Vec<u64>,
     /// The list of dropped batches that the previous call of `read` found.
     dropped_batches: DroppedBatches,
@@ -120,7 +123,8 @@ pub(super) async fn survey(
         torn: false,
     };
 
-    // Each repeated reading excludes a dropped segment or finds a newer list of dropped batches, so few are needed.
+    // Each repeated reading excludes a dropped segment or finds a newer list of dropped batches, so
+    // few are needed.
     let mut readings_left = 8 + 2 * found.len();
     while let Some(again) = survey.read(&found).await? {
         if readings_left == 0 {
@@ -142,10 +146,11 @@ pub(super) async fn survey(
 
 /// Why the segments must be read again.
 struct Again {
-    /// Dropped segments whose files still exist, for example because a failed directory sync lost their removal.
+    /// Dropped segments whose files still exist, for example because a failed directory sync lost
+    /// their removal.
     dropped: Vec<u64>,
-    /// The list of dropped batches that was found. The next reading ignores these batches, whichever segment holds
-    /// them.
+    /// The list of dropped batches that was found. The next reading ignores these batches,
+    /// whichever segment holds them.
     dropped_batches: DroppedBatches,
 }
 
@@ -159,26 +164,30 @@ impl Survey {
         self.unproven.clear();
     }
 
-    /// Reads these segments. Returns `Some` if the list of dropped batches in them requires reading again.
+    /// Reads these segments. Returns `Some` if the list of dropped batches in them requires reading
+    /// again.
     async fn read(&mut self, headers: &[Header]) -> io::Result<Option<Again>> {
-        // `headers` is sorted by batch. Except for rewritten segments, that is also the order of their numbers.
+        // `headers` is sorted by batch. Except for rewritten segments, that is also the order of
+        // their numbers.
         let written = headers.iter().filter(|header| !header.rewritten);
         let newest = written.map(|header| header.sequence).max();
 
         let mut extents = Vec::with_capacity(headers.len());
         for (at, header) in headers.iter().enumerate() {
-            // A segment's last batch is the one that the next segment's header `follows`. If the next segment was
-            // dropped, the list of dropped batches tells where it began.
+            // A segment's last batch is the one that the next segment's header `follows`. If the
+            // next segment was dropped, the list of dropped batches tells where it began.
             let next = headers.get(at + 1).map(|next| next.follows);
             let bound = next.into_iter().chain(self.dropped_batches.begins(header.follows)).min();
 
-            let extent = match Some(header.sequence) == newest {
-                true => self.read_newest(header).await?,
-                false => self.read_full(header, bound).await?,
+            let extent = if Some(header.sequence) == newest {
+                self.read_newest(header).await?
+            } else {
+                self.read_full(header, bound).await?
             };
             extents.push(extent);
 
-            let (segment, segments) = (header.sequence, headers.len());
+            let segment = header.sequence;
+            let segments = headers.len();
             tracing::debug!(segment, done = at + 1, segments, "log segment read");
         }
         self.take_in_unproven();
@@ -223,7 +232,8 @@ impl Survey {
         self.proven = self.proven.max(loaded.extent.upto);
 
         let mut account = Segment::new(*header);
-        (account.len, account.last_batch) = (loaded.trailer.blocks_end, loaded.extent.upto);
+        account.len = loaded.trailer.blocks_end;
+        account.last_batch = loaded.extent.upto;
         account.sealed(&loaded.directory, loaded.trailer);
 
         self.replay.directory(&*file, header.sequence, &loaded.directory).await?;
@@ -247,7 +257,8 @@ impl Survey {
         }
 
         let tail = tail::read(file, header, self.marked, &mut self.replay).await?;
-        (self.unproven, self.torn) = (tail.unproven, tail.torn);
+        self.unproven = tail.unproven;
+        self.torn = tail.torn;
         self.proven = self.proven.max(tail.extent.upto);
         Ok(tail.extent)
     }
@@ -332,8 +343,8 @@ impl Survey {
         Ok(())
     }
 
-    /// Copies the unproven blocks into a new segment, and syncs it. `take_in_unproven` has already pointed the index to
-    /// their places in that segment.
+    /// Copies the unproven blocks into a new segment, and syncs it. `take_in_unproven` has already
+    /// pointed the index to their places in that segment.
     async fn write_again(
         &mut self,
         dir: &Path,

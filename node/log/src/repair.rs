@@ -1,8 +1,10 @@
-//! Handles corruption that is found while the log runs: marks entries as faulty, and stores their repairs.
+//! Handles corruption that is found while the log runs: marks entries as faulty, and stores their
+//! repairs.
 //!
-//! Invariants: an entry is marked as faulty only if the index still points to the damaged place. A repair never changes
-//! an entry; it restores bytes that match the entry's checksum. A damaged footer is rebuilt from its segment's blocks.
-//! Must not fetch from peers, which is the job of `raft/src/repair.rs`.
+//! Invariants: an entry is marked as faulty only if the index still points to the damaged place. A
+//! repair never changes an entry; it restores bytes that match the entry's checksum. A damaged
+//! footer is rebuilt from its segment's blocks. Must not fetch from peers, which is the job of
+//! `raft/src/repair.rs`.
 
 use std::io;
 
@@ -24,8 +26,9 @@ use super::state::{Done, Stage, State, Write, removed};
 use super::{Entry, EntryId, EntryKind, Faulty, Shared, writer};
 
 impl Shared {
-    /// Handles an entry that a reader found damaged at `place`, with its `head` if that is intact. Marks the entry as
-    /// faulty and returns that error. Returns `Ok` if the entry has moved meanwhile, so that the caller reads it again.
+    /// Handles an entry that a reader found damaged at `place`, with its `head` if that is intact.
+    /// Marks the entry as faulty and returns that error. Returns `Ok` if the entry has moved
+    /// meanwhile, so that the caller reads it again.
     #[boxed]
     pub(super) async fn suspect(
         &self,
@@ -57,8 +60,8 @@ impl Shared {
         Err(Faulty { group, index }.error())
     }
 
-    /// Whether the footer now gives the entry an offset other than `place`. That happens if another task rebuilt the
-    /// footer after the reader had looked up the place.
+    /// Whether the footer now gives the entry an offset other than `place`. That happens if another
+    /// task rebuilt the footer after the reader had looked up the place.
     async fn is_elsewhere(&self, group: GroupId, id: EntryId, place: Place) -> io::Result<bool> {
         let known = {
             let state = self.state.lock();
@@ -92,7 +95,8 @@ impl Shared {
                 // The caller may have stopped waiting.
                 let _ = durable.send(result);
             }));
-            let (done, room) = (Some(done), Some(room));
+            let done = Some(done);
+            let room = Some(room);
             state.enqueue(Write { frames, dying: Dying::default(), done, room });
         }
         self.work.notify_one();
@@ -132,7 +136,8 @@ impl Shared {
                 return Ok(bytes);
             }
             if self.forget_checkpoint(group, applied, place) {
-                let (index, segment) = (applied.index, name(place.segment));
+                let index = applied.index;
+                let segment = name(place.segment);
                 return Err(super::segment::damaged(format!(
                     "group {group}: the checkpoint at {index} is damaged, in segment {segment}"
                 )));
@@ -163,8 +168,9 @@ impl Shared {
         forgotten || known.checkpoint(applied).is_none()
     }
 
-    /// Checks the footer of a sealed segment, and rebuilds it from the blocks if it is damaged. Returns `true` if the
-    /// caller must repeat its lookup, because the footer was rebuilt or the segment was removed.
+    /// Checks the footer of a sealed segment, and rebuilds it from the blocks if it is damaged.
+    /// Returns `true` if the caller must repeat its lookup, because the footer was rebuilt or the
+    /// segment was removed.
     #[boxed]
     pub(super) async fn repair_footer(&self, sequence: u64) -> io::Result<bool> {
         let Ok(_alone) = self.footer_repair.acquire().await else { return Err(self.stopped()) };
@@ -188,8 +194,9 @@ impl Shared {
         let encoded = footer::encode(&header, &directory, len, last_batch);
         writer::write_footer(&*file, &encoded).await?;
         file.sync().await?;
-        // The new footer may list different checkpoints than the old one, because recovery leaves out damaged ones. Its
-        // sections may therefore have moved, so store the new trailer. Each entry keeps its row in the table.
+        // The new footer may list different checkpoints than the old one, because recovery leaves
+        // out damaged ones. Its sections may therefore have moved, so store the new trailer. Each
+        // entry keeps its row in the table.
         if let Some(segment) = self.state.lock().segments.get_mut(&sequence) {
             segment.stage = Stage::Sealed(encoded.trailer);
         }
@@ -198,8 +205,9 @@ impl Shared {
         Ok(true)
     }
 
-    /// Reads `count` positions from a footer's table, from row `at` on. Returns `None` if the footer was damaged and
-    /// has been rebuilt, in which case the caller must look up the entry again.
+    /// Reads `count` positions from a footer's table, from row `at` on. Returns `None` if the
+    /// footer was damaged and has been rebuilt, in which case the caller must look up the entry
+    /// again.
     pub(super) async fn positions(
         &self,
         file: &dyn File,
@@ -246,7 +254,8 @@ impl Shared {
             let positions = trailer.read_positions(&*file, run.table_at, run.count).await?;
             for (index, position) in (run.first..).zip(positions) {
                 if (from..to).contains(&offset_of(position)) {
-                    // The read marks a damaged entry as faulty. Other errors are left for real readers to report.
+                    // The read marks a damaged entry as faulty. Other errors are left for real
+                    // readers to report.
                     let _ = self.read(group, index..index + 1, 1).await;
                 }
             }
@@ -293,15 +302,16 @@ fn check_repair(state: &mut State, group: GroupId, frame: &Frame) -> io::Result<
     let Some(faulty) = known.faulty.get(&id.index) else { return Ok(false) };
     let same = known.id(id.index) == Some(id)
         && faulty.is_none_or(|head| is_same(&head, id, kind, &frame.head));
-    match same {
-        true => Ok(true),
-        false => Err(io::Error::new(
+    if same {
+        Ok(true)
+    } else {
+        Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             format!(
                 "group {group}: the replacement does not match the damaged entry at {}",
                 id.index
             ),
-        )),
+        ))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Reads all blocks of a segment in order: at open, for the scrubber, and to repair a footer.
 //!
-//! Invariant: every block that it returns was written for this segment, not for an earlier use of the file, and in this
-//! order. If a frame's payload is damaged, only its head is returned. Must not know what frames mean.
+//! Invariant: every block that it returns was written for this segment, not for an earlier use of
+//! the file, and in this order. If a frame's payload is damaged, only its head is returned. Must
+//! not know what frames mean.
 
 use std::io;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub(super) enum Next {
     Block(Block),
     /// No block, or one with a damaged header.
     Nothing,
-    /// A block whose header is intact, but whose frame heads are damaged or which is cut off by the end of the file.
+    /// A block whose header is intact, but whose frame heads are damaged or which is cut off by the
+    /// end of the file.
     Torn,
 }
 
@@ -104,7 +106,8 @@ impl Scanner {
         let begins = self.at;
         self.at += header.block_bytes();
         self.prev_crc = Some(crc);
-        let (batch, durable_upto) = (header.batch, header.durable_upto);
+        let batch = header.batch;
+        let durable_upto = header.durable_upto;
         Ok(Next::Block(Block { batch, durable_upto, begins, end: self.at, frames }))
     }
 
@@ -121,10 +124,12 @@ impl Scanner {
         Ok(false)
     }
 
-    /// Searches the rest of the file for blocks newer than `batch`, and returns their highest `durable_upto`. A header
-    /// proves that earlier blocks were synced, even if its own block is damaged.
+    /// Searches the rest of the file for blocks newer than `batch`, and returns their highest
+    /// `durable_upto`. A header proves that earlier blocks were synced, even if its own block is
+    /// damaged.
     pub(super) async fn proof_behind(&mut self, batch: u64) -> io::Result<Option<u64>> {
-        let (mut newest, mut at) = (None, self.at + ALIGN_BYTES);
+        let mut newest = None;
+        let mut at = self.at + ALIGN_BYTES;
         while at < self.end {
             if let Some((header, _)) = self.header_at(at).await?
                 && header.batch > batch

@@ -1,8 +1,8 @@
 //! The scrubber: searches sealed segments for corruption while peers can still repair it.
 //!
-//! It marks damaged entries as faulty, rewrites damaged marks from memory, and rebuilds damaged footers from the
-//! blocks. It ignores damage in dead frames. Invariant: it stays within its rate limit, and never prevents compaction
-//! from dropping a segment. Must not fetch from peers.
+//! It marks damaged entries as faulty, rewrites damaged marks from memory, and rebuilds damaged
+//! footers from the blocks. It ignores damage in dead frames. Invariant: it stays within its rate
+//! limit, and never prevents compaction from dropping a segment. Must not fetch from peers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -69,8 +69,8 @@ async fn segment(shared: &Arc<Shared>, sequence: u64, pace: &mut Pace) -> io::Re
         let next = match scanner.next().await {
             Ok(next) => next,
             Err(error) => {
-                // The disk cannot read this part of the file. Read each entry separately to find out which ones are
-                // lost.
+                // The disk cannot read this part of the file. Read each entry separately to find
+                // out which ones are lost.
                 shared.check_entries(sequence, 0, u64::MAX).await?;
                 relocate_marks(shared, sequence).await?;
                 return Err(error);

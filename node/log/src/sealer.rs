@@ -1,8 +1,8 @@
 //! The sealer: writes the footers of full segments, in the background.
 //!
-//! Invariants: a footer is written only once the next segment is durable, so if the newest segment on disk has a
-//! footer, a later segment is missing. A segment's directory stays in memory until its footer is durable. Must not
-//! delay a commit.
+//! Invariants: a footer is written only once the next segment is durable, so if the newest segment
+//! on disk has a footer, a later segment is missing. A segment's directory stays in memory until
+//! its footer is durable. Must not delay a commit.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 if shared.state.lock().stop.is_some() {
                     return;
                 }
-                // No data is at risk: if a segment has no footer, recovery reads its blocks instead.
+                // No data is at risk: if a segment has no footer, recovery reads its blocks
+                // instead.
                 tracing::warn!(segment = sequence, %error, "cannot write the footer of a log segment yet");
                 tokio::time::sleep(AGAIN_AFTER).await;
             }

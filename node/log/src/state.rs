@@ -1,8 +1,8 @@
 //! The log's state in memory: the index of every group, all segments, the committer's queue.
 //!
-//! Invariants: writes are queued in the order in which they changed the index, because one lock protects both; an entry
-//! is counted as dead only when the frame that removed it is durable. The lock is never held across an await. Must not
-//! do I/O.
+//! Invariants: writes are queued in the order in which they changed the index, because one lock
+//! protects both; an entry is counted as dead only when the frame that removed it is durable. The
+//! lock is never held across an await. Must not do I/O.
 
 mod publish;
 mod segments;
@@ -86,8 +86,8 @@ impl Write {
 pub(super) struct State {
     pub(super) groups: BTreeMap<GroupId, Group>,
     pub(super) segments: BTreeMap<u64, Segment>,
-    /// Maps a segment that compaction has replaced to its replacement, while queued writes that remove entries still
-    /// refer to the old segment.
+    /// Maps a segment that compaction has replaced to its replacement, while queued writes that
+    /// remove entries still refer to the old segment.
     pub(super) rewritten: BTreeMap<u64, u64>,
     pub(super) queue: VecDeque<Write>,
     pub(super) queued_bytes: usize,
@@ -102,8 +102,9 @@ pub(super) struct State {
     pub(super) seal: bool,
     /// Sequence number of the next segment.
     pub(super) next_segment: u64,
-    /// How many bytes compaction may rewrite just to make each group's entries adjacent. Appends add to this budget,
-    /// and rewrites use it up. A rewrite that frees space ignores the limit, and may make it negative.
+    /// How many bytes compaction may rewrite just to make each group's entries adjacent. Appends
+    /// add to this budget, and rewrites use it up. A rewrite that frees space ignores the limit,
+    /// and may make it negative.
     pub(super) rewrite_budget: i64,
     tickets: u64,
 }
@@ -144,10 +145,11 @@ impl State {
         self.queue.push_back(write);
     }
 
-    /// Takes the next batch from the queue: writes up to `bytes_max` (or one larger write), and the committed ids of
-    /// the groups in `noted`.
+    /// Takes the next batch from the queue: writes up to `bytes_max` (or one larger write), and the
+    /// committed ids of the groups in `noted`.
     pub(super) fn take(&mut self, bytes_max: usize) -> Vec<Write> {
-        let (mut writes, mut bytes) = (Vec::new(), 0);
+        let mut writes = Vec::new();
+        let mut bytes = 0;
         while let Some(write) = self.queue.front() {
             bytes += write.bytes();
             if !writes.is_empty() && bytes > bytes_max {
@@ -184,7 +186,8 @@ impl State {
         }
     }
 
-    /// Drops the oldest payloads from memory until the hot cache is within its budget and holds no expired payload.
+    /// Drops the oldest payloads from memory until the hot cache is within its budget and holds no
+    /// expired payload.
     pub(super) fn trim_hot_cache(&mut self, budget_bytes: usize) {
         while let Some((id, index, ticket)) = self.hot_cache.pop_over(budget_bytes) {
             let Some(group) = self.groups.get_mut(&id) else { continue };

@@ -70,8 +70,8 @@ impl TermIndex {
         slice
     }
 
-    /// Returns the last entry of each leader within `first..=last`, in index order. All entries of the range must
-    /// exist.
+    /// Returns the last entry of each leader within `first..=last`, in index order. All entries of
+    /// the range must exist.
     pub(super) fn lasts(&self, first: u64, last: u64) -> Vec<EntryId> {
         let slice = self.slice(first, last);
         let ends = slice.spans().skip(1).map(|next| next.from - 1).chain([last]);
@@ -138,7 +138,8 @@ mod tests {
     #[test]
     fn a_slice_tells_the_same_and_joins_again() {
         let term_index = made(&[1, 1, 2, 2, 2, 5]);
-        let (front, back) = (term_index.slice(10, 12), term_index.slice(13, 15));
+        let front = term_index.slice(10, 12);
+        let back = term_index.slice(13, 15);
         assert_eq!(back.spans().next().unwrap().from, 13);
         let mut joined = front.clone();
         joined.extend(&back);

@@ -60,7 +60,8 @@ impl Bench {
             direct_writes: true,
             ..Config::new(dir)
         };
-        let (metrics, tasks) = (Arc::new(Metrics::new()), Tasks::new());
+        let metrics = Arc::new(Metrics::new());
+        let tasks = Tasks::new();
         Bench {
             disk,
             simulated,
@@ -77,8 +78,10 @@ impl Bench {
     pub(super) async fn try_open(&mut self) -> io::Result<Log> {
         assert!(self.log.is_none());
         self.tasks = Tasks::new();
-        let (config, disk) = (self.config.clone(), Arc::clone(&self.disk));
-        let (tasks, metrics) = (self.tasks.clone(), Arc::clone(&self.metrics));
+        let config = self.config.clone();
+        let disk = Arc::clone(&self.disk);
+        let tasks = self.tasks.clone();
+        let metrics = Arc::clone(&self.metrics);
         let log = Log::open_with(
             config,
             self.watermark.clone(),
@@ -124,7 +127,8 @@ impl Bench {
     async fn restart(&mut self) {
         self.stop().await;
         let disk = self.simulated.as_ref().unwrap().restarted();
-        (self.disk, self.simulated) = (Arc::new(disk.clone()), Some(disk));
+        self.disk = Arc::new(disk.clone());
+        self.simulated = Some(disk);
     }
 
     /// Waits until a task of the log fails, and returns the reason.

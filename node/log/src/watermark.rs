@@ -1,13 +1,13 @@
-//! The watermark: a second file that names the newest durable block, so that a log that was shortened is not mistaken
-//! for one with a torn tail.
+//! The watermark: a second file that names the newest durable block, so that a log that was
+//! shortened is not mistaken for one with a torn tail.
 //!
-//! It is written after each sync of the log and before anything is acknowledged, and synced in the background.
-//! Invariants: it never names a block that was not durable, and a new file is renamed into place only once it is
-//! complete.
+//! It is written after each sync of the log and before anything is acknowledged, and synced in the
+//! background. Invariants: it never names a block that was not durable, and a new file is renamed
+//! into place only once it is complete.
 //!
-//! The file has three slots of 512 bytes. Each holds the log's id and a block number (8 bytes each, little-endian), and
-//! a CRC-32C of the owner's name and those 16 bytes. Just before each sync of this file, writing moves on to the next
-//! slot, so a power loss always leaves one slot intact.
+//! The file has three slots of 512 bytes. Each holds the log's id and a block number (8 bytes each,
+//! little-endian), and a CRC-32C of the owner's name and those 16 bytes. Just before each sync of
+//! this file, writing moves on to the next slot, so a power loss always leaves one slot intact.
 
 use std::io;
 use std::path::PathBuf;
@@ -48,9 +48,10 @@ impl Shortened {
 
     /// Fails if the log `has` fewer durable blocks than it once `had`.
     pub(super) fn check(had: u64, has: u64) -> io::Result<()> {
-        match has < had {
-            true => Err(io::Error::new(io::ErrorKind::InvalidData, Shortened { had, has })),
-            false => Ok(()),
+        if has < had {
+            Err(io::Error::new(io::ErrorKind::InvalidData, Shortened { had, has }))
+        } else {
+            Ok(())
         }
     }
 }
@@ -63,8 +64,8 @@ pub(super) struct Mark {
 }
 
 impl Watermark {
-    /// Describes the watermark file at `path`. The checksums include `owner`, so a new log ignores a file that was
-    /// written for a different owner.
+    /// Describes the watermark file at `path`. The checksums include `owner`, so a new log ignores
+    /// a file that was written for a different owner.
     pub fn new(path: PathBuf, owner: &str) -> Watermark {
         Watermark { path, salt: crc32c::crc32c(owner.as_bytes()) }
     }
@@ -87,8 +88,8 @@ impl Watermark {
         intact.max_by_key(|mark| mark.block)
     }
 
-    /// Reads the newest mark. If the log has segments (`has_log`), a damaged file is an error, because the log may have
-    /// lost blocks too.
+    /// Reads the newest mark. If the log has segments (`has_log`), a damaged file is an error,
+    /// because the log may have lost blocks too.
     pub(super) async fn read(&self, disk: &dyn Disk, has_log: bool) -> io::Result<Option<Mark>> {
         let file = match disk.open(&self.path, Open::Existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -135,13 +136,15 @@ pub(super) struct Marker {
 }
 
 impl Marker {
-    /// Prepares the write that records `block` in the watermark. It must be carried out only once `block` is durable.
+    /// Prepares the write that records `block` in the watermark. It must be carried out only once
+    /// `block` is durable.
     pub(super) fn note(&self, block: u64) -> Note {
         let offset = self.syncs.load(Ordering::Relaxed) % SLOTS * SLOT_BYTES;
         Note::new(self.file.clone(), offset, self.watermark.encode(Mark { log: self.log, block }))
     }
 
-    /// Syncs the file. A failure is only logged: the durable watermark then lags until a later sync.
+    /// Syncs the file. A failure is only logged: the durable watermark then lags until a later
+    /// sync.
     pub(super) async fn sync(&self) {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = self.file.sync().await {
@@ -175,7 +178,8 @@ mod tests {
         #[test]
         fn a_damaged_slot_leaves_the_one_before(log: u64, block in 1..u64::MAX, at in 512..532usize, flip in 1..=255u8) {
             let watermark = Watermark::new(PathBuf::new(), "owner");
-            let (older, newer) = (Mark { log, block: block - 1 }, Mark { log, block });
+            let older = Mark { log, block: block - 1 };
+            let newer = Mark { log, block };
             let mut file = watermark.encode(older).to_vec();
             file.resize(512, 0);
             file.extend(watermark.encode(newer));

@@ -129,8 +129,8 @@ impl Shared {
             match state.groups.get_mut(&group) {
                 None => return Ok(None),
                 Some(known) if known.tombstone.is_some() => return Ok(None),
-                // The group's tombstone is queued but not yet durable. Queue a second one, so that this caller also
-                // waits until the removal is durable.
+                // The group's tombstone is queued but not yet durable. Queue a second one, so that
+                // this caller also waits until the removal is durable.
                 Some(known) if known.removed => {}
                 Some(known) => {
                     let gone = known.remove(dying);
@@ -149,8 +149,8 @@ impl Shared {
     /// Asks compaction to free space, after all entries of a group were removed.
     pub(super) fn reclaim(&self) {
         let mut state = self.state.lock();
-        // Compaction frees the space of sealed segments only, so ask the committer to end the active segment if it is
-        // mostly dead.
+        // Compaction frees the space of sealed segments only, so ask the committer to end the
+        // active segment if it is mostly dead.
         let mut active = state.segments.values().filter(|segment| segment.stage == Stage::Active);
         state.seal = active.any(|segment| {
             let used = segment.len - super::segment::HEADER_BYTES;
@@ -194,8 +194,8 @@ impl Shared {
                 {
                     return Err(stop.error());
                 }
-                // Register for the notification under the lock, so that no change is missed between the check and the
-                // wait.
+                // Register for the notification under the lock, so that no change is missed between
+                // the check and the wait.
                 Arc::clone(&known.changed).notified_owned()
             };
             tokio::select! {
@@ -282,7 +282,8 @@ fn push_entries(
     done: Done,
     room: OwnedSemaphorePermit,
 ) {
-    let (mut block, mut bytes) = (Vec::new(), 0);
+    let mut block = Vec::new();
+    let mut bytes = 0;
     for frame in frames {
         if bytes + frame.bytes() > BATCH_BYTES_MAX && !block.is_empty() {
             let frames = std::mem::take(&mut block);
@@ -299,6 +300,7 @@ fn push_entries(
         }
         block.push((ticket, frame));
     }
-    let (done, room) = (Some(done), Some(room));
+    let done = Some(done);
+    let room = Some(room);
     state.enqueue(Write { frames: block, dying: Dying::default(), done, room });
 }

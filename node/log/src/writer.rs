@@ -3,9 +3,9 @@
 //! Invariants: a `.seg` file has a whole header, because it gets its name only after its header was
 //! synced; blocks follow each other without gaps. Must not know what frames mean, nor when to sync.
 //!
-//! An fsync of a file that grows also commits the file system's journal: measured on ext4 with blocks of 4 KiB, it
-//! takes 3 to 4 writes and twice the time. So a file that the pool did not fill grows in steps, by writing zeros after
-//! a block.
+//! An fsync of a file that grows also commits the file system's journal: measured on ext4 with
+//! blocks of 4 KiB, it takes 3 to 4 writes and twice the time. So a file that the pool did not fill
+//! grows in steps, by writing zeros after a block.
 
 use std::io;
 use std::path::Path;
@@ -20,15 +20,16 @@ use super::segment::block::{self, Encoded, Position};
 use super::segment::footer::{self, TRAILER_BYTES};
 use super::segment::{self, HEADER_BYTES, Header};
 
-/// A file grows in steps of this size. With blocks of 4 KiB, only one sync in 64 then grows the file.
+/// A file grows in steps of this size. With blocks of 4 KiB, only one sync in 64 then grows the
+/// file.
 pub(super) const GROWS_BY: u64 = 256 << 10;
 
 /// How a block is written.
 pub(super) enum Way {
     /// It is durable after a later sync of the file.
     Unsynced,
-    /// The block is durable when the write returns. `note`, an update of the watermark, is written after the sync. If
-    /// `is_direct`, the block may bypass the page cache.
+    /// The block is durable when the write returns. `note`, an update of the watermark, is written
+    /// after the sync. If `is_direct`, the block may bypass the page cache.
     Synced { is_direct: bool, note: Option<Note> },
 }
 
@@ -39,7 +40,8 @@ pub(super) struct Writer {
     /// End of the blocks: where the next one begins.
     pub(super) len: u64,
     prev_crc: u32,
-    /// All bytes before this offset were written at least once, so syncing them changes no metadata.
+    /// All bytes before this offset were written at least once, so syncing them changes no
+    /// metadata.
     filled: u64,
 }
 
@@ -48,7 +50,8 @@ impl Writer {
     pub(super) async fn begin(file: Arc<dyn File>, header: Header) -> io::Result<Writer> {
         let (bytes, prev_crc) = header.encode();
 
-        // Write all 4 KiB, so that none of the file's old content can be mistaken for part of the header.
+        // Write all 4 KiB, so that none of the file's old content can be mistaken for part of the
+        // header.
         let mut room = BytesMut::zeroed(HEADER_BYTES as usize);
         room[..bytes.len()].copy_from_slice(&bytes);
         file.write_at(0, vec![room.freeze()]).await?;
@@ -70,7 +73,8 @@ impl Writer {
         block::encode(Position { salt, sequence, prev_crc, batch, durable_upto }, frames)
     }
 
-    /// How many zeros to write after a block of `len` bytes, so that the file grows in steps up to `upto`.
+    /// How many zeros to write after a block of `len` bytes, so that the file grows in steps up to
+    /// `upto`.
     pub(super) fn zeros_behind(&self, len: u64, upto: u64) -> u64 {
         let end = self.len + len;
         if end <= self.filled {

@@ -1,4 +1,5 @@
-//! The settings of a node, as in `node.toml`: their defaults, and the checks that a start makes once.
+//! The settings of a node, as in `node.toml`: their defaults, and the checks that a start makes
+//! once.
 //!
 //! docs/reference/configuration.md lists them with their flags and variables.
 
@@ -26,40 +27,46 @@ pub struct Config {
     pub name: Option<String>,
     /// Folder in which this node keeps all its data.
     pub data_dir: PathBuf,
-    /// Whether an empty data directory may join the cluster: in place of the lost node of its name, or else as an
-    /// additional node. It has no effect on other directories.
+    /// Whether an empty data directory may join the cluster: in place of the lost node of its name,
+    /// or else as an additional node. It has no effect on other directories.
     #[serde(default, skip_serializing_if = "is_no")]
     pub join: bool,
-    /// Whether the node sets the data in its directory aside and joins as a new node. No setting: it is meant for one
-    /// start only.
+    /// Whether the node sets the data in its directory aside and joins as a new node. No setting:
+    /// it is meant for one start only.
     #[serde(skip)]
     pub rejoin: bool,
-    /// Address to listen on for Kinesis and admin; by default the address that `nodes` names for this AZ.
+    /// Address to listen on for Kinesis and admin; by default the address that `nodes` names for
+    /// this AZ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kinesis_listen: Option<String>,
-    /// Address to listen on for peers and native clients; by default the address that `nodes` names for this AZ.
+    /// Address to listen on for peers and native clients; by default the address that `nodes` names
+    /// for this AZ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_listen: Option<String>,
     /// Address to listen on for Kinesis and admin over TLS. Without it the node has no such port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_listen: Option<String>,
-    /// File with the certificate of that port, and those between it and its authority (PEM). Read again when it changes.
+    /// File with the certificate of that port, and those between it and its authority (PEM). Read
+    /// again when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_certificate: Option<PathBuf>,
     /// File with the key of that certificate (PEM). Read again when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_key: Option<PathBuf>,
-    /// Whether the node goes on without its TLS port when that cannot be opened. No setting: `up` gives its nodes such
-    /// a port, asked or not.
+    /// Whether the node goes on without its TLS port when that cannot be opened. No setting: `up`
+    /// gives its nodes such a port, asked or not.
     #[serde(skip)]
     pub tls_is_optional: bool,
-    /// Whether the node asks for the cluster to be secured (docs/operating/security.md). A secured cluster stays so.
+    /// Whether the node asks for the cluster to be secured (docs/operating/security.md). A secured
+    /// cluster stays so.
     #[serde(default, skip_serializing_if = "is_no")]
     pub secure: bool,
-    /// File with the cluster secret, which is read again when it changes. Default: `secret` in `data_dir`.
+    /// File with the cluster secret, which is read again when it changes. Default: `secret` in
+    /// `data_dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<PathBuf>,
-    /// Addresses or CIDR blocks of the proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    /// Addresses or CIDR blocks of the proxies whose `X-Forwarded-For` and `X-Forwarded-Proto`
+    /// count.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
     /// Whether the audit log also has puts, reads and the calls of monitors.
@@ -68,11 +75,12 @@ pub struct Config {
     /// The stream into which the audit log is copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit_stream: Option<StreamName>,
-    /// Web pages that may use the node in addition to local ones: origins, host names, or `*`. The console also accepts
-    /// these host names in `Host`.
+    /// Web pages that may use the node in addition to local ones: origins, host names, or `*`. The
+    /// console also accepts these host names in `Host`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_origins: Vec<String>,
-    /// AWS account id in answers and ARNs: 12 digits. With the default, the node adopts the cluster's.
+    /// AWS account id in answers and ARNs: 12 digits. With the default, the node adopts the
+    /// cluster's.
     #[serde(default = "account_default")]
     pub account: String,
     /// AWS region in ARNs. With the default, the node adopts the cluster's.
@@ -93,53 +101,60 @@ pub struct Config {
     /// How long a put waits for a leader and a quorum, in milliseconds.
     #[serde(default = "put_deadline_ms_default")]
     pub put_deadline_ms: u64,
-    /// How long an idle connection of HTTP/1.1 stays open, in seconds, once it was served. More than the idle time of
-    /// whatever keeps connections to the node: they may send a request at the moment at which the node closes.
+    /// How long an idle connection of HTTP/1.1 stays open, in seconds, once it was served. More
+    /// than the idle time of whatever keeps connections to the node: they may send a request at the
+    /// moment at which the node closes.
     #[serde(default = "http_idle_seconds_default")]
     pub http_idle_seconds: u64,
-    /// The memory that the node may use, from which its budgets follow (docs/reference/limits.md, "Memory"). `tristream node` takes
-    /// the limit of its cgroup or the machine's memory if this is not set.
+    /// The memory that the node may use, from which its budgets follow (docs/reference/limits.md,
+    /// "Memory"). `tristream node` takes the limit of its cgroup or the machine's memory if this is
+    /// not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_limit_bytes: Option<u64>,
-    /// Which of AWS's limits the node enforces: `true` for those on changes of streams (half or double the shards,
-    /// changes per day), `false` for none of them, `"aws"` or a table of figures for those per second too. Default:
-    /// `true`.
+    /// Which of AWS's limits the node enforces: `true` for those on changes of streams (half or
+    /// double the shards, changes per day), `false` for none of them, `"aws"` or a table of figures
+    /// for those per second too. Default: `true`.
     #[serde(default)]
     pub quotas: Quotas,
-    /// Whether a put that is sent again is stored once (docs/guides/deduplication.md). Default: yes.
+    /// Whether a put that is sent again is stored once (docs/guides/deduplication.md). Default:
+    /// yes.
     #[serde(default = "yes")]
     pub deduplicate: bool,
-    /// Whether the node also gives those answers of AWS that help no client (docs/reference/kinesis-api.md, "Quirks").
+    /// Whether the node also gives those answers of AWS that help no client
+    /// (docs/reference/kinesis-api.md, "Quirks").
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub aws_quirks: bool,
-    /// Where a record must be before its put is acknowledged (docs/guides/durability.md). Every level but the default,
-    /// `quorum-fsync`, can lose acknowledged records, and is in force only if all nodes are set to it.
+    /// Where a record must be before its put is acknowledged (docs/guides/durability.md). Every
+    /// level but the default, `quorum-fsync`, can lose acknowledged records, and is in force only
+    /// if all nodes are set to it.
     #[serde(default, skip_serializing_if = "Durability::is_full")]
     pub durability: Durability,
-    /// Seconds that replace 24 hours of retention: a stream that keeps records for 48 hours then keeps them for twice as
-    /// long. For tests.
+    /// Seconds that replace 24 hours of retention: a stream that keeps records for 48 hours then
+    /// keeps them for twice as long. For tests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_override_seconds: Option<u64>,
-    /// Seconds over which autoscaling takes the peak load of a stream on demand. Default: 600 (AWS: 30 days).
+    /// Seconds over which autoscaling takes the peak load of a stream on demand. Default: 600 (AWS:
+    /// 30 days).
     #[serde(default = "on_demand_window_seconds_default")]
     pub on_demand_window_seconds: u64,
-    /// Whether faults may be imposed on messages between nodes (docs/guides/faults.md). For tests. Default: no.
+    /// Whether faults may be imposed on messages between nodes (docs/guides/faults.md). For tests.
+    /// Default: no.
     #[serde(default, skip_serializing_if = "is_no")]
     pub enable_faults: bool,
-    /// Token that a request from another machine must carry to impose faults. Without a token only requests from
-    /// this machine may. At least 16 characters.
+    /// Token that a request from another machine must carry to impose faults. Without a token only
+    /// requests from this machine may. At least 16 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault_token: Option<String>,
-    /// URL of a service that speaks the protocol of AWS KMS, and protects the data keys of encrypted streams
-    /// (docs/operating/encryption.md).
+    /// URL of a service that speaks the protocol of AWS KMS, and protects the data keys of
+    /// encrypted streams (docs/operating/encryption.md).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms_endpoint: Option<String>,
-    /// The newest cluster version that the node speaks. No setting: tests run nodes that speak less, as older programs
-    /// do.
+    /// The newest cluster version that the node speaks. No setting: tests run nodes that speak
+    /// less, as older programs do.
     #[serde(skip, default = "cluster_version_max_default")]
     pub cluster_version_max: u32,
-    /// The first node of each of the three zones, this node, and any other nodes, with the addresses at which the others
-    /// reach them.
+    /// The first node of each of the three zones, this node, and any other nodes, with the
+    /// addresses at which the others reach them.
     pub nodes: Vec<NodeAddress>,
 }
 
@@ -166,7 +181,8 @@ impl NodeAddress {
 
     /// Its name and addresses, without its zone.
     pub fn address(&self) -> Address {
-        let (peer, kinesis) = (self.peer.clone(), self.kinesis.clone());
+        let peer = self.peer.clone();
+        let kinesis = self.kinesis.clone();
         Address { name: self.name().to_owned(), peer, kinesis }
     }
 }
@@ -199,11 +215,13 @@ impl Default for Placement {
 pub struct Raft {
     /// Time between two heartbeats of the metadata group, and twice the time between two pulses.
     pub heartbeat_ms: u64,
-    /// A follower campaigns when it has heard nothing from a leader for a random time between this ...
+    /// A follower campaigns when it has heard nothing from a leader for a random time between this
+    /// ...
     pub election_timeout_ms_min: u64,
     /// ... and this.
     pub election_timeout_ms_max: u64,
-    /// How long the preferred leader of a shard must be back and caught up before leadership returns to it.
+    /// How long the preferred leader of a shard must be back and caught up before leadership
+    /// returns to it.
     pub rebalance_after_ms: u64,
     /// Has no effect.
     pub renew_after_entries: u64,
@@ -234,15 +252,17 @@ pub struct Log {
     pub tail_bytes: usize,
     /// Bytes that may wait to be written to the disk.
     pub queue_bytes: usize,
-    /// Rate of compaction, which frees space and brings the records of a shard together. 0 turns it off.
+    /// Rate of compaction, which frees space and brings the records of a shard together. 0 turns it
+    /// off.
     pub rewrite_bytes_per_second: u64,
     /// Rate at which the node reads its segments again in search of damage. 0 turns it off.
     pub scrub_bytes_per_second: u64,
-    /// Whether large blocks bypass the page cache, which takes less processor time. Readers that lag then read the disk.
+    /// Whether large blocks bypass the page cache, which takes less processor time. Readers that
+    /// lag then read the disk.
     pub direct_writes: bool,
-    /// Bytes of the disk that stay free for votes, metadata, trims and deletes: with less free space the node
-    /// refuses puts. 0 reserves nothing. Default: 5 % of the disk, but at least 1 GiB and at most 2 GiB; of a
-    /// small disk at most a quarter, and at least two segments.
+    /// Bytes of the disk that stay free for votes, metadata, trims and deletes: with less free
+    /// space the node refuses puts. 0 reserves nothing. Default: 5 % of the disk, but at least
+    /// 1 GiB and at most 2 GiB; of a small disk at most a quarter, and at least two segments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reserve_bytes: Option<u64>,
 }
@@ -385,7 +405,8 @@ impl Config {
             check_name(name).map_err(anyhow::Error::msg)?;
             ensure!(names.insert(name), "settings name the node {name} twice");
         }
-        let (name, az) = (self.name(), &self.az);
+        let name = self.name();
+        let az = &self.az;
         ensure!(
             self.nodes.iter().any(|node| node.name() == name && node.az == *az),
             "settings have no address for the node {name} in {az}: add --advertise, or an entry in `nodes`"
@@ -408,7 +429,8 @@ impl Config {
         self.nodes.iter().filter(|node| node.name() != self.name())
     }
 
-    /// The web pages that may use this node: those of `allow_origins`, and those of the cluster's own host names.
+    /// The web pages that may use this node: those of `allow_origins`, and those of the cluster's
+    /// own host names.
     pub fn origins(&self) -> anyhow::Result<Origins> {
         let addresses = self.nodes.iter().flat_map(|node| [&node.kinesis, &node.peer]);
         let addresses = addresses.chain(&self.kinesis_listen).chain(&self.tls_listen);

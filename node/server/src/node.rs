@@ -99,7 +99,8 @@ impl Options {
         Options { zone_delay, ..self }
     }
 
-    /// For a simulated [`World`]: omits the audit log, which writes real files, and also the console, jobs and lag.
+    /// For a simulated [`World`]: omits the audit log, which writes real files, and also the
+    /// console, jobs and lag.
     pub fn core_only() -> Options {
         Options { core_only: true, ..Options::default() }
     }
@@ -127,10 +128,12 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node in `world`. Returns once its ports are open; `readiness` tells when the node serves.
+    /// Starts a node in `world`. Returns once its ports are open; `readiness` tells when the node
+    /// serves.
     ///
     /// # Errors
-    /// A mistake of the operator, such as a port in use or the folder of another node. Nothing was changed.
+    /// A mistake of the operator, such as a port in use or the folder of another node. Nothing was
+    /// changed.
     pub async fn start(config: Config, world: World) -> anyhow::Result<Node> {
         Node::start_with(config, world, Options::default()).await
     }
@@ -322,8 +325,8 @@ impl Node {
         self.ready.clone()
     }
 
-    /// Resolves with the reason when a task failed without which the node could break a promise. The caller
-    /// must then stop the node.
+    /// Resolves with the reason when a task failed without which the node could break a promise.
+    /// The caller must then stop the node.
     pub async fn failure(&self) -> String {
         tokio::select! {
             biased;
@@ -338,8 +341,8 @@ impl Node {
         self.portrait.stop_reason()
     }
 
-    /// Graceful shutdown: closes the HTTP ports and finishes their calls, hands the leaderships of this node to its
-    /// peers, closes the groups, syncs and closes the log, then ends all tasks.
+    /// Graceful shutdown: closes the HTTP ports and finishes their calls, hands the leaderships of
+    /// this node to its peers, closes the groups, syncs and closes the log, then ends all tasks.
     pub async fn shutdown(self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.faults.iter().for_each(Faults::prepare_shutdown);

@@ -14,7 +14,8 @@ impl Node {
     #[allow(clippy::disallowed_methods)]
     pub(super) fn serve(&self, request: wire::SubscribeRequest) -> ReceiverStream<Event> {
         use wire::subscribe_request::From;
-        let (id, state) = (ShardId::from(request.shard_index), self.state.clone());
+        let id = ShardId::from(request.shard_index);
+        let state = self.state.clone();
         let (sender, receiver) = mpsc::channel(4);
         let place = |text: String| {
             text.parse::<SequenceNumber>().expect("a number").counter.saturating_sub(1)

@@ -47,7 +47,8 @@ impl Keeper {
     pub(super) async fn measure(self: Arc<Self>) {
         let started = Instant::now();
         loop {
-            let (shards, now) = (self.shards(), self.router.now());
+            let shards = self.shards();
+            let now = self.router.now();
             let newest = self
                 .router
                 .view()
@@ -74,8 +75,10 @@ impl Keeper {
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (it, failing) = (*self.figures.lock(), u64::from(!self.failing.lock().is_empty()));
-        let (bytes, seconds) = (Some(&Unit::Bytes), Some(&Unit::Seconds));
+        let it = *self.figures.lock();
+        let failing = u64::from(!self.failing.lock().is_empty());
+        let bytes = Some(&Unit::Bytes);
+        let seconds = Some(&Unit::Seconds);
         for (name, unit, value, help) in [
             (
                 "archive_stored",

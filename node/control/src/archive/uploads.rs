@@ -1,7 +1,8 @@
-//! Decides when the shards of this node upload, evict and release objects, and wakes closed ones for that.
+//! Decides when the shards of this node upload, evict and release objects, and wakes closed ones
+//! for that.
 //!
-//! Invariants: a shard has one step under way at a time, and shards take turns. The wall clock only decides how long
-//! archived records also stay on the nodes, so a wrong one loses nothing.
+//! Invariants: a shard has one step under way at a time, and shards take turns. The wall clock only
+//! decides how long archived records also stay on the nodes, so a wrong one loses nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use super::{Keeper, TICK};
 use crate::retention::dormant::{is_dormant, led_here};
 
 const AT_ONCE: usize = 16;
-/// The number of evictions per shard within the local retention period. Each adds an entry to the shard's log.
+/// The number of evictions per shard within the local retention period. Each adds an entry to the
+/// shard's log.
 const EVICTIONS_PER_PERIOD: u32 = 16;
 const WAKE_TIME: Duration = Duration::from_secs(5);
 
@@ -55,14 +57,17 @@ impl Keeper {
     }
 
     pub(super) async fn upload(self: Arc<Self>) {
-        let (mut memory, mut queue) = (BTreeMap::<GroupId, Memory>::new(), VecDeque::new());
-        let (mut running, mut next_pass, this) = (FuturesUnordered::new(), Instant::now(), &*self);
+        let mut memory = BTreeMap::<GroupId, Memory>::new();
+        let mut queue = VecDeque::new();
+        let mut running = FuturesUnordered::new();
+        let mut next_pass = Instant::now();
+        let this = &*self;
         loop {
             while running.len() < AT_ONCE
                 && let Some(group) = queue.pop_front()
             {
-                let (known, shard) =
-                    (memory.entry(group).or_default(), self.router.local_shard(group));
+                let known = memory.entry(group).or_default();
+                let shard = self.router.local_shard(group);
                 let step = shard.and_then(|shard| self.due(&shard, known));
                 known.is_busy = step.is_some();
                 running
@@ -111,18 +116,19 @@ impl Keeper {
         }
         let failure = memory.failure.take();
         self.router.view().archive.as_ref()?.writable().filter(|_| may_lead)?;
-        let (archived, retained, waiting) =
-            (shard.archived(), shard.retained(), shard.unarchived());
-        let (is_sealed, end) = (retained.sealed.is_some(), archived_end(&archived));
+        let archived = shard.archived();
+        let retained = shard.retained();
+        let waiting = shard.unarchived();
+        let is_sealed = retained.sealed.is_some();
+        let end = archived_end(&archived);
         let has_evictable = end.checked_sub(1) > shard.dispensable();
         let is_short = (has_evictable || !waiting.is_empty()) && self.is_short_of_space(shard);
         let old = Timestamp(self.router.now().0.saturating_sub(settings.local.as_millis() as u64));
-        let evicts = match is_sealed && waiting.is_empty() {
-            true => {
-                retained.newest.is_some_and(|(_, arrival)| arrival < old)
-                    && has_passed(memory.evicted, TICK)
-            }
-            false => has_passed(memory.evicted, TICK.max(settings.local / EVICTIONS_PER_PERIOD)),
+        let evicts = if is_sealed && waiting.is_empty() {
+            retained.newest.is_some_and(|(_, arrival)| arrival < old)
+                && has_passed(memory.evicted, TICK)
+        } else {
+            has_passed(memory.evicted, TICK.max(settings.local / EVICTIONS_PER_PERIOD))
         };
         let enough_bytes = settings.object_bytes as u64 / if is_short { 16 } else { 1 };
         let step = if has_evictable && (is_short || evicts) {
@@ -161,7 +167,8 @@ impl Keeper {
         else {
             return Ok(false);
         };
-        // Check the archive first, so that no shard is woken and no record is compressed during an outage.
+        // Check the archive first, so that no shard is woken and no record is compressed during an
+        // outage.
         self.archive.confirm(prefix).await?;
         let woken =
             timeout(WAKE_TIME, led_here(&self.router, group)).await.context("it has no leader")?;

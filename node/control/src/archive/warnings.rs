@@ -1,4 +1,5 @@
-//! Warns in `status` about archived records that are lost or offline, that another cluster may delete, or that a recovery keeps.
+//! Warns in `status` about archived records that are lost or offline, that another cluster may
+//! delete, or that a recovery keeps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,8 @@ const UNRELEASED: &str = "archive: not released";
 impl Keeper {
     /// Names the newest prefix under which nothing is deleted because of a recovery.
     pub(super) fn warn_of_unreleased(&self, prefix: Option<&String>) {
-        let (url, warnings) = (&self.archive.settings().url, self.metrics.warnings());
+        let url = &self.archive.settings().url;
+        let warnings = self.metrics.warnings();
         let Some(prefix) = prefix else { return warnings.clear(UNRELEASED) };
         warnings.set(UNRELEASED, format!(
             "the archive keeps everything from before the recovery, also expired records, because it may hold lost ones. \
@@ -41,7 +43,8 @@ impl Keeper {
                  and exclude the archive from the bucket's lifecycle rules"
             ));
             self.report("read part of the archive", offline);
-            let (shards, warnings) = (self.shards(), self.metrics.warnings());
+            let shards = self.shards();
+            let warnings = self.metrics.warnings();
             match self.foreign_prefix(&shards) {
                 Some(prefix) => warnings.set(NOT_ADOPTED, format!(
                     "this cluster was restored without --adopt, and loses the archived records that the cluster {prefix} deletes"
@@ -54,8 +57,8 @@ impl Keeper {
         }
     }
 
-    /// Finds offline objects before a reader needs them. Lifecycle rules move old objects first, so it tries the oldest of
-    /// each shard in turn.
+    /// Finds offline objects before a reader needs them. Lifecycle rules move old objects first, so
+    /// it tries the oldest of each shard in turn.
     pub(super) async fn find_offline(self: Arc<Self>) {
         for turn in 0_usize.. {
             tokio::time::sleep(SAMPLE_PAUSE).await;

@@ -1,8 +1,9 @@
-//! Whether a directory that belongs to a cluster may still take part in it: it may have been replaced or removed, or be stale, or
-//! be a copy of a running node.
+//! Whether a directory that belongs to a cluster may still take part in it: it may have been
+//! replaced or removed, or be stale, or be a copy of a running node.
 //!
-//! Invariants: a replaced node that is told so at its start does not touch its log; a directory that was refused here
-//! once is refused from then on, even if no peer responds. Must not know Raft.
+//! Invariants: a replaced node that is told so at its start does not touch its log; a directory
+//! that was refused here once is refused from then on, even if no peer responds. Must not know
+//! Raft.
 
 use std::io;
 use std::time::Duration;
@@ -33,13 +34,11 @@ pub async fn check_not_refused(folder: &Folder, identity: &Identity) -> anyhow::
 
 /// Refuses a directory that was found stale before.
 pub fn check_not_stale(folder: &Folder, identity: &Identity) -> anyhow::Result<()> {
-    match identity.is_stale {
-        true => Err(stale(folder)),
-        false => Ok(()),
-    }
+    if identity.is_stale { Err(stale(folder)) } else { Ok(()) }
 }
 
-/// Asks the peers once what they know of this node, before its log is opened. Returns their responses.
+/// Asks the peers once what they know of this node, before its log is opened. Returns their
+/// responses.
 #[boxed]
 pub async fn ask_peers(
     folder: &Folder,
@@ -68,8 +67,8 @@ pub async fn ask_peers(
     }
 }
 
-/// Validates the open log, whose newest block is `block`, against the `responses` of [`ask_peers`], and records this
-/// start.
+/// Validates the open log, whose newest block is `block`, against the `responses` of [`ask_peers`],
+/// and records this start.
 #[boxed]
 pub async fn check_log(
     folder: &Folder,
@@ -83,7 +82,8 @@ pub async fn check_log(
     }
 }
 
-/// Says what to do about a log that did not open. One that was shortened may have lost votes, so it is stale.
+/// Says what to do about a log that did not open. One that was shortened may have lost votes, so it
+/// is stale.
 #[boxed]
 pub async fn judge_unopened(
     folder: &Folder,
@@ -114,17 +114,22 @@ pub async fn keep(
     tasks: &Tasks,
 ) -> anyhow::Result<()> {
     let stopping = tasks.stopping();
-    let (witness, mut rosters, mut saved) = (portrait.witness(), roster.watch(), String::new());
+    let witness = portrait.witness();
+    let mut rosters = roster.watch();
+    let mut saved = String::new();
     loop {
         let members = rosters.borrow_and_update().clone();
         let is_last = stopping.is_cancelled();
         check_member(folder, portrait, &members).await?;
-        // After a failure the next round tries again. Meanwhile the peers and the metadata log have the same facts.
-        let (known, Members { successors, removed, .. }) = (portrait.identity(), &*members);
+        // After a failure the next round tries again. Meanwhile the peers and the metadata log have
+        // the same facts.
+        let known = portrait.identity();
+        let Members { successors, removed, .. } = &*members;
         if (successors, removed) != (&known.successors, &known.removed) {
             witness.retain(|node| !members.is_gone(node));
             let changed = portrait.change(folder, |identity| {
-                (identity.successors, identity.removed) = (successors.clone(), removed.clone());
+                identity.successors = successors.clone();
+                identity.removed = removed.clone();
             });
             if let Err(error) = changed.await {
                 tracing::info!(

@@ -1,7 +1,7 @@
 //! What this node tells the peers that probe it: its identity, and what it remembers of them.
 //!
-//! Invariant: an identity is durable before a peer sees it, except for successors, which the metadata log holds. Must
-//! not know who asks or why.
+//! Invariant: an identity is durable before a peer sees it, except for successors, which the
+//! metadata log holds. Must not know who asks or why.
 
 use std::sync::{Arc, OnceLock};
 
@@ -46,8 +46,8 @@ impl SelfPortrait {
         }
     }
 
-    /// Also shows the durability that this node is set to, what `witness` remembers, and whether the directory still
-    /// holds the data of a former identity.
+    /// Also shows the durability that this node is set to, what `witness` remembers, and whether
+    /// the directory still holds the data of a former identity.
     pub fn with(
         self,
         durability: Durability,
@@ -130,7 +130,8 @@ impl SelfPortrait {
         }
     }
 
-    /// The response to a probe. A member of the cluster and this node also compare what they remember of each other.
+    /// The response to a probe. A member of the cluster and this node also compare what they
+    /// remember of each other.
     #[boxed]
     pub async fn respond(&self, request: wire::ProbeRequest) -> wire::ProbeResponse {
         let mut response = self.probe();
@@ -151,7 +152,8 @@ fn to_wire(founder: &Founder) -> wire::Founder {
     wire::Founder { node: founder.node.0, az: founder.az.clone(), nonce: founder.nonce.clone() }
 }
 
-/// `me` as a member of the cluster that `response` describes. It has an id only if that cluster names its nonce.
+/// `me` as a member of the cluster that `response` describes. It has an id only if that cluster
+/// names its nonce.
 pub(super) fn within(me: &Identity, response: &wire::ProbeResponse) -> Identity {
     let founder = |f: &wire::Founder| Founder {
         node: NodeId(f.node),

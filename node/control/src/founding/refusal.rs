@@ -1,8 +1,9 @@
 //! Why a node stops, as a type, and the file in which a refused directory remembers why.
 //!
-//! Invariants: a refusal that depends on a peer is stored before it is reported, so it holds without that peer. Refusals
-//! that the operator can correct, such as a wrong setting, are not stored. No message advises deleting a directory that
-//! may hold records which the cluster has lost.
+//! Invariants: a refusal that depends on a peer is stored before it is reported, so it holds
+//! without that peer. Refusals that the operator can correct, such as a wrong setting, are not
+//! stored. No message advises deleting a directory that may hold records which the cluster has
+//! lost.
 
 use std::io;
 
@@ -58,7 +59,8 @@ impl Stop {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Refusal {
     reason: Reason,
-    /// The nonce of the refused directory. A directory gets a new nonce when it rejoins or is emptied.
+    /// The nonce of the refused directory. A directory gets a new nonce when it rejoins or is
+    /// emptied.
     nonce: String,
     node: NodeId,
     successor: Option<NodeId>,
@@ -77,17 +79,20 @@ enum Reason {
 impl Refusal {
     /// The refusal of a directory whose node ID is also in use by another process.
     pub(super) fn of_copy(own: &Identity) -> Refusal {
-        let (nonce, node) = (own.nonce.clone(), own.node().unwrap_or_default());
+        let nonce = own.nonce.clone();
+        let node = own.node().unwrap_or_default();
         Refusal { reason: Reason::Copy, nonce, node, successor: None }
     }
 
-    /// For a directory whose node is no longer a member of the cluster that has these `successors` and `removed` nodes.
+    /// For a directory whose node is no longer a member of the cluster that has these `successors`
+    /// and `removed` nodes.
     pub(super) fn of_former(
         own: &Identity,
         successors: &[Successor],
         removed: &[NodeId],
     ) -> Refusal {
-        let (nonce, node) = (own.nonce.clone(), own.node().unwrap_or_default());
+        let nonce = own.nonce.clone();
+        let node = own.node().unwrap_or_default();
         let successor = succession(successors, node).skip(1).last();
         let is_removed = successor.is_none_or(|successor| removed.contains(&successor));
         // A survivor saves the admissions of a recovery before it starts again.
@@ -134,7 +139,8 @@ impl Refusal {
 
     /// The error with which the node stops.
     pub(super) fn error(&self, folder: &Folder) -> anyhow::Error {
-        let (dir, restore) = (folder.path().display(), restore_advice(folder.path()));
+        let dir = folder.path().display();
+        let restore = restore_advice(folder.path());
         let fate = match self.successor {
             Some(successor) => format!("was replaced by node {successor}"),
             None => "is no longer a member".to_owned(),
@@ -197,7 +203,8 @@ mod tests {
 
     /// Node 2, which knows of these successors.
     fn identity(known: &[(u64, u64)]) -> Identity {
-        let (az, nonce) = ("az-b".to_owned(), "own".to_owned());
+        let az = "az-b".to_owned();
+        let nonce = "own".to_owned();
         let founders = vec![Founder { node: NodeId(2), az: az.clone(), nonce: nonce.clone() }];
         let founding = Some(Founding { cluster: "otter".to_owned(), is_restored: false, founders });
         Identity { az, nonce, founding, successors: successors(known), ..Identity::default() }

@@ -56,8 +56,10 @@ fn a_directory_in_place_of_a_lost_one_is_refused_or_asks_for_admission() {
 
 #[test]
 fn an_admitted_directory_finds_its_new_id() {
-    let ([mut a, ..], new) = (founded("x"), identity("az-c", "new"));
-    let (az, nonce) = (new.az.clone(), new.nonce.clone());
+    let [mut a, ..] = founded("x");
+    let new = identity("az-c", "new");
+    let az = new.az.clone();
+    let nonce = new.nonce.clone();
     a.successors.push(Successor {
         node: NodeId(4),
         az,
@@ -71,7 +73,8 @@ fn an_admitted_directory_finds_its_new_id() {
 
 #[test]
 fn a_node_joins_only_the_one_cluster_that_it_is_meant_for() {
-    let ([a, b, c], [_, stranger, _]) = (founded("x"), founded("y"));
+    let [a, b, c] = founded("x");
+    let [_, stranger, _] = founded("y");
     let (new, rejoin) = (identity("az-c", "new"), Arrival::Rejoin(Box::new(c)));
     assert!(matches!(step(&new, Arrival::Join, &[&a, &stranger]), Step::Refuse(_)));
     assert!(matches!(step(&new, rejoin.clone(), &[&stranger]), Step::Refuse(_)));
@@ -80,7 +83,8 @@ fn a_node_joins_only_the_one_cluster_that_it_is_meant_for() {
 
 #[test]
 fn no_cluster_is_founded_over_the_data_of_a_rejoining_node() {
-    let ([a, b, c], [former, ..]) = (empty(), founded("x"));
+    let [a, b, c] = empty();
+    let [former, ..] = founded("x");
     assert_eq!(step(&a, Arrival::Rejoin(Box::new(former)), &[&b, &c]), Step::Wait);
     let rejoining = SelfPortrait::new(c, 1).with(Durability::default(), Witness::default(), true);
     let mut all = responses(&[&b]);

@@ -1,7 +1,7 @@
 //! Carries out the moves of the view, a few at a time, and moves the votes of the metadata group.
 //!
-//! Invariant: a group takes one step at a time, and its move is recorded only for the destination that the view names.
-//! Must not know why a group moves.
+//! Invariant: a group takes one step at a time, and its move is recorded only for the destination
+//! that the view names. Must not know why a group moves.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -71,7 +71,8 @@ impl<'a> Driver<'a> {
     async fn run(mut self) -> bool {
         let parts = self.parts;
         let step = |order| async move { (order, step(parts, order).await) };
-        let (mut steps, mut ticks) = (FuturesUnordered::new(), tokio::time::interval(TICK));
+        let mut steps = FuturesUnordered::new();
+        let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             while self.running.len() < AT_ONCE
@@ -102,7 +103,8 @@ impl<'a> Driver<'a> {
         node == self.parts.groups.me() || self.parts.groups.neighbours().responds(node)
     }
 
-    /// The view has the health of nodes only in a cluster that has grown, so what the node itself says counts too.
+    /// The view has the health of nodes only in a cluster that has grown, so what the node itself
+    /// says counts too.
     fn is_full(&self, node: NodeId) -> bool {
         let Parts { groups, metadata, .. } = self.parts;
         let is_low = if node == groups.me() {
@@ -164,7 +166,8 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Compares the view with what is done, and publishes the progress. Returns whether anything is left.
+    /// Compares the view with what is done, and publishes the progress. Returns whether anything is
+    /// left.
     fn plan(&mut self, view: &View) -> bool {
         let Parts { router, groups, .. } = self.parts;
         router.learn_members();
@@ -183,8 +186,8 @@ impl<'a> Driver<'a> {
         }
         let mut left: Vec<Order> =
             orders.values().filter(|it| !self.moved.contains_key(&it.group)).copied().collect();
-        // New shards are small, and a split waits for them if the successor comes to lead the metadata group. Open shards
-        // take puts, which a second failure would stop.
+        // New shards are small, and a split waits for them if the successor comes to lead the
+        // metadata group. Open shards take puts, which a second failure would stop.
         let new: BTreeSet<GroupId> = replicas::new_shards(view).map(|it| it.group).collect();
         let closed: BTreeSet<GroupId> = replicas::closed_shards(view).collect();
         left.sort_by_key(|Order { group, reason, .. }| {
@@ -196,8 +199,8 @@ impl<'a> Driver<'a> {
                 closed.contains(group),
             )
         });
-        // A successor learns of the shards from the metadata. Learners that were added while their node is away would all
-        // begin to copy at once when it returns.
+        // A successor learns of the shards from the metadata. Learners that were added while their
+        // node is away would all begin to copy at once when it returns.
         let uninformed = vote.filter(|it| it.reason == Reason::Replacement).map(|it| it.to);
         let is_next = |order: &&Order| {
             (order.group.is_meta() || uninformed != Some(order.to))
@@ -235,7 +238,9 @@ impl<'a> Driver<'a> {
                  stream"
             )];
         }
-        (status.node, status.az, status.routes) = (described.node, described.az, described.routes);
+        status.node = described.node;
+        status.az = described.az;
+        status.routes = described.routes;
         status.groups = self.most;
         router.show_moves(Some(status));
     }

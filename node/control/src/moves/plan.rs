@@ -1,9 +1,9 @@
 //! Decides which replicas move, and where. Pure.
 //!
-//! Invariants: a replica stays in its zone, and goes only to an active node that has room for it. Nothing moves away
-//! from a drained node, or from several silent nodes of a zone, unless an operator removes them. Every move for balance
-//! lowers the sum of the squared shares of a zone's nodes by a margin, so none is reversed while the shards stay as
-//! they are.
+//! Invariants: a replica stays in its zone, and goes only to an active node that has room for it.
+//! Nothing moves away from a drained node, or from several silent nodes of a zone, unless an
+//! operator removes them. Every move for balance lowers the sum of the squared shares of a zone's
+//! nodes by a margin, so none is reversed while the shards stay as they are.
 
 #[cfg(test)]
 mod tests;
@@ -21,12 +21,14 @@ use super::MOVES_PER_COMMAND;
 const UNEVEN: f64 = 0.2;
 /// ... and goes on until they differ by this fraction at most.
 const EVEN: f64 = 0.05;
-/// A move must close a gap of at least this many times the replica's weight. At 1 it would only swap the two nodes.
+/// A move must close a gap of at least this many times the replica's weight. At 1 it would only
+/// swap the two nodes.
 const MARGIN: f64 = 1.5;
-/// A node takes a replica only if this fraction of its data then remains free, so that it does not fill up right
-/// afterwards.
+/// A node takes a replica only if this fraction of its data then remains free, so that it does not
+/// fill up right afterwards.
 const HEADROOM: f64 = 0.125;
-/// The lower bound of a zone's total weight. A difference of less than a quarter of this is ignored.
+/// The lower bound of a zone's total weight. A difference of less than a quarter of this is
+/// ignored.
 const TOTAL_MIN: Weight = [(64u64 << 20) as f64, 1_000.0, 1.0, 1.0];
 
 /// Bytes, records per second, open shards, and shards to lead.
@@ -103,8 +105,8 @@ impl<'a> Holder<'a> {
         replica
     }
 
-    /// Whether the node has room for `bytes` more. Without `spares_reserve`, a node whose full disk was just relieved
-    /// would immediately take replicas back.
+    /// Whether the node has room for `bytes` more. Without `spares_reserve`, a node whose full disk
+    /// was just relieved would immediately take replicas back.
     fn has_room(&self, bytes: u64, spares_reserve: bool) -> bool {
         let needed = bytes + ((self.weight[0] + bytes as f64) * HEADROOM) as u64;
         self.room.is_some_and(|(free, reserve)| {
@@ -157,7 +159,9 @@ fn zones<'a>(view: &'a View, survey: &Survey) -> Vec<Zone<'a>> {
 
 /// Moves the replicas away from nodes that are lost, full or leaving.
 pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan {
-    let (mut plan, mut taken, mut sources) = (Plan::default(), BTreeSet::new(), Vec::new());
+    let mut plan = Plan::default();
+    let mut taken = BTreeSet::new();
+    let mut sources = Vec::new();
     let mut zones = zones(view, survey);
     for (at, zone) in zones.iter().enumerate() {
         let holding = zone.nodes.iter().filter(|(_, holder)| !holder.replicas.is_empty());
@@ -187,7 +191,8 @@ pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan 
         if evacuate_node(view, &mut zones[at], (node, reason), &mut taken, &mut plan.orders) {
             continue;
         }
-        let (name, az) = (members.name_of(node), view.node(node).map_or("", |row| &row.az));
+        let name = members.name_of(node);
+        let az = view.node(node).map_or("", |row| &row.az);
         plan.warnings.push(format!(
             "the replicas of {name} cannot move, because no other node in {az} is active and has room: add one"
         ));
@@ -203,7 +208,8 @@ pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan 
     plan
 }
 
-/// Whether each group moves once, to a node that takes replicas or back to the one that has its replica.
+/// Whether each group moves once, to a node that takes replicas or back to the one that has its
+/// replica.
 fn are_sound(view: &View, orders: &[Order]) -> bool {
     let mut groups = BTreeSet::new();
     orders.iter().all(|&Order { group, to, .. }| {
@@ -212,8 +218,8 @@ fn are_sound(view: &View, orders: &[Order]) -> bool {
     })
 }
 
-/// Cancels a repair or a removal whose node stays after all, and finds another destination for an urgent move that
-/// cannot proceed.
+/// Cancels a repair or a removal whose node stays after all, and finds another destination for an
+/// urgent move that cannot proceed.
 fn reconsider(
     view: &View,
     survey: &Survey,
@@ -242,7 +248,8 @@ fn reconsider(
     Some(Order { to, ..order })
 }
 
-/// Cancels a move that blocks a more urgent one in another zone, if it is only for balance or cannot proceed.
+/// Cancels a move that blocks a more urgent one in another zone, if it is only for balance or
+/// cannot proceed.
 fn give_way(view: &View, order: Order, listed: &[NodeId]) -> Option<Order> {
     let is_silent = |node| view.node(node).is_none_or(|row| row.health == Health::Silent);
     let origin = view.replica_beside(listed, order.to)?;
@@ -252,7 +259,8 @@ fn give_way(view: &View, order: Order, listed: &[NodeId]) -> Option<Order> {
         .then_some(Order { to: origin, ..order })
 }
 
-/// Returns whether there was room for every replica. `taken` has the groups that this plan moves already.
+/// Returns whether there was room for every replica. `taken` has the groups that this plan moves
+/// already.
 fn evacuate_node(
     view: &View,
     zone: &mut Zone<'_>,
@@ -261,7 +269,8 @@ fn evacuate_node(
     orders: &mut Vec<Order>,
 ) -> bool {
     let mut replicas = zone.nodes.remove(&node).unwrap_or_default().replicas;
-    // Open shards go first because they take puts, and large ones because they are the hardest to place.
+    // Open shards go first because they take puts, and large ones because they are the hardest to
+    // place.
     replicas.sort_by_key(|it| (!it.is_open, std::cmp::Reverse(it.bytes)));
     let mut has_room = true;
     for replica in replicas {
@@ -295,7 +304,8 @@ fn evacuate_node(
     has_room
 }
 
-/// Evens out the active nodes of each zone. `is_settled` tells whether a group has been on a node for long enough.
+/// Evens out the active nodes of each zone. `is_settled` tells whether a group has been on a node
+/// for long enough.
 pub(super) fn balance(
     view: &View,
     survey: &Survey,
@@ -329,8 +339,8 @@ pub(super) fn balance(
     orders
 }
 
-/// The best move from the heaviest node by the component `by` to the lightest one that can take a replica, if the two
-/// differ by more than `limit`.
+/// The best move from the heaviest node by the component `by` to the lightest one that can take a
+/// replica, if the two differ by more than `limit`.
 fn best_move(
     zone: &Zone<'_>,
     by: usize,
@@ -346,10 +356,8 @@ fn best_move(
             return None;
         }
         let gain = |(index, replica): (usize, &Replica<'_>)| {
-            let (closes, own) = (
-                zone.product(&gap, &replica.weight),
-                zone.product(&replica.weight, &replica.weight),
-            );
+            let closes = zone.product(&gap, &replica.weight);
+            let own = zone.product(&replica.weight, &replica.weight);
             let is_worth = closes >= MARGIN * own && replica.weight[by] > gap[by] / 100_000.0;
             (is_worth && light.has_room(replica.bytes, true) && may_move(replica, from))
                 .then_some((closes - own, index))
@@ -359,8 +367,8 @@ fn best_move(
     })
 }
 
-/// The vote of the metadata group that has to move, if any. Every node has the metadata, so that costs nothing, and a
-/// vote leaves a silent node at once.
+/// The vote of the metadata group that has to move, if any. Every node has the metadata, so that
+/// costs nothing, and a vote leaves a silent node at once.
 pub(super) fn metadata_vote(view: &View, voters: &[NodeId]) -> Option<Order> {
     let order = |to, reason| Some(Order { group: GroupId::META, to, reason });
     let flaw = |node: NodeId| match view.layout.nodes.get(&node) {
@@ -379,7 +387,8 @@ pub(super) fn metadata_vote(view: &View, voters: &[NodeId]) -> Option<Order> {
         return order(to, pair.iter().find_map(|node| flaw(*node)).unwrap_or(Reason::Removal));
     }
     (if pair.is_empty() { voters } else { &pair }).iter().find_map(|&voter| {
-        let (reason, heir) = (flaw(voter)?, view.in_place_of(voter));
+        let reason = flaw(voter)?;
+        let heir = view.in_place_of(voter);
         if flaw(heir).is_none() {
             return order(heir, reason);
         }

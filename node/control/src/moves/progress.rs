@@ -31,8 +31,9 @@ impl Progress {
         self.failures.insert(group, why);
     }
 
-    /// The status of the groups that are `left`. `size` gives the bytes of a group that has not begun, if this node
-    /// knows them; otherwise the group counts as an average one. `limit` is the operator's limit on the rate.
+    /// The status of the groups that are `left`. `size` gives the bytes of a group that has not
+    /// begun, if this node knows them; otherwise the group counts as an average one. `limit` is the
+    /// operator's limit on the rate.
     pub(super) fn report(
         &mut self,
         left: &[GroupId],
@@ -48,7 +49,8 @@ impl Progress {
                 self.bytes_left.extend(size(group).map(|bytes| (group, bytes)));
             }
         }
-        let (groups_left, known) = (left.len() as u64, self.bytes_left.values().sum::<u64>());
+        let groups_left = left.len() as u64;
+        let known = self.bytes_left.values().sum::<u64>();
         let average = known / self.bytes_left.len().max(1) as u64;
         let bytes_left = known + average * (groups_left - self.bytes_left.len() as u64);
 
@@ -62,8 +64,8 @@ impl Progress {
         }
         let (since, groups_before, bytes_before) = self.samples[0];
         let seconds = (now - since).as_secs_f64();
-        let (groups_done, bytes_done) =
-            (groups_before.saturating_sub(groups_left), bytes_before.saturating_sub(bytes_left));
+        let groups_done = groups_before.saturating_sub(groups_left);
+        let bytes_done = bytes_before.saturating_sub(bytes_left);
         let time = |left: u64, done: u64| {
             (done > 0).then(|| (left as f64 * seconds / done as f64).ceil() as u64)
         };
@@ -76,7 +78,8 @@ impl Progress {
                 "{count} of the groups cannot move now, for example group {group} ({why})"
             ));
         } else if seconds_left.is_none() && now - since >= WINDOW && groups_left > 0 {
-            // The limit can be the cause only if records are being written, so that more is left than before.
+            // The limit can be the cause only if records are being written, so that more is left
+            // than before.
             let outrun = "the new node is not gaining on the records that are being written";
             waits.push(match limit {
                 _ if bytes_left <= bytes_before => format!(
@@ -108,7 +111,8 @@ mod tests {
 
     #[test]
     fn the_time_left_follows_from_the_recent_speed() {
-        let (mut progress, began) = (Progress::default(), Instant::now());
+        let mut progress = Progress::default();
+        let began = Instant::now();
         let first = progress.report(&LEFT, |_| Some(1_000), None, began);
         assert_eq!((first.bytes_left, first.seconds_left), (2_000, None));
         progress.stepped(LEFT[0], 600);
@@ -119,7 +123,8 @@ mod tests {
 
     #[test]
     fn moves_that_do_not_advance_say_why() {
-        let (mut progress, began) = (Progress::default(), Instant::now());
+        let mut progress = Progress::default();
+        let began = Instant::now();
         progress.stepped(LEFT[0], 500);
         assert_eq!(progress.report(&LEFT, |_| None, Some(1), began).bytes_left, 1_000);
         let stuck = progress.report(&LEFT, |_| None, Some(1), began + WINDOW);

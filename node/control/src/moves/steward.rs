@@ -1,8 +1,8 @@
-//! Watches the nodes of a cluster that has grown: records their health, surveys their replicas, begins the moves that
-//! `plan` asks for, and removes the nodes that have been emptied.
+//! Watches the nodes of a cluster that has grown: records their health, surveys their replicas,
+//! begins the moves that `plan` asks for, and removes the nodes that have been emptied.
 //!
-//! Invariant: silence is measured by this process, so a change of the metadata leader can only delay a repair. Must not
-//! know how a replica is moved.
+//! Invariant: silence is measured by this process, so a change of the metadata leader can only
+//! delay a repair. Must not know how a replica is moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -73,10 +73,13 @@ async fn observe(parts: &Parts) {
 }
 
 fn health(parts: &Parts, node: NodeId, before: Health) -> Health {
-    let (groups, now) = (&parts.groups, parts.router.now());
-    let (neighbours, is_me) = (groups.neighbours(), node == groups.me());
+    let groups = &parts.groups;
+    let now = parts.router.now();
+    let neighbours = groups.neighbours();
+    let is_me = node == groups.me();
     let drained_for = if is_me { groups.drained_for() } else { neighbours.drained_for(node) };
-    let (responds, ends) = (is_me || neighbours.responds(node), now.after(drained_for));
+    let responds = is_me || neighbours.responds(node);
+    let ends = now.after(drained_for);
     let is_low = if is_me { groups.room().is_low() } else { groups.room().is_low_at(node) };
     let silent_after =
         (groups.lease() * SILENT_LEASES).min(parts.repair_after.unwrap_or(Duration::MAX));
@@ -117,8 +120,8 @@ struct Absences {
 }
 
 impl Absences {
-    /// `silences` has each node with its zone. After the outage of a zone its nodes return one by one, so each return
-    /// restarts the timeout `after`, at which a node counts as lost.
+    /// `silences` has each node with its zone. After the outage of a zone its nodes return one by
+    /// one, so each return restarts the timeout `after`, at which a node counts as lost.
     fn lost(
         &mut self,
         silences: Vec<(NodeId, &str, Duration)>,
@@ -150,15 +153,13 @@ impl Steward<'_> {
         self.take_survey().await;
         let Parts { router, metadata, groups, balances, .. } = self.parts;
         let view = metadata.view_for_moves().await;
-        let (members, now) = (router.members(), Instant::now());
+        let members = router.members();
+        let now = Instant::now();
         let plan::Plan { mut orders, warnings } = plan::evacuate(&view, &self.survey, &members);
-        match warnings.is_empty() {
-            true => groups.warnings().clear(WARNING),
-            false => groups.warnings().set_as(
-                WARNING,
-                wire::WarningKind::StuckReplicas,
-                warnings.join("; "),
-            ),
+        if warnings.is_empty() {
+            groups.warnings().clear(WARNING)
+        } else {
+            groups.warnings().set_as(WARNING, wire::WarningKind::StuckReplicas, warnings.join("; "))
         }
         self.arrivals.retain(|_, at| now - *at < SETTLE_TIME);
         let is_idle = view.moves().next().is_none();
@@ -192,14 +193,16 @@ impl Steward<'_> {
 
     async fn take_survey(&mut self) {
         let Parts { router, groups, repair_after, .. } = self.parts;
-        let (nodes, neighbours) = (router.members().ids(), groups.neighbours());
+        let nodes = router.members().ids();
+        let neighbours = groups.neighbours();
         let asked =
             nodes.iter().filter(|node| **node == groups.me() || neighbours.responds(**node));
         let ask = |&node| async move {
             Some((node, router.inspect(node, wire::InspectRequest::default()).await?))
         };
         let responses = join_all(asked.map(ask)).await;
-        let (now, mut found) = (Instant::now(), BTreeMap::<GroupId, (u64, u64)>::new());
+        let now = Instant::now();
+        let mut found = BTreeMap::<GroupId, (u64, u64)>::new();
         let view = router.view();
         let silences = view
             .layout
@@ -237,8 +240,9 @@ mod tests {
 
     #[test]
     fn the_last_node_to_return_from_the_outage_of_a_zone_gets_time() {
-        let (mut absences, start, seconds) =
-            (Absences::default(), Instant::now(), Duration::from_secs);
+        let mut absences = Absences::default();
+        let start = Instant::now();
+        let seconds = Duration::from_secs;
         let mut lost = |at, first| {
             let silences = [(1, "a", first), (2, "b", at), (4, "a", at)];
             let silences = silences.map(|(node, zone, time)| (NodeId(node), zone, seconds(time)));

@@ -1,4 +1,5 @@
-//! Treats the archive as one more survivor, because it may have records that no surviving replica has.
+//! Treats the archive as one more survivor, because it may have records that no surviving replica
+//! has.
 
 use std::sync::Arc;
 
@@ -9,19 +10,21 @@ use tristream_state::shard::salvage::Archived;
 
 use super::plan::Survey;
 
-/// Adds to `survey` the shards for which the archive is ahead of the best replica, and the objects that the archive
-/// still keeps.
+/// Adds to `survey` the shards for which the archive is ahead of the best replica, and the objects
+/// that the archive still keeps.
 pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyhow::Result<()> {
     let Some(archive) = archive else {
         anyhow::ensure!(survey.view.archive.is_none(), "this node was started without --archive");
         return Ok(());
     };
     let cluster = &survey.members.cluster;
-    // The surviving metadata may precede the choice of the prefix. The marker is enough, because uploads may still arrive.
+    // The surviving metadata may precede the choice of the prefix. The marker is enough, because
+    // uploads may still arrive.
     let mut state: State = survey.view.archive.as_deref().cloned().unwrap_or_default();
     let is_first = state.former.as_ref().is_none_or(|former| !former.starts_with(cluster));
     if state.prefix.is_none() && is_first && !archive.list(cluster).await?.is_empty() {
-        (state.prefix, state.url) = (Some(cluster.clone()), archive.settings().url.clone());
+        state.prefix = Some(cluster.clone());
+        state.url = archive.settings().url.clone();
         Arc::make_mut(&mut survey.view).archive = Some(Arc::new(state.clone()));
     }
     let Some(prefix) = state.writable() else { return Ok(()) };

@@ -1,4 +1,5 @@
-//! The survivor that an operator has called: it surveys the others, and has all of them write one plan.
+//! The survivor that an operator has called: it surveys the others, and has all of them write one
+//! plan.
 //!
 //! Invariant: the plan is durable here before any survivor gets it, and this node writes it last.
 
@@ -36,13 +37,17 @@ impl Recovery {
         request: wire::RecoverRequest,
     ) -> Result<wire::RecoverResponse, Status> {
         let waits_for = self.waits_for.borrow().clone().unwrap_or_default();
-        let response = match request.lost.is_empty() {
-            true => Ok(wire::RecoverResponse::default()),
-            false => self.begin(request).await,
+        let response = if request.lost.is_empty() {
+            Ok(wire::RecoverResponse::default())
+        } else {
+            self.begin(request).await
         };
-        let response = response.map_err(|error| match error.is::<Refused>() {
-            true => Status::failed_precondition(format!("{error:#}")),
-            false => Status::unavailable(format!("{error:#}")),
+        let response = response.map_err(|error| {
+            if error.is::<Refused>() {
+                Status::failed_precondition(format!("{error:#}"))
+            } else {
+                Status::unavailable(format!("{error:#}"))
+            }
         })?;
         Ok(wire::RecoverResponse { waits_for, ..response })
     }
@@ -51,7 +56,8 @@ impl Recovery {
         self: &Arc<Self>,
         request: wire::RecoverRequest,
     ) -> anyhow::Result<wire::RecoverResponse> {
-        let (members, mut lost) = (self.roster.now(), BTreeMap::new());
+        let members = self.roster.now();
+        let mut lost = BTreeMap::new();
         for name in request.lost {
             let Some(member) = members.named(&name) else {
                 let known = Vec::from_iter(members.members.iter().map(|it| &*it.name)).join(", ");
@@ -122,7 +128,9 @@ impl Recovery {
         lost: &BTreeMap<String, NodeId>,
         order: Option<&Order>,
     ) -> anyhow::Result<(Survey, Option<u64>)> {
-        let (members, mut survivors, mut heirs) = (self.roster.now(), Vec::new(), BTreeMap::new());
+        let members = self.roster.now();
+        let mut survivors = Vec::new();
+        let mut heirs = BTreeMap::new();
         let probes = join_all(members.members.iter().map(|member| self.probe(member))).await;
         for (Member { node, name, .. }, probe) in members.members.iter().zip(probes) {
             // A node that an earlier recovery has admitted may not know its id yet.
@@ -216,7 +224,8 @@ impl Recovery {
     }
 
     async fn ask(self: &Arc<Self>, request: Request) -> anyhow::Result<Vec<u8>> {
-        let (members, json) = (self.roster.now(), serde_json::to_vec(&request)?.into());
+        let members = self.roster.now();
+        let json = serde_json::to_vec(&request)?.into();
         if request.to == members.me {
             return self.clone().exchange(json).await;
         }

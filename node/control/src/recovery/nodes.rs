@@ -1,7 +1,8 @@
 //! The nodes of a recovered cluster, and the choice among them. Pure.
 //!
-//! Invariant: every lost id gets a successor, which fences it. Without a waiting node, the successor is a placeholder that
-//! never runs, so ordinary moves repair the groups that have kept their majority.
+//! Invariant: every lost id gets a successor, which fences it. Without a waiting node, the
+//! successor is a placeholder that never runs, so ordinary moves repair the groups that have kept
+//! their majority.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +16,8 @@ use tristream_state::metadata::{Health, Node, View};
 
 use super::plan::{Refused, Survey};
 
-/// The lost nodes may have admitted others that no survivor has heard of. Backups and refused directories recognize a
-/// recovery by this gap in the ids (`proto/src/domain/admissions.rs`).
+/// The lost nodes may have admitted others that no survivor has heard of. Backups and refused
+/// directories recognize a recovery by this gap in the ids (`proto/src/domain/admissions.rs`).
 const ID_STEP: u64 = 16;
 
 pub(super) struct Nodes {
@@ -50,7 +51,8 @@ impl Nodes {
                 live.insert(lost);
                 continue;
             }
-            let (node, heir) = (NodeId(next), heir.clone().filter(|_| admitted.is_none()));
+            let node = NodeId(next);
+            let heir = heir.clone().filter(|_| admitted.is_none());
             next += 1;
             live.extend(heir.is_some().then_some(node));
             let nonce = heir.unwrap_or_else(|| format!("placeholder-{node}"));
@@ -96,7 +98,8 @@ impl Nodes {
             rows.insert(*node, Node { az: az.clone(), health, is_leaving });
         }
         let avoided = rows.iter().filter(|(_, row)| row.is_leaving || row.health == Health::Full);
-        let (avoided, mut replicas) = (avoided.map(|(node, _)| *node).collect(), BTreeMap::new());
+        let avoided = avoided.map(|(node, _)| *node).collect();
+        let mut replicas = BTreeMap::new();
         for node in view.groups().flat_map(|(_, nodes)| nodes) {
             *replicas.entry(*node).or_default() += 1;
         }

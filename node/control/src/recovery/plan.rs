@@ -1,8 +1,10 @@
-//! Decides from the survivors' logs which groups are rebuilt, from which replica, and on which nodes. Pure.
+//! Decides from the survivors' logs which groups are rebuilt, from which replica, and on which
+//! nodes. Pure.
 //!
-//! Invariants: the source of a group is its best surviving replica, so it has every committed entry that any survivor
-//! has. A rebuilt shard is sealed, because the lost nodes may have issued later sequence numbers. If the metadata may
-//! be behind the replicas, all groups are rebuilt, which makes the two agree.
+//! Invariants: the source of a group is its best surviving replica, so it has every committed entry
+//! that any survivor has. A rebuilt shard is sealed, because the lost nodes may have issued later
+//! sequence numbers. If the metadata may be behind the replicas, all groups are rebuilt, which
+//! makes the two agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +50,8 @@ pub(super) struct Survey {
     pub(super) replicas: BTreeMap<NodeId, Replicas>,
     /// The shards of which the archive has more than any survivor.
     pub(super) archived: BTreeMap<GroupId, Archived>,
-    /// The objects of each shard in the newest restore point. Earlier ones, which a survivor may list, may be gone.
+    /// The objects of each shard in the newest restore point. Earlier ones, which a survivor may
+    /// list, may be gone.
     pub(super) kept: BTreeMap<GroupId, wire::ArchivedShard>,
     /// Whether an earlier plan may have been written in part.
     pub(super) is_interrupted: bool,
@@ -66,7 +69,8 @@ pub(super) struct Plan {
     /// The checkpoint with which the metadata continues.
     pub(super) view: String,
     pub(super) groups: BTreeMap<GroupId, Refounding>,
-    /// The ends of the shards that may have lost records. No consumer checkpoint may remain beyond them.
+    /// The ends of the shards that may have lost records. No consumer checkpoint may remain beyond
+    /// them.
     pub(super) ends: Ends,
 }
 
@@ -159,9 +163,11 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Moves repair one zone of a group at a time, so one with lost members in two zones is rebuilt even if it has a majority.
+    /// Moves repair one zone of a group at a time, so one with lost members in two zones is rebuilt
+    /// even if it has a majority.
     fn is_broken(&self, group: GroupId, listed: &[NodeId], is_new: bool) -> bool {
-        let (survey, view) = (self.survey, &self.survey.view);
+        let survey = self.survey;
+        let view = &self.survey.view;
         let moving = view
             .layout
             .moves
@@ -177,7 +183,8 @@ impl Planner<'_> {
 
     /// Continues a group from its best replica, or begins it if there is none.
     fn rebuild(&mut self, group: GroupId) -> &mut Refounding {
-        let (survey, best) = (self.survey, self.survey.best(group));
+        let survey = self.survey;
+        let best = self.survey.best(group);
         let emptiest = || self.nodes.best(survey.replicas.keys().copied(), |_| ());
         let source = best.map(|it| it.0).or_else(emptiest).unwrap_or(survey.members.me);
         let held = |node| survey.replicas.get(&node)?.get(&group)?.0.last;
@@ -205,7 +212,8 @@ impl Planner<'_> {
         if broken.is_empty() {
             return Ok(());
         }
-        // Work in progress ends here, and any shard that takes part in it may be sealed or unopened.
+        // Work in progress ends here, and any shard that takes part in it may be sealed or
+        // unopened.
         let busy = old.all_shards().filter(|it| is_new(it) || old.reshard_of(it.id).is_some());
         broken.extend(busy.map(|shard| shard.id));
         let end = |shard: &Shard| {
@@ -214,7 +222,8 @@ impl Planner<'_> {
         };
         let opened = old.all_shards().filter_map(|it| Some((it.id, end(it).creation_second?)));
         let mut stream = continuation::settle(old, &opened.collect())?;
-        let (mut closed, mut ends) = (Vec::new(), BTreeMap::new());
+        let mut closed = Vec::new();
+        let mut ends = BTreeMap::new();
         for shard in stream.map.shards().iter().filter(|shard| broken.contains(&shard.id)) {
             let end = ends.entry(shard.id).or_insert(end(shard));
             let log = self.rebuild(shard.group);
@@ -230,8 +239,8 @@ impl Planner<'_> {
             self.report.sealed_shards += u32::from(shard.is_open());
             self.report.shards.extend(loss(survey, old, shard, has_released));
         }
-        let (second, first_child) =
-            (continuation::creation_second(closed.into_iter(), survey.now), self.view.next_group);
+        let second = continuation::creation_second(closed.into_iter(), survey.now);
+        let first_child = self.view.next_group;
         continuation::add_children(
             &mut stream,
             |it| broken.contains(&it.id),
@@ -267,7 +276,8 @@ fn loss(
     };
     if let Some(end) = survey.archived.get(&shard.group).map(Archived::end) {
         let last_sequence_number = end.last_number.map(|it| it.to_string()).unwrap_or_default();
-        let (source, last_arrival_ms) = ("the archive".to_owned(), end.last_arrival.0);
+        let source = "the archive".to_owned();
+        let last_arrival_ms = end.last_arrival.0;
         return Some(wire::RecoveredShard {
             source,
             last_sequence_number,

@@ -1,8 +1,9 @@
 //! Discards a replica that has moved to another node.
 //!
-//! A view that lags may show a move away from this node that has been followed by a move back. Invariant: a replica is
-//! discarded only if it was closed first, so that it acknowledges nothing more, and a view that was confirmed after that
-//! does not place it here. Must not know what the group is for.
+//! A view that lags may show a move away from this node that has been followed by a move back.
+//! Invariant: a replica is discarded only if it was closed first, so that it acknowledges nothing
+//! more, and a view that was confirmed after that does not place it here. Must not know what the
+//! group is for.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use tristream_proto::domain::GroupId;
 use tristream_raft::Groups;
 use tristream_state::metadata::View;
 
-/// Gives a view that has every change that was committed before the call, or `None` if no quorum responds.
+/// Gives a view that has every change that was committed before the call, or `None` if no quorum
+/// responds.
 pub type Confirm = Arc<dyn Fn() -> BoxFuture<'static, Option<Arc<View>>> + Send + Sync>;
 
 /// Discards the replica of a group that is closed here.

@@ -1,7 +1,8 @@
-//! The first election of a new group: the preferred leader starts it at once, instead of after an election timeout.
+//! The first election of a new group: the preferred leader starts it at once, instead of after an
+//! election timeout.
 //!
-//! This only saves time and spreads the leaders. Without it, or while the preferred leader is down, another replica
-//! starts the election after its timeout. Must not know how an election works.
+//! This only saves time and spreads the leaders. Without it, or while the preferred leader is down,
+//! another replica starts the election after its timeout. Must not know how an election works.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,7 +32,8 @@ pub(super) fn unled(
     mine.map(|shard| shard.group).filter(|&group| was_never_led(group)).collect()
 }
 
-/// Whether the group never had a leader: its log has only the first entry, which every replica writes by itself.
+/// Whether the group never had a leader: its log has only the first entry, which every replica
+/// writes by itself.
 pub(super) fn was_never_led(status: &Status) -> bool {
     status.leader.is_none() && status.last_index == Some(0)
 }

@@ -1,10 +1,10 @@
-//! Rebalances leadership: moves it back to each group's preferred leader, so that the load is spread again after a
-//! restart.
+//! Rebalances leadership: moves it back to each group's preferred leader, so that the load is
+//! spread again after a restart.
 //!
-//! The group's present leader acts, by leader transfer, once the preferred leader has kept up for a while without a
-//! break. Invariant: a node moves a small batch of its groups at a time, and only after the first group of the previous
-//! batch has moved. If transfers to a node fail, the next one waits longer each time. Must not know what the groups are
-//! for.
+//! The group's present leader acts, by leader transfer, once the preferred leader has kept up for a
+//! while without a break. Invariant: a node moves a small batch of its groups at a time, and only
+//! after the first group of the previous batch has moved. If transfers to a node fail, the next one
+//! waits longer each time. Must not know what the groups are for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,8 +66,8 @@ impl Balance {
         }
     }
 
-    /// Examines all misplaced groups. Returns the group whose leadership to transfer now, and the node to transfer it
-    /// to.
+    /// Examines all misplaced groups. Returns the group whose leadership to transfer now, and the
+    /// node to transfer it to.
     pub(super) fn look(
         &mut self,
         misplaced: &[Misplaced],
@@ -128,8 +128,8 @@ fn observe(led: &Misplaced, old: Option<&KeptUp>, now: Instant) -> KeptUp {
     let known =
         |&(node, matched): &(NodeId, Option<u64>)| (node == led.preferred).then_some(matched);
     let matched = status.matched.iter().find_map(known).flatten();
-    // Under load no replica ever has the newest entry. A replica counts as keeping up if it has all that the leader had
-    // at the previous check.
+    // Under load no replica ever has the newest entry. A replica counts as keeping up if it has all
+    // that the leader had at the previous check.
     let goal = old.map_or(status.last_index, |old| old.last_index);
     let answers = |age: Option<u64>| age.is_some_and(|age| age <= SILENCE_MS_MAX);
     let silence = status.silent_ms.iter().find(|(node, _)| *node == led.preferred);
@@ -164,9 +164,10 @@ async fn run(
     let mut balance = Balance::new(after);
     loop {
         let has_work = balance.kept_up.values().any(|kept| kept.since.is_some());
-        match has_work {
-            true => sleep(TICK).await,
-            false => tasks.tick(pause_between_passes(TICK, groups.count())).await,
+        if has_work {
+            sleep(TICK).await
+        } else {
+            tasks.tick(pause_between_passes(TICK, groups.count())).await
         }
         let mut misplaced = misplaced(me, &metadata.view(), |group| {
             let leads = groups.leadership(group)?.borrow().leader == Some(me);
@@ -192,8 +193,9 @@ async fn run(
     }
 }
 
-/// The open shards that this node leads although they prefer another leader. Excludes the shards of unfinished
-/// reshards: a transfer between their steps would make puts wait longer, and the parents are about to close.
+/// The open shards that this node leads although they prefer another leader. Excludes the shards of
+/// unfinished reshards: a transfer between their steps would make puts wait longer, and the parents
+/// are about to close.
 pub(super) fn misplaced(
     me: NodeId,
     view: &View,

@@ -1,9 +1,10 @@
-//! Replicas: which Raft groups are open on this node, which node leads them, and when a stream becomes ACTIVE or is
-//! gone.
+//! Replicas: which Raft groups are open on this node, which node leads them, and when a stream
+//! becomes ACTIVE or is gone.
 //!
-//! Owns the reconciliation of this node's groups with the metadata view. A stream's groups are those of its shards
-//! and of the children of its reshards. Invariant: a node destroys a group only if the view proves that it was
-//! deleted (ids are never reused), and discards one only as `departure` allows. Must not know requests.
+//! Owns the reconciliation of this node's groups with the metadata view. A stream's groups are
+//! those of its shards and of the children of its reshards. Invariant: a node destroys a group only
+//! if the view proves that it was deleted (ids are never reused), and discards one only as
+//! `departure` allows. Must not know requests.
 //!
 //! ```text
 //!  metadata view --> reconcile      opens and destroys groups here; opens      every node
@@ -15,7 +16,8 @@
 //!                                   preferred node, by leader transfer
 //! ```
 //!
-//! Each is a loop around a pure decision. None waits for another one: each does whatever it finds undone.
+//! Each is a loop around a pure decision. None waits for another one: each does whatever it finds
+//! undone.
 
 mod departure;
 mod first_leader;
@@ -83,9 +85,9 @@ pub fn start(parts: Parts, tasks: &Tasks) -> Handle {
     Handle { groups_open }
 }
 
-/// The shards whose groups may have no entries on any replica yet: those of streams in CREATING, and the children of
-/// unfinished reshards. A shard takes requests only once a majority has an entry of its group, so no such shard is
-/// among them.
+/// The shards whose groups may have no entries on any replica yet: those of streams in CREATING,
+/// and the children of unfinished reshards. A shard takes requests only once a majority has an
+/// entry of its group, so no such shard is among them.
 pub fn new_shards(view: &View) -> impl Iterator<Item = &Shard> {
     view.streams.values().flat_map(|stream| {
         let (mapped, children) = match stream.status {
@@ -97,9 +99,10 @@ pub fn new_shards(view: &View) -> impl Iterator<Item = &Shard> {
     })
 }
 
-/// Whether a new group takes entries, as this node sees it: it has a leader, and an entry after the first one is
-/// committed. Every replica writes the first entry by itself, but only a leader that a majority follows can commit
-/// another one. Without a replica here, a leader's claim shows that a majority has written the first entry and voted.
+/// Whether a new group takes entries, as this node sees it: it has a leader, and an entry after the
+/// first one is committed. Every replica writes the first entry by itself, but only a leader that a
+/// majority follows can commit another one. Without a replica here, a leader's claim shows that a
+/// majority has written the first entry and voted.
 pub fn takes_entries(groups: &Groups, group: GroupId) -> bool {
     match groups.status(group) {
         Some(it) => it.leader.is_some() && it.committed.is_some_and(|index| index > 0),

@@ -1,10 +1,11 @@
-//! Opens the groups that the metadata view places on this node, and destroys those that the view proves to be deleted.
-//! Opens a shard's group again when it has stopped, or is woken from dormancy, and discards one that has moved away.
+//! Opens the groups that the metadata view places on this node, and destroys those that the view
+//! proves to be deleted. Opens a shard's group again when it has stopped, or is woken from
+//! dormancy, and discards one that has moved away.
 //!
-//! Invariant: see `plan`. The view may be old, so a group that it does not have is destroyed only if the group's id
-//! shows that the view is newer than the group. A group has at most one job at a time. A group that waits for the
-//! repair of its log occupies one of several job slots, and is tried last the next time. Must not know who leads the
-//! groups.
+//! Invariant: see `plan`. The view may be old, so a group that it does not have is destroyed only
+//! if the group's id shows that the view is newer than the group. A group has at most one job at a
+//! time. A group that waits for the repair of its log occupies one of several job slots, and is
+//! tried last the next time. Must not know who leads the groups.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,8 +29,8 @@ use super::retries::Retries;
 
 /// How many groups are opened or destroyed at a time.
 const JOBS_AT_ONCE: usize = 32;
-/// The lower limit that applies right after startup. The first shards accept puts sooner if few others compete for the
-/// disk.
+/// The lower limit that applies right after startup. The first shards accept puts sooner if few
+/// others compete for the disk.
 const FIRST_JOBS_AT_ONCE: usize = 4;
 const FIRST_TIME: Duration = Duration::from_millis(500);
 /// How many jobs are planned at a time.
@@ -56,12 +57,12 @@ pub(super) struct Plan {
     pub(super) discard: Vec<GroupId>,
 }
 
-/// Compares the view with the groups on this node: the `open` ones, and those that may be `here` in part, in the log
-/// or while they are being opened.
+/// Compares the view with the groups on this node: the `open` ones, and those that may be `here` in
+/// part, in the log or while they are being opened.
 ///
-/// A group is destroyed if its stream is DELETING, or if no stream has it although its id is older than the view. A
-/// stream loses a group only when it is deleted or when a closed shard expires, and ids are never reused. An id from
-/// `next_group` on is newer than the view, so its group stays.
+/// A group is destroyed if its stream is DELETING, or if no stream has it although its id is older
+/// than the view. A stream loses a group only when it is deleted or when a closed shard expires,
+/// and ids are never reused. An id from `next_group` on is newer than the view, so its group stays.
 pub(super) fn plan(
     view: &View,
     open: &BTreeSet<GroupId>,
@@ -103,7 +104,8 @@ pub fn closed(view: &View) -> impl Iterator<Item = GroupId> {
 /// The groups of which this node has any part.
 pub(super) type Present = watch::Receiver<Arc<BTreeSet<GroupId>>>;
 
-/// Starts the loop. Returns whether all groups are open (`Handle::groups_open`), and which groups are present.
+/// Starts the loop. Returns whether all groups are open (`Handle::groups_open`), and which groups
+/// are present.
 pub(super) fn spawn(
     me: NodeId,
     metadata: metadata::Handle,
@@ -143,8 +145,8 @@ struct Reconciler {
     metadata: metadata::Handle,
     shards: Shards,
     groups: Groups,
-    /// Groups that may have a part in the log although they are not open: the log had them at the start, or they
-    /// failed to open.
+    /// Groups that may have a part in the log although they are not open: the log had them at the
+    /// start, or they failed to open.
     logged: BTreeSet<GroupId>,
     /// Those of `logged` that have moved away, and have no entries here.
     discarded: BTreeSet<GroupId>,
@@ -199,9 +201,12 @@ type Jobs = FuturesUnordered<BoxFuture<'static, (anyhow::Result<()>, Job)>>;
 
 impl Reconciler {
     async fn run(mut self) {
-        let (mut views, mut ends) = (self.metadata.watch(), self.groups.watch_ends());
-        let (mut jobs, first_until) = (Jobs::new(), Instant::now() + FIRST_TIME);
-        let (mut is_stale, mut look_again) = (true, None);
+        let mut views = self.metadata.watch();
+        let mut ends = self.groups.watch_ends();
+        let mut jobs = Jobs::new();
+        let first_until = Instant::now() + FIRST_TIME;
+        let mut is_stale = true;
+        let mut look_again = None;
         loop {
             if is_stale || (self.has_more && self.planned.is_empty()) {
                 is_stale = false;
@@ -227,7 +232,8 @@ impl Reconciler {
                 }
             };
             tokio::select! {
-                // The jobs are polled first, so that each has begun and can be cancelled when the view changes.
+                // The jobs are polled first, so that each has begun and can be cancelled when the
+                // view changes.
                 biased;
                 Some((result, job)) = jobs.next() => {
                     is_stale |= self.finish(result, &job);
@@ -303,7 +309,8 @@ impl Reconciler {
         !self.restarts.is_down(group) && self.shards.get(group).is_some_and(|it| it.is_woken())
     }
 
-    /// Notes which of the `open` groups have stopped since the last scan, and which of them are healthy again.
+    /// Notes which of the `open` groups have stopped since the last scan, and which of them are
+    /// healthy again.
     fn look_for_stopped(&mut self, open: &BTreeSet<GroupId>, now: Instant) {
         for group in self.restarts.sound(now) {
             tracing::info!(%group, "group is running again on this node");
@@ -323,7 +330,8 @@ impl Reconciler {
         }
     }
 
-    /// Retires the closed shards. Returns `false` if this replica of one has not applied its seal yet.
+    /// Retires the closed shards. Returns `false` if this replica of one has not applied its seal
+    /// yet.
     fn retire(&mut self, view: &View) -> bool {
         let closed: BTreeSet<GroupId> = closed(view).collect();
         self.retired.retain(|group| closed.contains(group));
@@ -361,7 +369,8 @@ impl Reconciler {
 
     /// Notes the result of a job. Returns `true` if the view should be compared again at once.
     fn finish(&mut self, result: anyhow::Result<()>, job: &Job) -> bool {
-        let (group, key) = (job.group(), job.key());
+        let group = job.group();
+        let key = job.key();
         self.busy.remove(&group);
         self.has_more |= !matches!(job, Job::Wake(_));
         let was_given_up = self.given_up.remove(&group);
@@ -452,8 +461,8 @@ async fn do_job(
             departure::discard(groups, *group, confirm).await?;
         }
         Job::Destroy(group) => {
-            // Also destroys a group that is only in the log: a crash interrupted its deletion, or it was deleted
-            // while this node was down.
+            // Also destroys a group that is only in the log: a crash interrupted its deletion, or
+            // it was deleted while this node was down.
             shards.destroy(*group).await?;
             tracing::info!(%group, "group destroyed: its stream was deleted, or its shard expired");
         }

@@ -1,7 +1,8 @@
-//! Tracks the shards whose group has stopped on this node: when to reopen each, and which failures to log. Pure.
+//! Tracks the shards whose group has stopped on this node: when to reopen each, and which failures
+//! to log. Pure.
 //!
-//! Invariant: a group that stops again and again, or cannot be opened, is tried at growing intervals. Must not know why
-//! groups stop.
+//! Invariant: a group that stops again and again, or cannot be opened, is tried at growing
+//! intervals. Must not know why groups stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,8 +38,8 @@ impl Restarts {
         Restarts { retries: Retries::new(PAUSE_MIN, PAUSE_MAX), groups: BTreeMap::new() }
     }
 
-    /// Notes that a group has stopped, or could not be opened again. Returns whether the reason is new since the group
-    /// was last healthy.
+    /// Notes that a group has stopped, or could not be opened again. Returns whether the reason is
+    /// new since the group was last healthy.
     pub(super) fn stopped(&mut self, group: GroupId, reason: &str, now: Instant) -> bool {
         self.retries.failed(group, now);
         let restart = self.groups.entry(group).or_default();
@@ -117,18 +118,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_group_that_stops_again_and_again_waits_longer_and_is_news_once() {
-        let (begun, mut restarts) = (Instant::now(), Restarts::new());
-        let (mut now, mut pauses) = (begun, Vec::new());
+        let begun = Instant::now();
+        let mut restarts = Restarts::new();
+        let mut now = begun;
+        let mut pauses = Vec::new();
         for round in 0..12 {
             assert_eq!(restarts.stopped(A, "a full moon", now), round == 0, "round {round}");
-            assert!(restarts.is_down(A) && restarts.due(now).is_empty());
+            assert!(restarts.is_down(A));
+            assert!(restarts.due(now).is_empty());
             let due = restarts.next(|_| false).expect("a next try");
             assert_eq!(restarts.due(due), [A]);
             assert_eq!(restarts.next(|_| true), None, "while it is being opened");
             pauses.push((due - now).as_secs());
             restarts.opened(A, due);
             now = due + SOUND_AFTER - Duration::from_millis(1);
-            assert!(!restarts.is_down(A) && restarts.sound(now).is_empty());
+            assert!(!restarts.is_down(A));
+            assert!(restarts.sound(now).is_empty());
         }
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300]);
         assert!(restarts.stopped(A, "a new moon", now), "another reason");
@@ -137,7 +142,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_group_that_keeps_running_is_sound_and_begins_anew() {
-        let (now, mut restarts) = (Instant::now(), Restarts::new());
+        let now = Instant::now();
+        let mut restarts = Restarts::new();
         restarts.stopped(A, "x", now);
         restarts.stopped(A, "x", now);
         restarts.opened(A, now);
@@ -147,6 +153,7 @@ mod tests {
         assert!(restarts.stopped(A, "x", now), "it was sound");
         assert_eq!(restarts.next(|_| false), Some(now + PAUSE_MIN));
         restarts.retain(|group| group != A);
-        assert!(!restarts.is_down(A) && restarts.next(|_| false).is_none());
+        assert!(!restarts.is_down(A));
+        assert!(restarts.next(|_| false).is_none());
     }
 }

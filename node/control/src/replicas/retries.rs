@@ -1,5 +1,5 @@
-//! Exponential backoff: each key has its own pause, which doubles with each failure. Pure. Must not know what is
-//! retried.
+//! Exponential backoff: each key has its own pause, which doubles with each failure. Pure. Must not
+//! know what is retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Moves streams from CREATING to ACTIVE and from DELETING to gone, on the node that leads the metadata group.
+//! Moves streams from CREATING to ACTIVE and from DELETING to gone, on the node that leads the
+//! metadata group.
 //!
-//! Invariant: each step is an idempotent command, so a new metadata leader simply continues. A stream may be removed
-//! before all nodes have destroyed its groups: each node destroys those that remain by itself (`reconcile`).
-//! Must not know how groups are opened or destroyed.
+//! Invariant: each step is an idempotent command, so a new metadata leader simply continues. A
+//! stream may be removed before all nodes have destroyed its groups: each node destroys those that
+//! remain by itself (`reconcile`). Must not know how groups are opened or destroyed.
 
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ const TICK_PER_GROUP: Duration = Duration::from_micros(50);
 const FAILED_PAUSE: Duration = Duration::from_millis(500);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The commands that are due. `has_leader`: whether a group has a leader, as this node sees it. `is_present`: whether
-/// this node still has a part of a group.
+/// The commands that are due. `has_leader`: whether a group has a leader, as this node sees it.
+/// `is_present`: whether this node still has a part of a group.
 pub(super) fn steps(
     view: &View,
     has_leader: impl Fn(GroupId) -> bool,
@@ -32,7 +33,8 @@ pub(super) fn steps(
 ) -> Vec<Command> {
     let step = |stream: &Stream| {
         let mut groups = stream.all_shards().map(|shard| shard.group);
-        let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+        let name = stream.name.clone();
+        let incarnation = stream.incarnation;
         match stream.status {
             StreamStatus::Creating => {
                 groups.all(&has_leader).then_some(Command::ActivateStream { name, incarnation })
@@ -57,7 +59,8 @@ pub(super) fn spawn(metadata: metadata::Handle, groups: Groups, present: Present
 }
 
 async fn run(metadata: metadata::Handle, groups: Groups, present: Present) {
-    let (mut views, mut leader) = (metadata.watch(), metadata.watch_leader());
+    let mut views = metadata.watch();
+    let mut leader = metadata.watch_leader();
     loop {
         let leads = leader.borrow_and_update().ready_here;
         let view = views.borrow_and_update().clone();

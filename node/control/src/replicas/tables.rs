@@ -1,7 +1,8 @@
-//! Opens the group of the lease tables once the view places it on this node, and again whenever it has stopped. Also
-//! starts its first election, and purges its log.
+//! Opens the group of the lease tables once the view places it on this node, and again whenever it
+//! has stopped. Also starts its first election, and purges its log.
 //!
-//! The group is never destroyed, but discarded here when it has moved away. It has no preferred leader. Must not know what the tables hold.
+//! The group is never destroyed, but discarded here when it has moved away. It has no preferred
+//! leader. Must not know what the tables hold.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +67,9 @@ impl Tables {
 
     async fn run(self, open: watch::Sender<Option<Handle>>) {
         let Tables { metadata, groups, open_store, clock, tasks, .. } = &self;
-        let (mut views, me, mut restarts) = (metadata.watch(), groups.me(), Restarts::new());
+        let mut views = metadata.watch();
+        let me = groups.me();
+        let mut restarts = Restarts::new();
         loop {
             groups.warnings().clear(WARNING);
             let has_left =
@@ -174,17 +177,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_store_that_fails_is_rebuilt_and_loses_nothing() {
-        let (bench, fails) = (bench().await, Arc::<[AtomicBool; 2]>::default());
-        let (stores, switches) = (Arc::new(AtomicU32::new(0)), fails.clone());
+        let bench = bench().await;
+        let fails = Arc::<[AtomicBool; 2]>::default();
+        let stores = Arc::new(AtomicU32::new(0));
+        let switches = fails.clone();
         let opened = stores.clone();
         let open_store: OpenStore = Arc::new(move || {
             opened.fetch_add(1, Relaxed);
             Ok(Box::new(Fragile(BTreeMap::new(), switches.clone())))
         });
-        let (metadata, groups, tasks) = (bench.metadata, bench.groups, bench.tasks);
+        let metadata = bench.metadata;
+        let groups = bench.groups;
+        let tasks = bench.tasks;
         metadata.raise_cluster_version(cluster_version::TABLES, TICK).await.unwrap();
         metadata.propose(&Command::CreateTables { nodes: vec![groups.me()] }, TICK).await.unwrap();
-        let (clock, metrics) = (Arc::new(StillClock), Arc::new(Metrics::new()));
+        let clock = Arc::new(StillClock);
+        let metrics = Arc::new(Metrics::new());
         let confirm: Confirm = Arc::new(|| Box::pin(async { None }));
         let open = Tables { metadata, groups, open_store, clock, metrics, confirm, tasks }.start();
 

@@ -69,7 +69,8 @@ pub async fn bench() -> Bench {
         settings: Default::default(),
     };
     metadata.propose(&create, LONG).await.expect("created");
-    let (groups_too, shards_too) = (groups.clone(), shards.clone());
+    let groups_too = groups.clone();
+    let shards_too = shards.clone();
     let parts = Parts {
         me: ME,
         metadata: metadata.clone(),
@@ -99,7 +100,8 @@ impl Bench {
     }
 }
 
-/// Stops the group of the shard: the log refuses this, and openraft takes that for a disk that fails.
+/// Stops the group of the shard: the log refuses this, and openraft takes that for a disk that
+/// fails.
 pub async fn stop(shard: &Handle) {
     shard.propose_raw(vec![0u8; (256 << 20) + 1].into()).await;
 }

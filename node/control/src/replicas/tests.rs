@@ -207,12 +207,13 @@ fn children_under_way_are_new_and_so_are_all_shards_of_a_stream_that_is_being_cr
 fn streams_take_their_next_step_when_every_group_is_ready() {
     use StreamStatus::{Active, Creating, Deleting};
     let step = |status, led: &[u64], present: &[u64]| {
-        let (led, present) = (ids(led), ids(present));
+        let led = ids(led);
+        let present = ids(present);
         let view = view(3, vec![stream("a", status, 1..3, [1, 2, 3])]);
         steps(&view, |group| led.contains(&group), |group| present.contains(&group))
     };
-    let (name, incarnation) =
-        ("a".parse::<tristream_proto::domain::StreamName>().unwrap(), Incarnation(7));
+    let name = "a".parse::<tristream_proto::domain::StreamName>().unwrap();
+    let incarnation = Incarnation(7);
     let activate = || [Command::ActivateStream { name: name.clone(), incarnation }];
     let forget = || [Command::ForgetStream { name: name.clone(), incarnation }];
     assert_eq!(step(Creating, &[1], &[1, 2]), []);

@@ -1,9 +1,10 @@
-//! Autoscaling: splits and merges the shards of on-demand streams so that they fit the load. Runs on the metadata
-//! leader.
+//! Autoscaling: splits and merges the shards of on-demand streams so that they fit the load. Runs
+//! on the metadata leader.
 //!
-//! Every 3 seconds it asks the leaders of the shards for their load, lets `autoscale_rule` decide, and proposes the
-//! splits and merges; `saga` carries them out. It remembers only when it last warned of a hot key, so a new metadata
-//! leader continues without a handover. Must not know how a reshard is carried out.
+//! Every 3 seconds it asks the leaders of the shards for their load, lets `autoscale_rule` decide,
+//! and proposes the splits and merges; `saga` carries them out. It remembers only when it last
+//! warned of a hot key, so a new metadata leader continues without a handover. Must not know how a
+//! reshard is carried out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,9 +48,10 @@ async fn run(parts: Parts) {
         sleep(INTERVAL).await;
         let router = &parts.router;
         let leads = router.leader_of(GroupId::META) == Some(router.members().me);
-        let hot_keys = match leads && has_on_demand(&router.view()) {
-            true => parts.scale(&mut warnings).await,
-            false => 0,
+        let hot_keys = if leads && has_on_demand(&router.view()) {
+            parts.scale(&mut warnings).await
+        } else {
+            0
         };
         parts.metrics.set_hot_keys(hot_keys);
     }
@@ -60,10 +62,12 @@ fn has_on_demand(view: &View) -> bool {
 }
 
 impl Parts {
-    /// Decides once for every on-demand stream, and proposes the steps. Returns the number of shards with a hot key.
+    /// Decides once for every on-demand stream, and proposes the steps. Returns the number of
+    /// shards with a hot key.
     async fn scale(&self, warnings: &mut Warnings) -> usize {
         let loads = self.router.shard_loads().await;
-        // Read the view after the loads, so that it includes every reshard that began while they were collected.
+        // Read the view after the loads, so that it includes every reshard that began while they
+        // were collected.
         let view = self.router.view();
         let mut room = view.shards_max().saturating_sub(planned_shards(&view));
         let mut hot_keys = 0;
@@ -84,8 +88,10 @@ impl Parts {
     }
 
     async fn propose(&self, stream: &Stream, step: Step, wanted: usize) {
-        let (name, incarnation) = (stream.name.clone(), stream.incarnation);
-        let (now, while_updating) = (self.clock.now(), true);
+        let name = stream.name.clone();
+        let incarnation = stream.incarnation;
+        let now = self.clock.now();
+        let while_updating = true;
         let (kind, command) = match step {
             Step::Split { shard, at } => {
                 ("split", Command::SplitShard { name, incarnation, shard, at, now, while_updating })
@@ -100,7 +106,8 @@ impl Parts {
                 self.metrics.observe_on_demand_step(kind);
                 tracing::info!(stream = %stream.name, ?kind, wanted, "autoscaling is starting a split or merge");
             }
-            // The shard map changed meanwhile, or the stream was deleted; the next decision sees that.
+            // The shard map changed meanwhile, or the stream was deleted; the next decision sees
+            // that.
             Ok((_, outcome)) => {
                 tracing::info!(stream = %stream.name, ?kind, ?outcome, "the metadata group refused a step of autoscaling");
             }
@@ -133,7 +140,8 @@ impl Warnings {
             return;
         }
         self.at.insert(known, now);
-        // Do not log the hash key of an encrypted stream, because the partition key could be guessed from it.
+        // Do not log the hash key of an encrypted stream, because the partition key could be
+        // guessed from it.
         let is_secret = stream.settings.encryption_key.is_some();
         tracing::warn!(
             stream = %stream.name,

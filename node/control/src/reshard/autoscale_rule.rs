@@ -1,7 +1,8 @@
 //! The rule of autoscaling: which splits and merges make an on-demand stream fit its load.
 //!
-//! Pure. The *need* of a shard is a number of shards: twice its highest rate within the window, divided by the
-//! capacity of a shard (1 MiB/s or 1,000 records/s). The factor leaves room for twice the peak.
+//! Pure. The *need* of a shard is a number of shards: twice its highest rate within the window,
+//! divided by the capacity of a shard (1 MiB/s or 1,000 records/s). The factor leaves room for
+//! twice the peak.
 //!
 //! ```text
 //!  a shard needs more than 1                split it at the median of the hash keys that came in
@@ -11,11 +12,12 @@
 //!  a shard needs > 1, nearly all on one key report the key: no split helps
 //! ```
 //!
-//! If a stream needs more shards than it has, at least one of its shards needs more than 1, so the rule for splits can
-//! ignore the stream's total. The rule never alternates between splitting and merging: the children of a split need
-//! more than 1 together and are merged only after a whole window at 0.6 or less, and the child of a merge is split only
-//! after its need has risen by two thirds. Repeated splitting ends, because each split takes a need of at least 1/4 off
-//! the busier child. Must not know how loads are gathered or how steps are carried out.
+//! If a stream needs more shards than it has, at least one of its shards needs more than 1, so the
+//! rule for splits can ignore the stream's total. The rule never alternates between splitting and
+//! merging: the children of a split need more than 1 together and are merged only after a whole
+//! window at 0.6 or less, and the child of a merge is split only after its need has risen by two
+//! thirds. Repeated splitting ends, because each split takes a need of at least 1/4 off the busier
+//! child. Must not know how loads are gathered or how steps are carried out.
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +34,8 @@ use tristream_state::shard::Observed;
 
 pub use tristream_proto::load::HotKey;
 
-/// The number of shards of a new on-demand stream. A stream with fewer shards is split until it has this many.
+/// The number of shards of a new on-demand stream. A stream with fewer shards is split until it has
+/// this many.
 pub const SHARDS_MIN: usize = SHARDS_DEFAULT as usize;
 
 /// Neighbours that need no more than this together are merged.
@@ -51,8 +54,9 @@ pub struct Decision {
     pub hot_keys: Vec<(ShardId, HotKey)>,
 }
 
-/// Decides for one stream. `loads` are those of its shards, observed over `window`; `room` is how many more open
-/// shards the cluster allows. Does nothing for a provisioned stream, nor while `UpdateShardCount` changes the stream.
+/// Decides for one stream. `loads` are those of its shards, observed over `window`; `room` is how
+/// many more open shards the cluster allows. Does nothing for a provisioned stream, nor while
+/// `UpdateShardCount` changes the stream.
 pub fn decide(
     stream: &Stream,
     loads: &BTreeMap<GroupId, Observed>,
@@ -73,7 +77,8 @@ pub fn decide(
     Decision { wanted: plan.wanted, steps: plan.steps, hot_keys }
 }
 
-/// The fewest shards that a stream may have: `SHARDS_MIN`, or more if its warm throughput needs them.
+/// The fewest shards that a stream may have: `SHARDS_MIN`, or more if its warm throughput needs
+/// them.
 fn floor(stream: &Stream) -> usize {
     let warm = u64::from(stream.settings.warm_mib_per_second.unwrap_or_default()) << 20;
     SHARDS_MIN.max(warm.div_ceil(SHARD_BYTES_PER_SECOND) as usize)
@@ -152,7 +157,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Indexes in `shards` of those that can be split: the highest need first, then the widest range.
+    /// Indexes in `shards` of those that can be split: the highest need first, then the widest
+    /// range.
     fn neediest(&self) -> Vec<usize> {
         let mut free: Vec<usize> =
             (0..self.shards.len()).filter(|&at| !self.shards[at].is_busy).collect();
@@ -183,7 +189,8 @@ impl<'a> Plan<'a> {
                 continue;
             }
             let at = load.and_then(|load| load::median_key(&load.sampled, load.observed));
-            // Without a median, an overloaded shard waits for a larger sample. Any other is split in the middle.
+            // Without a median, an overloaded shard waits for a larger sample. Any other is split
+            // in the middle.
             let half = (*need <= SPLIT_ABOVE).then(|| middle(shard)).flatten();
             if let Some(at) = at.or(half) {
                 self.split(place, at);
@@ -204,7 +211,8 @@ impl<'a> Plan<'a> {
         self.planned += 1;
     }
 
-    /// Merges the neighbours with the lowest need first, each shard once, down to the number that the stream needs.
+    /// Merges the neighbours with the lowest need first, each shard once, down to the number that
+    /// the stream needs.
     fn merge_cold(&mut self, window: Duration) {
         let mut pairs: Vec<(f64, usize)> = (1..self.shards.len())
             .filter_map(|at| Some((together(&self.shards[at - 1], &self.shards[at], window)?, at)))
@@ -218,7 +226,8 @@ impl<'a> Plan<'a> {
                 continue;
             }
             taken.extend([at - 1, at]);
-            let (shard, adjacent) = (self.shards[at - 1].shard.id, self.shards[at].shard.id);
+            let shard = self.shards[at - 1].shard.id;
+            let adjacent = self.shards[at].shard.id;
             self.steps.push(Step::Merge { shard, adjacent });
             self.starts -= 1;
             self.planned -= 1;
@@ -226,8 +235,8 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Number of shards that the whole stream needs by its load. A shard with a hot key counts as one, because
-/// more shards would not help it.
+/// Number of shards that the whole stream needs by its load. A shard with a hot key counts as one,
+/// because more shards would not help it.
 fn wanted(shards: &[ShardLoad]) -> usize {
     let is_hot_key = |watched: &&ShardLoad| matches!(watched.cut, Cut::HotKey(_));
     let hot_keys = shards.iter().filter(is_hot_key).count();
@@ -239,15 +248,18 @@ fn wanted(shards: &[ShardLoad]) -> usize {
     need(bytes, records).ceil() as usize + hot_keys
 }
 
-/// The need of two neighbours together; `None` while one of them is resharded or was not observed for a window.
+/// The need of two neighbours together; `None` while one of them is resharded or was not observed
+/// for a window.
 fn together(one: &ShardLoad, other: &ShardLoad, window: Duration) -> Option<f64> {
-    let (left, right) = (one.load?, other.load?);
+    let left = one.load?;
+    let right = other.load?;
     let is_seen = left.observed >= window && right.observed >= window;
     (is_seen && !one.is_busy && !other.is_busy)
         .then(|| need(left.peak_bytes + right.peak_bytes, left.peak_records + right.peak_records))
 }
 
 fn middle(shard: &Shard) -> Option<HashKey> {
-    let (first, last) = (shard.range.first.0, shard.range.last.0);
+    let first = shard.range.first.0;
+    let last = shard.range.last.0;
     (first < last).then(|| HashKey(first + (last - first) / 2 + 1))
 }

@@ -1,4 +1,5 @@
-//! The calls that the steps of a reshard make to the cluster. They form a trait, so that tests can use a fake cluster.
+//! The calls that the steps of a reshard make to the cluster. They form a trait, so that tests can
+//! use a fake cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,22 +33,24 @@ pub trait Calls: Sync {
         tokio::time::sleep(time)
     }
 
-    /// Reads the part of a parent's dedupe window (its memory of recent puts, which detects retries) that comes from
-    /// log entries after the index `after`.
+    /// Reads the part of a parent's dedupe window (its memory of recent puts, which detects
+    /// retries) that comes from log entries after the index `after`.
     fn copy_window(
         &self,
         parent: &Shard,
         after: u64,
     ) -> impl Future<Output = Result<WindowPart, router::Error>> + Send;
 
-    /// Seals a parent. Returns where and when it ended, and the part of its dedupe window from entries after `after`.
+    /// Seals a parent. Returns where and when it ended, and the part of its dedupe window from
+    /// entries after `after`.
     fn seal(
         &self,
         parent: &Shard,
         after: u64,
     ) -> impl Future<Output = Result<(Sealed, WindowPart), router::Error>> + Send;
 
-    /// Sends a child parts of its parents' dedupe windows. If `inheritance.opening` is set, also opens the child.
+    /// Sends a child parts of its parents' dedupe windows. If `inheritance.opening` is set, also
+    /// opens the child.
     fn inherit(
         &self,
         child: &Shard,

@@ -1,5 +1,6 @@
-//! Exposes the saga to the model of resharding, and describes its calls as data, so that a simulated run can be
-//! compared with that model (docs/internals/model.md). This is not a stable interface.
+//! Exposes the saga to the model of resharding, and describes its calls as data, so that a
+//! simulated run can be compared with that model (docs/internals/model.md). This is not a stable
+//! interface.
 
 use tristream_proto::domain::GroupId;
 use tristream_state::metadata::{Command, Outcome};

@@ -1,7 +1,7 @@
 //! Does the work that `work_queue` lists: many pieces at a time, each repeated until it succeeds.
 //!
-//! Invariant: a piece of work is retried for as long as the view lists it. Between attempts it does not count toward
-//! the limit on concurrent work.
+//! Invariant: a piece of work is retried for as long as the view lists it. Between attempts it does
+//! not count toward the limit on concurrent work.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,8 +23,9 @@ use crate::replicas::Retries;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How many reshards may be between copying the dedupe window and publishing the shard map at a time. Puts wait from
-/// the seal until the publication. Reshards share the disks, so running more at once would make that wait longer.
+/// How many reshards may be between copying the dedupe window and publishing the shard map at a
+/// time. Puts wait from the seal until the publication. Reshards share the disks, so running more
+/// at once would make that wait longer.
 const HANDOVERS_AT_ONCE: usize = 4;
 
 /// Why an attempt at a piece of work failed. The driver tries again.
@@ -60,13 +61,14 @@ impl<C: Calls> Driver<C> {
         Driver { views, calls, metrics, handovers: Semaphore::new(HANDOVERS_AT_ONCE) }
     }
 
-    /// Runs until the metadata group closes. Dropping the future stops every piece of work at its next await.
+    /// Runs until the metadata group closes. Dropping the future stops every piece of work at its
+    /// next await.
     pub(super) async fn drive(&self) {
         let mut views = self.views.clone();
         let mut retries = Retries::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         let mut running = BTreeSet::new();
-        // Reshards whose parents may already be sealed by a failed attempt on this node. Puts to those parents are
-        // waiting, so a retry does not wait for a permit of `handovers`.
+        // Reshards whose parents may already be sealed by a failed attempt on this node. Puts to
+        // those parents are waiting, so a retry does not wait for a permit of `handovers`.
         let mut sealed = BTreeSet::new();
         let mut pieces = FuturesUnordered::new();
 

@@ -1,5 +1,6 @@
-//! Removes closed shards from the shard map once all their records have expired: a replica has trimmed them, and the
-//! seal is older than the retention (by the nodes' running time, not by a wall clock).
+//! Removes closed shards from the shard map once all their records have expired: a replica has
+//! trimmed them, and the seal is older than the retention (by the nodes' running time, not by a
+//! wall clock).
 //!
 //! Each node then sees that the shard's group belongs to no stream, and destroys its replica.
 //! The records of open shards expire in `crate::retention`.
@@ -68,8 +69,9 @@ async fn remove_expired(
     failure
 }
 
-/// Returns one command for each stream that has shards to remove. `day` overrides the length of a day of retention.
-/// `is_over` tells whether all records of a shard are trimmed, and it has been closed for the given time.
+/// Returns one command for each stream that has shards to remove. `day` overrides the length of a
+/// day of retention. `is_over` tells whether all records of a shard are trimmed, and it has been
+/// closed for the given time.
 pub(super) fn due(
     view: &View,
     day: Option<Duration>,

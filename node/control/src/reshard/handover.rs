@@ -4,8 +4,8 @@ use tristream_base::planted;
 use tristream_proto::domain::{ShardId, Timestamp};
 use tristream_state::shard::{Inherited, Opening, Sealed};
 
-/// Computes the values with which the children open. They depend only on the parents' seals, so every attempt gets the
-/// same result.
+/// Computes the values with which the children open. They depend only on the parents' seals, so
+/// every attempt gets the same result.
 pub(super) fn opening(ends: &[(ShardId, Sealed)]) -> Opening {
     let seals = || ends.iter().map(|(_, sealed)| sealed);
     let closed_second = seals().map(|sealed| sealed.closed_second).max().unwrap_or_default();
@@ -29,8 +29,8 @@ pub(super) fn reached(child: &Inherited, parent: ShardId) -> u64 {
     of_parent.map_or(0, |(_, upto)| *upto)
 }
 
-/// Lists the parents whose dedupe window the child has not fully received, each with the index that the child has
-/// reached. `ends` has the index of each parent's seal.
+/// Lists the parents whose dedupe window the child has not fully received, each with the index that
+/// the child has reached. `ends` has the index of each parent's seal.
 pub(super) fn missing(child: &Inherited, ends: &[(ShardId, u64)]) -> Vec<(ShardId, u64)> {
     if child.opened {
         return vec![];

@@ -1,9 +1,10 @@
-//! Resharding: carries out splits and merges, and autoscales on-demand streams. Runs on the node that leads the
-//! metadata group.
+//! Resharding: carries out splits and merges, and autoscales on-demand streams. Runs on the node
+//! that leads the metadata group.
 //!
-//! Owns the order of the steps (docs/internals/resharding.md). Invariant: the metadata view says what is left to do,
-//! and a repeated step has no effect. So a new metadata leader continues from the view, and needs no state from the old
-//! leader. The steps must not know who asked for a reshard, nor what a parent shard passes to its children.
+//! Owns the order of the steps (docs/internals/resharding.md). Invariant: the metadata view says
+//! what is left to do, and a repeated step has no effect. So a new metadata leader continues from
+//! the view, and needs no state from the old leader. The steps must not know who asked for a
+//! reshard, nor what a parent shard passes to its children.
 //!
 //! ```text
 //!  metadata view --> work_queue  lists the work: reshards to finish, splits and merges to begin
@@ -86,7 +87,8 @@ pub fn start(parts: Parts, tasks: &Tasks) {
     let calls =
         Cluster { metadata: metadata.clone(), router, groups, clock: clock.clone(), failpoints };
     let driver = Driver::new(metadata.watch(), calls, metrics);
-    let (of_driver, of_expiry) = (leader.clone(), leader);
+    let of_driver = leader.clone();
+    let of_expiry = leader;
     tasks.spawn(Kind::Resharder, async move {
         while_leading(of_driver, || driver.drive().boxed()).await;
     });
@@ -96,8 +98,8 @@ pub fn start(parts: Parts, tasks: &Tasks) {
     });
 }
 
-/// Starts `work` each time this node becomes the metadata leader, and drops it at its next await when the leadership
-/// ends. Returns when the group closes or the work ends by itself.
+/// Starts `work` each time this node becomes the metadata leader, and drops it at its next await
+/// when the leadership ends. Returns when the group closes or the work ends by itself.
 async fn while_leading<'a>(
     mut leader: watch::Receiver<Leadership>,
     work: impl Fn() -> BoxFuture<'a, ()>,

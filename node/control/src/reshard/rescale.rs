@@ -1,5 +1,5 @@
-//! Begins the splits and merges that bring a stream to its *goal*, the target of an `UpdateShardCount`, and clears the
-//! goal once it is reached.
+//! Begins the splits and merges that bring a stream to its *goal*, the target of an
+//! `UpdateShardCount`, and clears the goal once it is reached.
 
 use tristream_state::metadata::rescale_plan::Step;
 use tristream_state::metadata::{Command, Outcome, Stream};
@@ -13,9 +13,12 @@ pub(super) async fn begin<C: Calls>(
     stream: &Stream,
     steps: &[Step],
 ) -> Result<(), Stuck> {
-    let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+    let name = stream.name.clone();
+    let incarnation = stream.incarnation;
     for step in steps {
-        let (name, now, while_updating) = (name.clone(), calls.now(), true);
+        let name = name.clone();
+        let now = calls.now();
+        let while_updating = true;
         let command = match *step {
             Step::Split { shard, at } => {
                 Command::SplitShard { name, incarnation, shard, at, now, while_updating }
@@ -31,15 +34,16 @@ pub(super) async fn begin<C: Calls>(
 
 /// Proposes that the goal is reached, which makes the stream ACTIVE.
 pub(super) async fn reach<C: Calls>(calls: &C, stream: &Stream) -> Result<(), Stuck> {
-    let (name, incarnation) = (stream.name.clone(), stream.incarnation);
+    let name = stream.name.clone();
+    let incarnation = stream.incarnation;
     propose(calls, "reach the goal", &Command::ReachGoal { name, incarnation }).await?;
     calls.reach("reshard.goal_reached").await;
     tracing::info!(stream = %stream.name, shards = stream.map.open().count(), "target shard count reached");
     Ok(())
 }
 
-/// Proposes `command` and expects `Done`; `step` names it in errors. Any other outcome means that the command was built
-/// from an outdated view, and the driver then decides again from a newer one.
+/// Proposes `command` and expects `Done`; `step` names it in errors. Any other outcome means that
+/// the command was built from an outdated view, and the driver then decides again from a newer one.
 pub(super) async fn propose<C: Calls>(
     calls: &C,
     step: &'static str,

@@ -1,8 +1,10 @@
-//! The steps of a split or merge: copy the dedupe windows, seal the parents, open the children, publish the map.
+//! The steps of a split or merge: copy the dedupe windows, seal the parents, open the children,
+//! publish the map.
 //!
-//! A shard's *dedupe window* is its memory of recent puts, which detects retries. Invariants: a repeated step has no
-//! effect, so every attempt starts at the first step. A child opens only once all its parents are sealed and it knows
-//! where their logs end. The map is published only when every child is open.
+//! A shard's *dedupe window* is its memory of recent puts, which detects retries. Invariants: a
+//! repeated step has no effect, so every attempt starts at the first step. A child opens only once
+//! all its parents are sealed and it knows where their logs end. The map is published only when
+//! every child is open.
 
 use std::time::Duration;
 
@@ -22,13 +24,16 @@ use super::rescale::propose;
 
 /// The pause between checks whether the children's groups have leaders. A check sends no message.
 const CHECK_PAUSE: Duration = Duration::from_millis(5);
-/// How long an attempt waits for the children's groups. It then fails, so that other reshards can run.
+/// How long an attempt waits for the children's groups. It then fails, so that other reshards can
+/// run.
 const OPEN_TIME: Duration = Duration::from_secs(5);
-/// The most parts of a dedupe window that are copied before the seal. This is reached only if the window grows faster
-/// than it is copied. The parent is then sealed anyway, and the rest is copied afterwards.
+/// The most parts of a dedupe window that are copied before the seal. This is reached only if the
+/// window grows faster than it is copied. The parent is then sealed anyway, and the rest is copied
+/// afterwards.
 const COPIES_MAX: usize = 256;
-/// The longest wait for the clock to reach a parent's creation second, which is at most a second ahead unless the clock
-/// was set back. The parent is then sealed anyway, with a closing time in the future, which is harmless.
+/// The longest wait for the clock to reach a parent's creation second, which is at most a second
+/// ahead unless the clock was set back. The parent is then sealed anyway, with a closing time in
+/// the future, which is harmless.
 const CLOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The steps, as logs and metrics name them.
@@ -43,8 +48,8 @@ pub(super) fn is_behind_seal(stuck: &Stuck) -> bool {
     [SEAL, INHERIT, PUBLISH].contains(&stuck.step)
 }
 
-/// Carries out a reshard of `stream`. If `handovers` is given, waits for one of its permits before copying the dedupe
-/// windows.
+/// Carries out a reshard of `stream`. If `handovers` is given, waits for one of its permits before
+/// copying the dedupe windows.
 pub async fn run<C: Calls>(
     calls: &C,
     metrics: &Metrics,
@@ -77,7 +82,8 @@ struct SealedParent {
     rest: WindowPart,
 }
 
-/// Proof that every child is open, with the creation second that the children share. `publish` requires it.
+/// Proof that every child is open, with the creation second that the children share. `publish`
+/// requires it.
 struct Opened {
     creation_second: u64,
 }
@@ -172,15 +178,16 @@ impl<C: Calls> Saga<'_, C> {
         Ok(())
     }
 
-    /// Waits until the clock has reached the parents' creation second. Otherwise repeated splits would push the
-    /// creation seconds further and further ahead of the clock.
+    /// Waits until the clock has reached the parents' creation second. Otherwise repeated splits
+    /// would push the creation seconds further and further ahead of the clock.
     async fn wait_for_clock(&self) {
         let second = self.parents.iter().map(|parent| parent.creation_second).max();
         let created = Timestamp(second.unwrap_or_default().saturating_mul(1000));
         self.calls.sleep(created.since(self.calls.now()).min(CLOCK_WAIT_MAX)).await;
     }
 
-    /// Copies the parent's dedupe window to every child. Returns the entry up to which all children have it.
+    /// Copies the parent's dedupe window to every child. Returns the entry up to which all children
+    /// have it.
     async fn copy(&self, parent: &Shard) -> Result<u64, Stuck> {
         let mut after = 0;
         for _ in 0..COPIES_MAX {
@@ -236,7 +243,8 @@ impl<C: Calls> Saga<'_, C> {
         Ok(Opened { creation_second: opening.creation_second })
     }
 
-    /// Opens a child with the rest of the windows. If the child reports a gap, copies that part and tries again.
+    /// Opens a child with the rest of the windows. If the child reports a gap, copies that part and
+    /// tries again.
     async fn open(
         &self,
         child: &Shard,

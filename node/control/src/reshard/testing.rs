@@ -1,5 +1,6 @@
-//! A fake cluster for the tests of resharding: parents with a dedupe window, children that inherit it, and a view. It
-//! injects a fault at a chosen call, and asserts that the calls come in a legal order.
+//! A fake cluster for the tests of resharding: parents with a dedupe window, children that inherit
+//! it, and a view. It injects a fault at a chosen call, and asserts that the calls come in a legal
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,7 +88,8 @@ impl Fake {
         self.state.lock().calls
     }
 
-    /// Reshards and the creation second of their children, in the order in which they were published.
+    /// Reshards and the creation second of their children, in the order in which they were
+    /// published.
     pub(super) fn published(&self) -> Vec<(ShardId, u64)> {
         self.state.lock().published.clone()
     }
@@ -191,7 +193,8 @@ impl State {
 
     /// Seals a parent, unless it is sealed. `LATE` more entries arrive just before the seal.
     fn seal(&mut self, parent: &Shard, now: u64) -> Sealed {
-        let (created, parent) = (parent.creation_second, parent.id);
+        let created = parent.creation_second;
+        let parent = parent.id;
         *self.sealed.entry(parent).or_insert_with(|| {
             let end = self.tips.get(&parent).copied().unwrap_or(REMEMBERED) + LATE;
             self.tips.insert(parent, end);
@@ -367,7 +370,8 @@ pub(super) fn begin(stream: &mut Stream, parents: &[u32]) -> ShardId {
 
 fn begin_at(stream: &mut Stream, parents: &[ShardId], at: Option<HashKey>) -> ShardId {
     let range = |id: &ShardId| stream.map.get(*id).expect("a parent").range;
-    let (first, last) = (range(&parents[0]).first, range(&parents[parents.len() - 1]).last);
+    let first = range(&parents[0]).first;
+    let last = range(&parents[parents.len() - 1]).last;
     let ranges = match parents.len() {
         1 => {
             let middle = HashKey(first.0 + (last.0 - first.0) / 2 + 1);

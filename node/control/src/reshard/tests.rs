@@ -1,4 +1,5 @@
-//! Runs the steps of a reshard and their driver against a fake cluster that fails at every call in turn.
+//! Runs the steps of a reshard and their driver against a fake cluster that fails at every call in
+//! turn.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,7 +82,8 @@ async fn a_reshard_passes_its_points_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn whatever_call_fails_the_reshard_completes_and_is_published_once_all_are_open() {
-    // The fake cluster asserts that every child opens before the map is published, and always with the same values.
+    // The fake cluster asserts that every child opens before the map is published, and always with
+    // the same values.
     for stream in [split(), merge()] {
         let whole = Arc::new(Fake::new(stream.clone(), None));
         finish(&whole).await;
@@ -242,7 +244,8 @@ async fn work_is_done_by_a_ready_leader_only_and_anew_in_every_term() {
             self.0.fetch_sub(1, Ordering::SeqCst);
         }
     }
-    let (begun, running) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let begun = AtomicUsize::new(0);
+    let running = AtomicUsize::new(0);
     let (leader, watched) = watch::channel(Leadership::default());
     let work = || {
         async {

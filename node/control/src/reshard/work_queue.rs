@@ -1,5 +1,5 @@
-//! Lists the work of a metadata view (reshards to finish, splits and merges to begin), and picks what to do next.
-//! Pure.
+//! Lists the work of a metadata view (reshards to finish, splits and merges to begin), and picks
+//! what to do next. Pure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use tristream_state::metadata::{Stream, StreamStatus, View};
 
 use crate::replicas::Retries;
 
-/// The limit on concurrent pieces of work. Most of them wait for the children's groups to elect a leader.
+/// The limit on concurrent pieces of work. Most of them wait for the children's groups to elect a
+/// leader.
 pub(super) const AT_ONCE: usize = 16;
 
 /// A piece of work.
@@ -63,8 +64,8 @@ impl Work {
         }
     }
 
-    /// When the reshard was begun. Work on a goal gets the earliest possible time, because it is quick and should go
-    /// first.
+    /// When the reshard was begun. Work on a goal gets the earliest possible time, because it is
+    /// quick and should go first.
     fn since(&self) -> Timestamp {
         let Work::Finish { stream, reshard } = self else { return Timestamp::default() };
         let reshard = stream.reshards.iter().find(|one| one.id() == *reshard);
@@ -72,7 +73,8 @@ impl Work {
     }
 }
 
-/// Lists all the work of a view. New reshards toward a goal are listed only while fewer than `AT_ONCE` are under way.
+/// Lists all the work of a view. New reshards toward a goal are listed only while fewer than
+/// `AT_ONCE` are under way.
 pub(super) fn work(view: &View) -> Vec<Work> {
     let served = || view.streams.values().filter(|stream| is_served(stream));
     let under_way: usize = served().map(|stream| stream.reshards.len()).sum();
@@ -107,8 +109,8 @@ pub(super) fn is_served(stream: &Stream) -> bool {
     matches!(stream.status, StreamStatus::Active | StreamStatus::Updating)
 }
 
-/// Picks the work to start in addition to what is `running`. Work that failed least goes first, then the oldest, so
-/// that work that keeps failing does not hold up other work.
+/// Picks the work to start in addition to what is `running`. Work that failed least goes first,
+/// then the oldest, so that work that keeps failing does not hold up other work.
 pub(super) fn admit(
     mut work: Vec<Work>,
     running: &BTreeSet<Key>,

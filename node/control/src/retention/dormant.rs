@@ -1,7 +1,7 @@
 //! Trims closed shards that are dormant: wakes each, so that it has a leader for a moment.
 //!
-//! This is a separate task, because an election may take long. Invariant: the retention is confirmed after the
-//! election, right before the trim. Must not know how a shard wakes.
+//! This is a separate task, because an election may take long. Invariant: the retention is
+//! confirmed after the election, right before the trim. Must not know how a shard wakes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,8 @@ pub(super) struct Dormant {
 impl Dormant {
     pub(super) async fn run(self, tasks: Tasks) {
         loop {
-            let (mut due, mut count) = (Vec::new(), 0);
+            let mut due = Vec::new();
+            let mut count = 0;
             for stream in self.router.view().streams.values() {
                 count += stream.map.shards().len();
                 let closed = stream.map.shards().iter().filter(|shard| !shard.is_open());

@@ -1,8 +1,9 @@
 //! Decides when a shard is checkpointed, trimmed and purged. Pure.
 //!
-//! Invariant: no record is trimmed before its retention is over. A trim is an entry in the log, and a checkpoint a
-//! part of it, so neither is made for every record: `ages` marks an entry 32 times in a retention, so readers may see a
-//! record for 1/32 of the retention longer, and it may occupy the disk for 1/16 longer.
+//! Invariant: no record is trimmed before its retention is over. A trim is an entry in the log, and
+//! a checkpoint a part of it, so neither is made for every record: `ages` marks an entry 32 times
+//! in a retention, so readers may see a record for 1/32 of the retention longer, and it may occupy
+//! the disk for 1/16 longer.
 
 use std::time::Duration;
 
@@ -11,12 +12,14 @@ use tristream_state::shard::Retained;
 
 /// How many times per retention period the other nodes are asked for the ages of a shard's entries.
 const ASKS_PER_RETENTION: u32 = 32;
-/// The longest pause between two requests for ages. It is capped because the retention may be shortened at any time.
+/// The longest pause between two requests for ages. It is capped because the retention may be
+/// shortened at any time.
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(45 * 60);
 /// Checkpoints of a shard per retention, while records come in.
 const CHECKPOINTS_PER_RETENTION: u32 = 16;
 
-/// Up to which entry the leader of a shard trims it, if `held` is the newest entry that is older than the retention.
+/// Up to which entry the leader of a shard trims it, if `held` is the newest entry that is older
+/// than the retention.
 pub(super) fn trim(retained: &Retained, held: Option<u64>) -> Option<u64> {
     let (newest, _) = retained.newest.filter(|_| !retained.is_empty())?;
     held.map(|held| held.min(newest)).filter(|held| Some(*held) > retained.trimmed)
@@ -34,8 +37,9 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Whether to ask the other nodes for the ages of entries: at once, and then as often as records are trimmed. A
-    /// replica that was away knows nothing of the entries that were appended meanwhile.
+    /// Whether to ask the other nodes for the ages of entries: at once, and then as often as
+    /// records are trimmed. A replica that was away knows nothing of the entries that were appended
+    /// meanwhile.
     pub(super) fn wants_ages(&mut self, kept: Duration, now: Instant) -> bool {
         let pause = (kept / ASKS_PER_RETENTION).min(ASK_PAUSE_MAX);
         let is_due = self.asked.is_none_or(|asked| now - asked >= pause);
@@ -45,14 +49,14 @@ impl Memory {
         is_due
     }
 
-    /// No node has reported the ages, so they are requested again in the next pass. A replica that was moved here has
-    /// none of its own.
+    /// No node has reported the ages, so they are requested again in the next pass. A replica that
+    /// was moved here has none of its own.
     pub(super) fn ask_again(&mut self) {
         self.asked = None;
     }
 
-    /// Whether to take a checkpoint: records came after the newest one, and 1/16 of the retention has passed since.
-    /// So the last records of a shard that falls idle get a checkpoint, too.
+    /// Whether to take a checkpoint: records came after the newest one, and 1/16 of the retention
+    /// has passed since. So the last records of a shard that falls idle get a checkpoint, too.
     pub(super) fn wants_checkpoint(
         &mut self,
         retained: &Retained,
@@ -117,7 +121,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn others_are_asked_at_once_and_then_32_times_in_a_retention() {
-        let (mut memory, begun) = (Memory::default(), Instant::now());
+        let mut memory = Memory::default();
+        let begun = Instant::now();
         let mut wants = |ms| memory.wants_ages(KEPT, begun + Duration::from_millis(ms));
         assert_eq!(
             [0, 1, 999, 1_000, 1_001, 5_000].map(&mut wants),

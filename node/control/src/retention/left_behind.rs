@@ -1,7 +1,8 @@
 //! Purges expired records from replicas that decline new ones because their disk is nearly full.
 //!
-//! Trims follow the declined records in the log and do not reach such a replica, so it asks another one for the trim
-//! point. Invariant: it purges only what a committed trim or eviction covers. Must not know the retention.
+//! Trims follow the declined records in the log and do not reach such a replica, so it asks another
+//! one for the trim point. Invariant: it purges only what a committed trim or eviction covers. Must
+//! not know the retention.
 
 use futures::StreamExt;
 use tristream_base::tasks::{Tasks, pause_between_passes};
@@ -13,8 +14,8 @@ use super::{AT_ONCE, STEP_DEADLINE, TICK};
 pub(super) async fn run(router: Router, tasks: Tasks) {
     let router = &router;
     let purge = |summary: Summary| async move {
-        let (group, trimmed) =
-            (summary.group(), summary.0.kept_from.max(summary.0.local_from).checked_sub(1));
+        let group = summary.group();
+        let trimmed = summary.0.kept_from.max(summary.0.local_from).checked_sub(1);
         let (Some(replica), Some(trimmed)) = (router.local_shard(group), trimmed) else { return };
         replica.trimmed_elsewhere(trimmed);
         if let Err(error) = replica.purge_trimmed(STEP_DEADLINE).await {

@@ -1,13 +1,14 @@
 //! Retention: lets records expire, and purges the log entries that held them.
 //!
-//! One loop serves all shards of the node. The leader of a shard *trims* it: an entry in the shard's log says up to
-//! where readers find no records any more. Every replica then *purges* its own log up to its newest checkpoint at or
-//! before the trim point, so the loop also takes checkpoints often enough. `dormant` trims the shards without a leader.
+//! One loop serves all shards of the node. The leader of a shard *trims* it: an entry in the
+//! shard's log says up to where readers find no records any more. Every replica then *purges* its
+//! own log up to its newest checkpoint at or before the trim point, so the loop also takes
+//! checkpoints often enough. `dormant` trims the shards without a leader.
 //!
-//! Invariant: a leader trims only what a node has held for the retention period, measured in the node's running time
-//! (`ages`). Wall clocks are not used, so a wrong one does no harm. The retention is that of a metadata view that a
-//! quorum confirms: a stream whose period was extended loses nothing that the longer one covers. Must not know how a
-//! shard is stored.
+//! Invariant: a leader trims only what a node has held for the retention period, measured in the
+//! node's running time (`ages`). Wall clocks are not used, so a wrong one does no harm. The
+//! retention is that of a metadata view that a quorum confirms: a stream whose period was extended
+//! loses nothing that the longer one covers. Must not know how a shard is stored.
 //!
 //! ```text
 //!  metadata view --> retention --.
@@ -44,7 +45,8 @@ const AT_ONCE: usize = 8;
 const STEP_DEADLINE: Duration = Duration::from_secs(5);
 /// Deadline for the other nodes to report the ages of entries.
 const AGES_DEADLINE: Duration = Duration::from_secs(1);
-/// The longest pause between two writes of the ages file. A crash loses up to this much of the node's running time.
+/// The longest pause between two writes of the ages file. A crash loses up to this much of the
+/// node's running time.
 const SAVE_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The pause between two writes is also at most the shortest retention period divided by this.
 const SAVES_PER_RETENTION: u32 = 32;
@@ -68,16 +70,19 @@ pub struct Parts {
 
 /// Starts the tasks of retention. They end with the node.
 pub fn start(mut parts: Parts, tasks: &Tasks) {
-    let (router, metrics) = (parts.router.clone(), parts.metrics.clone());
+    let router = parts.router.clone();
+    let metrics = parts.metrics.clone();
     tasks.spawn(
         Kind::Helper,
         dormant::Dormant { router, metrics, day: parts.day }.run(tasks.clone()),
     );
     tasks.spawn(Kind::Helper, left_behind::run(parts.router.clone(), tasks.clone()));
     let seeds = Seeds::new(std::mem::take(&mut parts.without_ages));
-    let (memory, saved) = (BTreeMap::new(), Instant::now());
+    let memory = BTreeMap::new();
+    let saved = Instant::now();
     let retention = Retention { parts, memory, seeds, saved, fails_to_save: false };
-    // If this task fails, the disk fills, which the node reports; that is no reason to stop the node.
+    // If this task fails, the disk fills, which the node reports; that is no reason to stop the
+    // node.
     tasks.spawn(Kind::Helper, retention.run(tasks.clone()));
 }
 
@@ -165,7 +170,8 @@ impl Retention {
     }
 
     async fn checkpoint(&mut self, open: &BTreeMap<GroupId, Open>) {
-        let (now, archive) = (Instant::now(), self.parts.router.archive().map(|it| it.settings()));
+        let now = Instant::now();
+        let archive = self.parts.router.archive().map(|it| it.settings());
         let local = archive.map_or(Duration::MAX, |it| it.local.max(it.interval_for(0)));
         let mut due = vec![];
         for (&group, Open { handle, kept }) in open {
@@ -187,7 +193,8 @@ impl Retention {
         futures::stream::iter(due).for_each_concurrent(AT_ONCE, checkpoint).await;
     }
 
-    /// The shards that this node leads and that hold expired records, each with the newest entry of these.
+    /// The shards that this node leads and that hold expired records, each with the newest entry of
+    /// these.
     fn expired(&self) -> Vec<(GroupId, shard::Handle, u64)> {
         let ages = self.parts.router.ages();
         let expired = |(group, Open { handle, kept }): (GroupId, Open)| {
@@ -203,7 +210,8 @@ impl Retention {
         let Parts { router, metrics, .. } = &self.parts;
         let mut due = self.expired();
         if !due.is_empty() {
-            // This node may not know yet that a retention period was extended, and a trim cannot be undone.
+            // This node may not know yet that a retention period was extended, and a trim cannot be
+            // undone.
             if !router.fresh_view().await.is_confirmed {
                 return metrics.set_trimming_paused(due.len());
             }
@@ -243,7 +251,8 @@ impl Retention {
         self.fails_to_save = saved.is_err();
     }
 
-    /// Purges the log of the metadata group, which has no retention: it holds commands whose effect is in the tables.
+    /// Purges the log of the metadata group, which has no retention: it holds commands whose effect
+    /// is in the tables.
     async fn compact(&self) {
         let Parts { metadata, metrics, .. } = &self.parts;
         match metadata.compact(METADATA_ENTRIES_MAX, STEP_DEADLINE).await {

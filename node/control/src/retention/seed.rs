@@ -1,8 +1,9 @@
-//! Derives ages for the records of an older release, which stored wall-clock timestamps but no ages.
+//! Derives ages for the records of an older release, which stored wall-clock timestamps but no
+//! ages.
 //!
-//! Without this a node that was upgraded keeps up to twice as much data as before, for one retention period. Invariant:
-//! timestamps are used only in the first minute after the first start of a release that keeps ages, and only while a
-//! majority of the clocks agrees.
+//! Without this a node that was upgraded keeps up to twice as much data as before, for one
+//! retention period. Invariant: timestamps are used only in the first minute after the first start
+//! of a release that keeps ages, and only while a majority of the clocks agrees.
 
 mod clocks;
 
@@ -38,7 +39,8 @@ impl Seeds {
         self.groups.contains(&group) && self.begun.elapsed() < TIME
     }
 
-    /// Takes the ages of the shards that are `open` from their timestamps, if the clocks of the `others` allow it.
+    /// Takes the ages of the shards that are `open` from their timestamps, if the clocks of the
+    /// `others` allow it.
     pub(super) async fn sow(
         &mut self,
         router: &Router,
@@ -47,7 +49,8 @@ impl Seeds {
     ) {
         let nodes = router.members().members.len();
         for (&group, Open { handle, kept }) in open {
-            let (retained, now) = (handle.retained(), router.now());
+            let retained = handle.retained();
+            let now = router.now();
             // Before a replica knows a leader it may not have applied its whole log.
             if !self.wants(group)
                 || (handle.leadership().leader.is_none() && !handle.is_retired())

@@ -1,7 +1,7 @@
 //! What an administrator asks of a node: its state, new secrets, users, keys, policies and tokens.
 //!
-//! Invariant: the secret of an access key leaves the node only once, in the response that creates it. Must not know who
-//! may ask.
+//! Invariant: the secret of an access key leaves the node only once, in the response that creates
+//! it. Must not know who may ask.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -41,8 +41,8 @@ impl Securing {
         }
     }
 
-    /// Replaces this node's secrets, and their file. `only_first` is set for a caller without the root key, which may
-    /// only install the first secrets.
+    /// Replaces this node's secrets, and their file. `only_first` is set for a caller without the
+    /// root key, which may only install the first secrets.
     #[boxed]
     pub async fn set_secrets(&self, text: &str, only_first: bool) -> Result<(), Error> {
         let secrets = Secrets::parse(text).map_err(Error::Invalid)?;
@@ -58,7 +58,8 @@ impl Securing {
     /// Changes users, keys or policies, and names the nodes that have not applied the change.
     #[boxed]
     pub async fn change_access(&self, asked: Asked) -> Result<wire::ChangeAccessResponse, Error> {
-        let (view, posture) = (self.router.confirmed_view().await?, self.keeper.trust.now());
+        let view = self.router.confirmed_view().await?;
+        let posture = self.keeper.trust.now();
         if view.security.stage() == Stage::Open {
             return Err(match posture.held {
                 Some(_) => {
@@ -69,8 +70,8 @@ impl Securing {
                 ),
             });
         }
-        let (mut response, now) =
-            (wire::ChangeAccessResponse::default(), self.guard.parts.clock.now());
+        let mut response = wire::ChangeAccessResponse::default();
+        let now = self.guard.parts.clock.now();
         let change = match asked {
             Asked::CreateUser(wire::NewUser { name, account }) => {
                 let account = if account.is_empty() {
@@ -86,7 +87,8 @@ impl Securing {
                 let (id, secret) = self.draw_key();
                 let wrapped =
                     keyring.wrap(&Key::context(&id, &user), secret.as_bytes(), self.nonce());
-                (response.access_key_id, response.secret_access_key) = (id.clone(), secret);
+                response.access_key_id = id.clone();
+                response.secret_access_key = secret;
                 Change::CreateKey { id, key: Key { user, created: now, secret: wrapped } }
             }
             Asked::DeleteUser(name) => Change::DeleteUser { name },
@@ -141,8 +143,8 @@ impl Securing {
         let policies = directory.policies.iter();
         let policies = policies
             .map(|(name, it)| wire::NamedPolicy { name: name.clone(), document: it.text.clone() });
-        let (account, region) =
-            (self.guard.home(&view).0.to_owned(), self.guard.home(&view).1.to_owned());
+        let account = self.guard.home(&view).0.to_owned();
+        let region = self.guard.home(&view).1.to_owned();
         Ok(wire::ListAccessResponse {
             refusal: None,
             users,

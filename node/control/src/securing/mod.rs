@@ -4,9 +4,10 @@
 //!  Open --all nodes have the secret--> Trial --all nodes connect over TLS, and someone asks--> Enforced
 //! ```
 //!
-//! A node accepts TLS as soon as it has the secret, so no step needs downtime. Invariants: a step is proposed only when
-//! every node has saved the one before, and a node never drops the secret under which the metadata stores its keys.
-//! Must not know what a stage means for a call (`access`).
+//! A node accepts TLS as soon as it has the secret, so no step needs downtime. Invariants: a step
+//! is proposed only when every node has saved the one before, and a node never drops the secret
+//! under which the metadata stores its keys. Must not know what a stage means for a call
+//! (`access`).
 
 mod admin;
 mod saved;
@@ -63,8 +64,8 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Reads the files, and sets `trust` before the node serves anyone. `is_new` says that the directory belongs to no
-    /// cluster yet.
+    /// Reads the files, and sets `trust` before the node serves anyone. `is_new` says that the
+    /// directory belongs to no cluster yet.
     #[boxed]
     pub async fn open(
         settings: Settings,
@@ -75,28 +76,32 @@ impl Keeper {
     ) -> anyhow::Result<Keeper> {
         let path = settings.secret_file.clone().unwrap_or_else(|| folder.path().join("secret"));
         let file = SecretFile { disk: world.disk.clone(), path };
-        let (secrets, saved) = (file.read().await?, Saved::load(&folder).await?);
+        let secrets = file.read().await?;
+        let saved = Saved::load(&folder).await?;
         ensure!(
             secrets.is_some() || !settings.secure || saved != Saved::OPEN,
             "--secure requires the cluster secret, but {} is missing. Give all nodes the same file, which `openssl rand \
              -hex 32` can make",
             file.path.display()
         );
-        let stage = match is_new && saved.stage <= Some(Stage::Open) {
-            true => secrets.is_none().then_some(Stage::Open),
-            false => saved.check(secrets.as_ref(), &file.path).map(|()| saved.stage)?,
+        let stage = if is_new && saved.stage <= Some(Stage::Open) {
+            secrets.is_none().then_some(Stage::Open)
+        } else {
+            saved.check(secrets.as_ref(), &file.path).map(|()| saved.stage)?
         };
-        let (entropy, saved) = (world.entropy.clone(), Mutex::new(saved));
+        let entropy = world.entropy.clone();
+        let saved = Mutex::new(saved);
         let keeper = Keeper { settings, folder, file, trust, entropy, metrics, saved };
         keeper.put_in_force(&mut *keeper.saved.lock().await, stage, secrets).await?;
         Ok(keeper)
     }
 
-    /// Enforces security until the metadata says otherwise, because the directory's data was set aside and its saved
-    /// stage may be equally stale.
+    /// Enforces security until the metadata says otherwise, because the directory's data was set
+    /// aside and its saved stage may be equally stale.
     #[boxed]
     pub async fn forget_stage(&self) -> anyhow::Result<()> {
-        let (mut saved, secrets) = (self.saved.lock().await, self.trust.now().secrets().cloned());
+        let mut saved = self.saved.lock().await;
+        let secrets = self.trust.now().secrets().cloned();
         match secrets {
             Some(_) if saved.stage != Some(Stage::Enforced) => {
                 self.put_in_force(&mut saved, None, secrets).await
@@ -105,7 +110,8 @@ impl Keeper {
         }
     }
 
-    /// Follows the metadata from now on. When this returns, the stage of the node's current view is in force.
+    /// Follows the metadata from now on. When this returns, the stage of the node's current view is
+    /// in force.
     #[boxed]
     pub async fn start(
         self: Arc<Keeper>,
@@ -116,7 +122,8 @@ impl Keeper {
     ) -> anyhow::Result<Securing> {
         self.follow(&router.view(), false).await?;
         let securing = Securing { keeper: self, router, guard, is_restored };
-        let (follower, failing) = (securing.clone(), tasks.clone());
+        let follower = securing.clone();
+        let failing = tasks.clone();
         tasks.spawn(Kind::Boot, async move {
             let error = follower.follow_views().await;
             failing.failed(Kind::Boot, format!("{error:#}"));
@@ -126,11 +133,12 @@ impl Keeper {
         Ok(securing)
     }
 
-    /// Adopts the stage of a view. A node that does not know the cluster's stage adopts a lower one than its own only from
-    /// a view that `is_current`.
+    /// Adopts the stage of a view. A node that does not know the cluster's stage adopts a lower one
+    /// than its own only from a view that `is_current`.
     async fn follow(&self, view: &View, is_current: bool) -> anyhow::Result<()> {
         let mut saved = self.saved.lock().await;
-        let (stage, secrets) = (view.security.stage(), self.trust.now().secrets().cloned());
+        let stage = view.security.stage();
+        let secrets = self.trust.now().secrets().cloned();
         if let (Some(id), None) = (view.security.secret_id(), &secrets) {
             bail!(
                 "the cluster is secured with the secret {id}, but {} is missing",
@@ -188,7 +196,8 @@ impl Keeper {
         self.put_in_force(saved, saved.stage, Some(secrets)).await
     }
 
-    /// A stage takes effect even if it cannot be saved. The node then reports the one that it has saved.
+    /// A stage takes effect even if it cannot be saved. The node then reports the one that it has
+    /// saved.
     async fn put_in_force(
         &self,
         saved: &mut Saved,
@@ -282,7 +291,8 @@ impl Securing {
 
     /// Makes the newest secret the current one, if it is the newest on all nodes.
     async fn adopt(&self, secrets: &Secrets) -> Result<(), Error> {
-        let (new, security) = (secrets.newest(), &self.router.view().security);
+        let new = secrets.newest();
+        let security = &self.router.view().security;
         let lacks = format!("does not have the secret {} as its newest", new.id());
         self.check_all(&lacks, |node| node.secret_ids.first().is_some_and(|id| id == new.id()))
             .await?;
@@ -317,7 +327,8 @@ impl Securing {
         nonce
     }
 
-    /// Whether this node joined or restored a cluster whose stage it does not know yet. A founder with a secret founds an enforced one.
+    /// Whether this node joined or restored a cluster whose stage it does not know yet. A founder
+    /// with a secret founds an enforced one.
     async fn is_guessing(&self) -> bool {
         let members = self.router.members();
         let is_unknown = self.keeper.saved.lock().await.stage.is_none();
@@ -359,10 +370,11 @@ impl Securing {
 
     /// Every node proposes the next step, because any of them may be the one that was asked to.
     async fn take_steps(self) {
-        let (mut views, mut postures) = (self.router.watch_view(), self.keeper.trust.watch());
+        let mut views = self.router.watch_view();
+        let mut postures = self.keeper.trust.watch();
         loop {
-            let (view, posture) =
-                (views.borrow_and_update().clone(), postures.borrow_and_update().clone());
+            let view = views.borrow_and_update().clone();
+            let posture = postures.borrow_and_update().clone();
             let is_founder =
                 self.keeper.saved.lock().await.stage.is_none() && !self.is_guessing().await;
             let wishes = (self.keeper.settings.secure || is_founder) && !view.security.is_enforced;

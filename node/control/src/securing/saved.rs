@@ -1,7 +1,7 @@
 //! The files that a node keeps about security: its secrets, and `security.toml` with its stage.
 //!
-//! Invariants: a node that was secured starts secured, and only with a secret that it had before. Nothing here ever
-//! invents a secret.
+//! Invariants: a node that was secured starts secured, and only with a secret that it had before.
+//! Nothing here ever invents a secret.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ const SECRET_FILE_BYTES_MAX: u64 = 64 << 10;
 /// What `security.toml` says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
-    /// `None` in a new directory that had a secret from its first start, until it has learned the cluster's stage. Such a
-    /// node enforces.
+    /// `None` in a new directory that had a secret from its first start, until it has learned the
+    /// cluster's stage. Such a node enforces.
     pub stage: Option<Stage>,
     /// The IDs of the node's secrets.
     pub(super) secrets: Vec<String>,
@@ -84,8 +84,8 @@ impl SecretFile {
         secrets.map(Some).map_err(|why| anyhow!("{path} is not a secret file: {why}"))
     }
 
-    /// Writes the secrets. `writer` distinguishes this node's temporary file from those of other nodes that share the
-    /// secret file.
+    /// Writes the secrets. `writer` distinguishes this node's temporary file from those of other
+    /// nodes that share the secret file.
     pub(super) async fn write(&self, secrets: &Secrets, writer: &str) -> anyhow::Result<()> {
         let write = async {
             let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());

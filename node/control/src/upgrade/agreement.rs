@@ -1,7 +1,9 @@
-//! A node's part in sharing settings: as the leader it chooses the cluster's values, and it adopts the stored ones.
+//! A node's part in sharing settings: as the leader it chooses the cluster's values, and it adopts
+//! the stored ones.
 //!
-//! Invariants: a node that is new in its cluster serves no client before it has the stored values or knows that there
-//! are none. A node whose own values contradict them stops. Must not know the rules (`metadata::SharedSettings`).
+//! Invariants: a node that is new in its cluster serves no client before it has the stored values
+//! or knows that there are none. A node whose own values contradict them stops. Must not know the
+//! rules (`metadata::SharedSettings`).
 
 use std::sync::Arc;
 
@@ -29,7 +31,8 @@ pub struct Agreement {
 }
 
 impl Agreement {
-    /// A node that is set to `own`. The flags tell whether it has joined, or founded a restored cluster, at this start.
+    /// A node that is set to `own`. The flags tell whether it has joined, or founded a restored
+    /// cluster, at this start.
     pub fn new(
         own: SharedSettings,
         has_joined: bool,
@@ -39,7 +42,8 @@ impl Agreement {
         Agreement { own, has_joined, is_restored, metrics }
     }
 
-    /// Like [`super::start`]. `adopt` gets the values in force before the node serves, and whenever they change.
+    /// Like [`super::start`]. `adopt` gets the values in force before the node serves, and whenever
+    /// they change.
     pub fn start(
         self,
         router: Router,
@@ -62,7 +66,9 @@ impl Agreement {
         metadata: &metadata::Handle,
         adopt: impl Fn(&SharedSettings),
     ) -> Result<(), String> {
-        let (mut views, mut adopted, mut may_serve) = (metadata.watch(), None, false);
+        let mut views = metadata.watch();
+        let mut adopted = None;
+        let mut may_serve = false;
         let mut caught_up = self.catch_up(router, metadata).boxed();
         loop {
             let stored = views.borrow_and_update().shared.clone();
@@ -101,15 +107,17 @@ impl Agreement {
     }
 
     fn report(&self, in_force: &SharedSettings) {
-        let (own, warnings) = (&self.own, self.metrics.warnings());
+        let own = &self.own;
+        let warnings = self.metrics.warnings();
         if own != in_force {
             tracing::info!("this node adopts the cluster's settings: {in_force}");
         }
-        match self.asks_to_change(in_force) {
-            true => warnings.set(OVERRULED, format!(
+        if self.asks_to_change(in_force) {
+            warnings.set(OVERRULED, format!(
                 "this node is set to {own}, but uses the cluster's {in_force}: give all nodes the same settings"
-            )),
-            false => warnings.clear(OVERRULED),
+            ))
+        } else {
+            warnings.clear(OVERRULED)
         }
     }
 

@@ -1,7 +1,8 @@
 //! The file in the data directory that stores the ages of entries.
 //!
-//! Invariant: a reader gets a complete state, possibly an outdated one, or detects damage. An outdated or damaged file
-//! only makes entries seem younger, so records are kept longer. Must not know what marks mean.
+//! Invariant: a reader gets a complete state, possibly an outdated one, or detects damage. An
+//! outdated or damaged file only makes entries seem younger, so records are kept longer. Must not
+//! know what marks mean.
 //!
 //! ```text
 //! magic "TRISAGES" | format u8 | lived i64

@@ -1,8 +1,9 @@
 //! Lower bounds on the ages of one group's entries. Pure.
 //!
-//! A *mark* says that an entry existed at a given running time of this node. Invariant: both index and time rise from
-//! mark to mark, so no mark is redundant. Dropping a mark is always safe, so older marks are kept further apart to
-//! bound their number. Marks of all ages remain, so that a shortened retention takes effect at once.
+//! A *mark* says that an entry existed at a given running time of this node. Invariant: both index
+//! and time rise from mark to mark, so no mark is redundant. Dropping a mark is always safe, so
+//! older marks are kept further apart to bound their number. Marks of all ages remain, so that a
+//! shortened retention takes effect at once.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use tristream_proto::domain::limits::RETENTION_HOURS_DEFAULT;
 
 /// The most marks that a group keeps. A year of retention needs about 300.
 pub(super) const MARKS_MAX: usize = 512;
-/// How many marks are taken per retention period, or per day if that is shorter. `Marks::thin` also divides a mark's
-/// age by this to get the allowed gap between marks.
+/// How many marks are taken per retention period, or per day if that is shorter. `Marks::thin` also
+/// divides a mark's age by this to get the allowed gap between marks.
 const MARKS_PER_RETENTION: u32 = 32;
 /// The shortest retention that a user may choose. Marks are always frequent enough for it.
 const SHORTEST: Duration = Duration::from_secs(RETENTION_HOURS_DEFAULT as u64 * 3600);
@@ -21,8 +22,9 @@ pub(super) fn step(kept: Duration) -> Duration {
     kept.min(SHORTEST) / MARKS_PER_RETENTION
 }
 
-/// The node's total running time across restarts. It is in nanoseconds, because rounding could overestimate an age. A
-/// negative value is a time before the node's first start, which results when another node reports an older entry.
+/// The node's total running time across restarts. It is in nanoseconds, because rounding could
+/// overestimate an age. A negative value is a time before the node's first start, which results
+/// when another node reports an older entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lived(pub(super) i64);
 
@@ -66,8 +68,8 @@ impl Mark {
 pub(super) struct Marks(Vec<Mark>);
 
 impl Marks {
-    /// This node sees the entry `index` at `now`. Takes a mark if the entry is new, and a 32nd of the retention, or of a
-    /// day, has passed since the newest mark.
+    /// This node sees the entry `index` at `now`. Takes a mark if the entry is new, and a 32nd of
+    /// the retention, or of a day, has passed since the newest mark.
     pub(super) fn see(&mut self, index: u64, now: Lived, kept: Duration) {
         let is_due =
             self.0.last().is_none_or(|last| last.index < index && now >= last.at.after(step(kept)));
@@ -77,7 +79,8 @@ impl Marks {
         }
     }
 
-    /// Adds a mark that another node has reported, unless an existing mark gives nearly the same age.
+    /// Adds a mark that another node has reported, unless an existing mark gives nearly the same
+    /// age.
     pub(super) fn believe(&mut self, mark: Mark, now: Lived, kept: Duration) {
         let slack = step(kept).max(now.since(mark.at) / MARKS_PER_RETENTION);
         let nearly = Mark { at: mark.at.after(slack), ..mark };
@@ -127,7 +130,8 @@ impl Marks {
         self.0.first().filter(|_| older).map(|mark| mark.index)
     }
 
-    /// Keeps only the newest of the marks that are older than `kept`. Returns whether there is such a mark.
+    /// Keeps only the newest of the marks that are older than `kept`. Returns whether there is such
+    /// a mark.
     fn forget(&mut self, now: Lived, kept: Duration) -> bool {
         let older = self.0.partition_point(|mark| mark.at <= now.before(kept));
         self.0.drain(..older.saturating_sub(1));
@@ -208,7 +212,8 @@ mod tests {
     #[test]
     fn after_a_year_any_shorter_retention_counts_at_once() {
         const HOUR_MS: i64 = 3_600_000;
-        let (year, mut marks) = (Duration::from_secs(8_760 * 3600), Marks::default());
+        let year = Duration::from_secs(8_760 * 3600);
+        let mut marks = Marks::default();
         // There is one entry per hour, whose index is that hour.
         let now = 9_000;
         for hour in 0..=now {
@@ -225,12 +230,15 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// No sequence of operations makes `held` return an entry that is younger than the retention.
+        /// No sequence of operations makes `held` return an entry that is younger than the
+        /// retention.
         #[test]
         fn no_entry_is_older_than_it_is(steps in proptest::collection::vec(
             (0..5_u8, 0..4_000_i64, 0..60_000_i64), 1..200,
         )) {
-            let (mut marks, mut now, mut born) = (Marks::default(), 0, vec![0]);
+            let mut marks = Marks::default();
+            let mut now = 0;
+            let mut born = vec![0];
             for (what, pause, age) in steps {
                 now += pause;
                 let newest = born.len() as u64 - 1;

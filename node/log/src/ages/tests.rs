@@ -81,7 +81,8 @@ async fn after_damage_entries_count_as_seen_just_now() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_away_learns_the_ages_from_another() {
-    let (one, other) = (open(&SimulatedDisk::new()).await, open(&SimulatedDisk::new()).await);
+    let one = open(&SimulatedDisk::new()).await;
+    let other = open(&SimulatedDisk::new()).await;
     one.see(GROUP, 5, KEPT);
     pass(10).await;
     one.see(GROUP, 9, KEPT);

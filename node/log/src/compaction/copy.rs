@@ -1,8 +1,9 @@
 //! Copies live frames into a new segment.
 //!
-//! It works on one portion of entries at a time, which it reads in file order and writes sorted by group and index.
-//! Invariants: it keeps to the configured rate, pauses while commits wait, and syncs each block, so that a commit never
-//! waits for more than one block of the copy. Must not change the index, except to mark damage.
+//! It works on one portion of entries at a time, which it reads in file order and writes sorted by
+//! group and index. Invariants: it keeps to the configured rate, pauses while commits wait, and
+//! syncs each block, so that a commit never waits for more than one block of the copy. Must not
+//! change the index, except to mark damage.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -77,7 +78,8 @@ impl<'a> Copier<'a> {
         })
     }
 
-    /// Copies everything in `plan`. Fails with `Interrupted` if most of its entries are removed meanwhile.
+    /// Copies everything in `plan`. Fails with `Interrupted` if most of its entries are removed
+    /// meanwhile.
     pub(super) async fn copy(&mut self, plan: &Plan) -> io::Result<()> {
         for shadow in &plan.shadows {
             self.add(frame_of(shadow), None).await?;
@@ -107,8 +109,8 @@ impl<'a> Copier<'a> {
 
     async fn marks(&mut self, group: GroupId, part: &Part) -> io::Result<()> {
         for &(what, place) in &part.marks {
-            // Leave out damaged checkpoints and repairs. Any other damaged mark makes the copy fail; the scrubber later
-            // rewrites that mark from memory.
+            // Leave out damaged checkpoints and repairs. Any other damaged mark makes the copy
+            // fail; the scrubber later rewrites that mark from memory.
             match read_mark(self.shared, group, what, place).await? {
                 Some(frame) => self.add(frame, Some(place)).await?,
                 None if matches!(what, What::Checkpoint { .. } | What::Repair { .. }) => {}
@@ -144,10 +146,12 @@ impl<'a> Copier<'a> {
                 piece.trailer.read_positions(&*file, piece.table_at, piece.count).await?;
             let repairs = plan.groups.get(group).map(|part| &part.repairs);
             for (index, position) in (piece.first..).zip(positions) {
-                let (mut segment, mut salt) = (piece.segment, piece.salt);
+                let mut segment = piece.segment;
+                let mut salt = piece.salt;
                 let mut want = Wanted { offset: offset_of(position), len: position.len };
                 if let Some(place) = repairs.and_then(|repairs| repairs.get(&index)) {
-                    (segment, want.offset) = (place.segment, place.offset);
+                    segment = place.segment;
+                    want.offset = place.offset;
                     salt = self.salt(segment)?;
                     self.repaired.push((*group, index, *place));
                 }
@@ -192,8 +196,8 @@ impl<'a> Copier<'a> {
                         Fetched::Payload(head) => Some(head),
                         _ => None,
                     };
-                    // An entry that was removed meanwhile has no id and is not marked as faulty. The next attempt at
-                    // the rewrite leaves it out.
+                    // An entry that was removed meanwhile has no id and is not marked as faulty.
+                    // The next attempt at the rewrite leaves it out.
                     if let Some(id) = id {
                         self.shared.suspect(*group, id, place, head).await?;
                     }
@@ -256,8 +260,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Writes the last block. It gets the number of the last batch that the copy covers, so that a scan can tell that
-    /// the copy is complete.
+    /// Writes the last block. It gets the number of the last batch that the copy covers, so that a
+    /// scan can tell that the copy is complete.
     pub(super) async fn finish(mut self) -> io::Result<Copied> {
         self.write(self.writer.header.whole_upto).await?;
         let Copier { writer, directory, moved, repaired, .. } = self;
@@ -273,7 +277,8 @@ fn split(piece: Piece) -> impl Iterator<Item = Piece> {
     starts.map(move |at| {
         let count = each.min(piece.count - at);
         let bytes = piece.bytes / piece.count.max(1) * count;
-        let (table_at, first) = (piece.table_at + at, piece.first + at);
+        let table_at = piece.table_at + at;
+        let first = piece.first + at;
         Piece { table_at, first, count, bytes, ..piece }
     })
 }

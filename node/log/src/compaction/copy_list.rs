@@ -1,7 +1,8 @@
-//! Lists what a rewrite must copy: live entries, live marks, and truncations and removals that are still needed.
+//! Lists what a rewrite must copy: live entries, live marks, and truncations and removals that are
+//! still needed.
 //!
-//! Pure. Invariant: the list is a consistent snapshot of the index, taken while the state lock is held. Must not read
-//! files.
+//! Pure. Invariant: the list is a consistent snapshot of the index, taken while the state lock is
+//! held. Must not read files.
 
 use std::collections::BTreeMap;
 
@@ -52,13 +53,16 @@ pub(super) struct Piece {
 }
 
 impl Plan {
-    /// Makes the list. Returns `None` while a source has damaged entries, or entries whose removal is still queued.
+    /// Makes the list. Returns `None` while a source has damaged entries, or entries whose removal
+    /// is still queued.
     pub(super) fn make(state: &mut State, sources: &[u64], shadows: Vec<Shadow>) -> Option<Plan> {
         let known: Vec<&Segment> =
             sources.iter().filter_map(|sequence| state.segments.get(sequence)).collect();
         let quiet = known.iter().all(|known| known.dying == 0);
-        let (first, last) = (known.first()?, known.last()?);
-        let (follows, upto) = (first.header.follows, last.last_batch);
+        let first = known.first()?;
+        let last = known.last()?;
+        let follows = first.header.follows;
+        let upto = last.last_batch;
         if !quiet || known.len() < sources.len() || follows >= upto {
             return None;
         }
@@ -72,7 +76,8 @@ impl Plan {
         let dropped_batches = state.dropped_batches.as_ref().and_then(|kept| kept.place);
         let dropped_batches = dropped_batches.filter(|place| sources.contains(&place.segment));
         let sequence = state.take_sequence();
-        let (live_bytes, sources) = (live_bytes(state, sources), sources.to_vec());
+        let live_bytes = live_bytes(state, sources);
+        let sources = sources.to_vec();
         Some(Plan {
             sequence,
             follows,
@@ -85,8 +90,9 @@ impl Plan {
         })
     }
 
-    /// Whether over half of the listed entries have been removed since. That is usual when a stream is deleted, because
-    /// its shards are removed one by one. Starting again is then cheaper than finishing.
+    /// Whether over half of the listed entries have been removed since. That is usual when a stream
+    /// is deleted, because its shards are removed one by one. Starting again is then cheaper than
+    /// finishing.
     pub(super) fn is_mostly_dead(&self, state: &State) -> bool {
         live_bytes(state, &self.sources) * 2 < self.live_bytes
     }
@@ -96,7 +102,8 @@ fn live_bytes(state: &State, sources: &[u64]) -> u64 {
     sources.iter().filter_map(|sequence| state.segments.get(sequence)).map(|it| it.live_bytes).sum()
 }
 
-/// Lists a group's live frames in `sources`. Returns `None` if one of its entries there awaits repair.
+/// Lists a group's live frames in `sources`. Returns `None` if one of its entries there awaits
+/// repair.
 fn part(state: &State, group: &Group, sources: &[u64]) -> Option<Part> {
     let mut part = Part::default();
     for run in group.runs().filter(|run| sources.contains(&run.segment)) {

@@ -9,8 +9,9 @@
 //!  relocate    copies marks that must outlive their segment to the end of the log
 //! ```
 //!
-//! A frame is *live* while a reader or recovery needs it, and *dead* afterwards. Invariant: a segment is removed only
-//! after all its live frames are durable elsewhere. Must not delay a commit.
+//! A frame is *live* while a reader or recovery needs it, and *dead* afterwards. Invariant: a
+//! segment is removed only after all its live frames are durable elsewhere. Must not delay a
+//! commit.
 
 mod copy;
 mod copy_list;

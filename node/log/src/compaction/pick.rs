@@ -5,9 +5,9 @@
 //! - More than half is dead (an eighth, if groups were removed), or the entries of each group lie
 //!   scattered: `rewrite` copies what is live into another file, group by group.
 //!
-//! Invariants: a segment is dropped only after the writes that made its entries dead are durable. A *shadow*, which is
-//! a truncation or removal that hides entries of older segments, stays on disk as long as the hidden entries do. Must
-//! not delay a commit.
+//! Invariants: a segment is dropped only after the writes that made its entries dead are durable.
+//! A *shadow*, which is a truncation or removal that hides entries of older segments, stays on disk
+//! as long as the hidden entries do. Must not delay a commit.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -61,8 +61,10 @@ pub(crate) enum Step {
 }
 
 async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
-    // A pass remembers the segments that it has handled, so that it does not pick them again and again.
-    let (mut done, mut pressed) = (BTreeSet::new(), BTreeSet::new());
+    // A pass remembers the segments that it has handled, so that it does not pick them again and
+    // again.
+    let mut done = BTreeSet::new();
+    let mut pressed = BTreeSet::new();
     let end = shared.state.lock().next_segment;
     loop {
         shared.pool.adapt().await;
@@ -131,7 +133,8 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
         .filter_map(|sequence| state.segments.get(sequence).filter(ready))
         .filter(|known| known.live_entries == 0 && marks(known) * 4 <= used_bytes(known))
         .collect();
-    // Dropping must free more than it writes, namely the list of dropped batches and the relocated marks.
+    // Dropping must free more than it writes, namely the list of dropped batches and the relocated
+    // marks.
     if dead.iter().map(|known| used_bytes(known)).sum::<u64>() >= DROPPED_BYTES_MIN {
         return Some(Step::Drop(dead.iter().map(|known| known.header.sequence).collect()));
     }
@@ -150,8 +153,9 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
     (0..adjacent.len()).find_map(|at| gather(state, &adjacent[at..], &marks)).map(Step::Rewrite)
 }
 
-/// Whether a rewrite is worthwhile because over half of the segment's entry bytes are dead. An eighth suffices if the
-/// dead entries belong to removed groups, so that the space of a deleted stream is freed soon.
+/// Whether a rewrite is worthwhile because over half of the segment's entry bytes are dead. An
+/// eighth suffices if the dead entries belong to removed groups, so that the space of a deleted
+/// stream is freed soon.
 fn is_mostly_dead(known: &Segment, marks: u64) -> bool {
     let dead = known.entry_bytes.saturating_sub(known.live_bytes);
     let half = dead * 2 > known.entry_bytes || known.live_entries == 0;
@@ -193,10 +197,8 @@ fn gather(
     if !is_worth(&first) {
         return None;
     }
-    let wanted = match is_short(first) {
-        true => RUN_BYTES_WANTED.div_ceil(first.run_bytes.max(1)),
-        false => 1,
-    };
+    let wanted =
+        if is_short(first) { RUN_BYTES_WANTED.div_ceil(first.run_bytes.max(1)) } else { 1 };
     let wanted = usize::try_from(wanted).unwrap_or(SOURCES_MAX).min(SOURCES_MAX);
     let sources = adjacent.iter().map_while(|known| known.filter(|known| is_worth(known)));
     let sources: Vec<&Segment> = sources.take(wanted).collect();
@@ -213,8 +215,9 @@ async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<(
     for sequence in segments {
         let shadows = needed_shadows(shared, &[sequence], &leaving).await?;
         if shadows.iter().any(|shadow| shadow.from.is_some()) {
-            // A truncation that hides older entries cannot be moved to the end of the log, where it would also remove
-            // entries appended since. So the segment is not dropped, and at most rewritten.
+            // A truncation that hides older entries cannot be moved to the end of the log, where it
+            // would also remove entries appended since. So the segment is not dropped, and at most
+            // rewritten.
             let may = shared.config.rewrite_bytes_per_second > 0;
             if may && worth_shrinking(&shared.state.lock(), sequence) {
                 rewrite(shared, &[sequence]).await?;
@@ -243,8 +246,8 @@ fn worth_shrinking(state: &State, sequence: u64) -> bool {
     !known.header.rewritten || is_sparse(known, marks)
 }
 
-/// Adds the batches of these segments to the durable list of dropped batches. Returns the segments whose files may now
-/// be removed.
+/// Adds the batches of these segments to the durable list of dropped batches. Returns the segments
+/// whose files may now be removed.
 async fn record_dropped(
     shared: &Arc<Shared>,
     leaving: &BTreeSet<u64>,
@@ -257,12 +260,13 @@ async fn record_dropped(
         if let Some(stop) = &state.stop {
             return Err(stop.error());
         }
-        // `relocate` has moved all live frames out of these segments. As a precaution, keep them if any is left.
+        // `relocate` has moved all live frames out of these segments. As a precaution, keep them if
+        // any is left.
         if leaving.is_empty() || state.lives_in(leaving) {
             return Ok(Vec::new());
         }
-        // Remove the oldest first, so that a power loss cannot leave old entries on disk without the later truncation
-        // or removal that hides them.
+        // Remove the oldest first, so that a power loss cannot leave old entries on disk without
+        // the later truncation or removal that hides them.
         let order = state.in_order().into_iter();
         let leaving: Vec<u64> = order.filter(|sequence| leaving.contains(sequence)).collect();
         let mut dropped_batches =
@@ -277,14 +281,16 @@ async fn record_dropped(
         let buried = |group: &crate::group::Group| {
             group.tombstone.is_some_and(|place| leaving.contains(&place.segment))
         };
-        // Forget the removed groups whose tombstone is dropped, because no segment has their entries any more.
+        // Forget the removed groups whose tombstone is dropped, because no segment has their
+        // entries any more.
         state.groups.retain(|id, group| !buried(group) || tombstones.contains(id));
         let frames = vec![(state.ticket(), frame)];
         let done = Done::new(Box::new(move |result| {
             // The caller may have stopped waiting.
             let _ = durable.send(result);
         }));
-        let (done, room) = (Some(done), Some(room));
+        let done = Some(done);
+        let room = Some(room);
         state.enqueue(Write { frames, dying: Dying::default(), done, room });
         leaving
     };
@@ -329,8 +335,8 @@ pub(super) async fn needed_shadows(
             Some(directory) => {
                 directory.parts.get(&shadow.group).is_some_and(|part| falls_on(shadow, part))
             }
-            // The directory in the segment's footer is damaged, so assume that the segment has entries that the shadow
-            // hides.
+            // The directory in the segment's footer is damaged, so assume that the segment has
+            // entries that the shadow hides.
             None => true,
         });
         needed.extend::<Vec<Shadow>>(here);

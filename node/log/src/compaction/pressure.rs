@@ -1,8 +1,9 @@
 //! Compaction on a nearly full disk, where freeing space is worth more copying than usual.
 //!
-//! The segment that frees the most for each copied byte goes first, and makes room for the next copy. The newest
-//! segment is a candidate too, because it would never fill up while no records arrive. Invariant: no segment is chosen
-//! whose copy does not fit. Must not know why the disk is full.
+//! The segment that frees the most for each copied byte goes first, and makes room for the next
+//! copy. The newest segment is a candidate too, because it would never fill up while no records
+//! arrive. Invariant: no segment is chosen whose copy does not fit. Must not know why the disk is
+//! full.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +18,14 @@ use crate::{Log, Shared};
 
 /// The most bytes that may be copied for each byte that is freed.
 const COPIED_PER_FREED_MAX: u64 = 64;
-/// The newest segment is ended early only if that frees at least `min(segment_bytes, reserve_bytes) / NEWEST_PART`
-/// bytes. Otherwise, the padding of small writes would be reason enough to end one tiny segment after another.
+/// The newest segment is ended early only if that frees at least
+/// `min(segment_bytes, reserve_bytes) / NEWEST_PART` bytes. Otherwise, the padding of small writes
+/// would be reason enough to end one tiny segment after another.
 const NEWEST_PART: u64 = 16;
 
 impl Log {
-    /// Reports a measurement of the disk. While the disk is nearly full, each call starts a compaction.
+    /// Reports a measurement of the disk. While the disk is nearly full, each call starts a
+    /// compaction.
     pub fn set_storage(&self, storage: Storage) {
         if self.shared.pool.set_storage(storage) {
             self.shared.compaction.notify_one();
@@ -33,14 +36,16 @@ impl Log {
 struct Candidate {
     sequence: u64,
     is_newest: bool,
-    /// Whether its file may be much longer than its blocks, because it came from the pool and ended early.
+    /// Whether its file may be much longer than its blocks, because it came from the pool and ended
+    /// early.
     is_short: bool,
     used: u64,
     kept: u64,
 }
 
-/// Picks the segment to rewrite next, among those below `end` that were not `tried`. If the newest segment is worth
-/// rewriting, this asks the committer to end it, so that a later pass finds it sealed.
+/// Picks the segment to rewrite next, among those below `end` that were not `tried`. If the newest
+/// segment is worth rewriting, this asks the committer to end it, so that a later pass finds it
+/// sealed.
 pub(super) fn next(shared: &Shared, tried: &BTreeSet<u64>, end: u64) -> Option<u64> {
     let storage = shared.pool.low().filter(|_| shared.config.rewrite_bytes_per_second > 0)?;
     let free = shared.disk.space(&shared.config.dir).ok()?.free_bytes;

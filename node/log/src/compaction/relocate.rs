@@ -1,5 +1,6 @@
-//! Copies marks that must outlive their segment to the end of the log. These are the newest vote, purge point,
-//! committed id and checkpoints of every group, including idle groups, as well as repairs and tombstones.
+//! Copies marks that must outlive their segment to the end of the log. These are the newest vote,
+//! purge point, committed id and checkpoints of every group, including idle groups, as well as
+//! repairs and tombstones.
 //!
 //! Invariant: when `relocate` returns, the new copies are durable and the index points to them.
 //! Must not remove anything.
@@ -17,7 +18,8 @@ use crate::group::{Dying, Group, Place};
 use crate::state::{Done, State, Write};
 use crate::{EntryId, Shared};
 
-/// Copies the live marks in `sources` to the end of the log, and writes new tombstones for `tombstones`.
+/// Copies the live marks in `sources` to the end of the log, and writes new tombstones for
+/// `tombstones`.
 pub(crate) async fn relocate(
     shared: &Arc<Shared>,
     sources: &BTreeSet<u64>,
@@ -68,7 +70,8 @@ fn enqueue(
         let _ = durable.send(result);
     }));
     let frames = frames.into_iter().map(|frame| (state.ticket(), frame)).collect();
-    let (done, room) = (Some(done), Some(room));
+    let done = Some(done);
+    let room = Some(room);
     state.enqueue(Write { frames, dying: Dying::default(), done, room });
     Ok(answer)
 }
@@ -77,8 +80,8 @@ fn small_bytes(shared: &Shared, group: GroupId, sources: &BTreeSet<u64>) -> usiz
     small(&shared.state.lock(), group, sources).iter().map(Frame::bytes).sum()
 }
 
-/// Builds new frames for the group's purge point, vote and committed id, if they are stored in `sources`. The values
-/// come from memory, and may be newer than the stored ones.
+/// Builds new frames for the group's purge point, vote and committed id, if they are stored in
+/// `sources`. The values come from memory, and may be newer than the stored ones.
 fn small(state: &State, id: GroupId, sources: &BTreeSet<u64>) -> Vec<Frame> {
     let Some(group) = state.groups.get(&id) else { return Vec::new() };
     let here = |place: Option<Place>| place.is_some_and(|place| sources.contains(&place.segment));
@@ -111,7 +114,8 @@ async fn relocate_large(
         let Some(frame) = read_mark(shared, id, what, place).await? else { continue };
         let room = shared.room_for(frame.payload.len()).await?;
         let mut state = shared.state.lock();
-        // Skip the mark if a newer one has replaced it, or a purge has removed it, while it was being read.
+        // Skip the mark if a newer one has replaced it, or a purge has removed it, while it was
+        // being read.
         if state.groups.get(&id).and_then(|group| place_of(group, what)) == Some(place) {
             answers.push(enqueue(&mut state, vec![frame], room)?);
             shared.work.notify_one();
@@ -144,8 +148,8 @@ fn large(group: &Group, sources: &BTreeSet<u64>) -> Vec<(What, Place)> {
     checkpoints.chain(repairs).collect()
 }
 
-/// Reads a mark from its segment, or returns `None` if it is damaged. A damaged checkpoint is forgotten, and a damaged
-/// repair makes its entry faulty again.
+/// Reads a mark from its segment, or returns `None` if it is damaged. A damaged checkpoint is
+/// forgotten, and a damaged repair makes its entry faulty again.
 pub(super) async fn read_mark(
     shared: &Arc<Shared>,
     id: GroupId,

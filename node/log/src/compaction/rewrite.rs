@@ -11,12 +11,13 @@
 //!            new file, then remove the old ones
 //! ```
 //!
-//! A rewrite is crash-safe without a manifest. The new file's header says which batches it covers, and once the file
-//! has its final name, it replaces all older segments that hold any of these batches. Invariants:
+//! A rewrite is crash-safe without a manifest. The new file's header says which batches it covers,
+//! and once the file has its final name, it replaces all older segments that hold any of these
+//! batches. Invariants:
 //! - The new file holds, bit for bit, everything that was live when the list was made.
-//! - When the list is made, no queued write removes an entry of the source segments. If the list leaves out a mark
-//!   that has been replaced, the replacement is durable before the new file gets its name; otherwise a crash could
-//!   lose both.
+//! - When the list is made, no queued write removes an entry of the source segments. If the list
+//!   leaves out a mark that has been replaced, the replacement is durable before the new file gets
+//!   its name; otherwise a crash could lose both.
 //! - Changes made after the list are stored in newer segments.
 //!
 //! If the copy fails, the old segments stay as they are.
@@ -41,16 +42,18 @@ use crate::state::{Done, Segment, State, Write};
 use crate::writer::{GROWS_BY, write_footer};
 use crate::{Faulty, Shared};
 
-/// A rewrite that frees little must leave room for this many segments: the active one and the next. On a full disk, the
-/// node could not even save a vote.
+/// A rewrite that frees little must leave room for this many segments: the active one and the next.
+/// On a full disk, the node could not even save a vote.
 const SEGMENTS_SPARED: u64 = 2;
-/// A rewrite that is needed to free space must leave a smaller margin free: at most `segment_bytes / SPARED_PART`.
+/// A rewrite that is needed to free space must leave a smaller margin free: at most
+/// `segment_bytes / SPARED_PART`.
 const SPARED_PART: u64 = 16;
 
 /// Rewrites these adjacent segments, given oldest first, unless the disk is too full for a copy.
 ///
 /// # Errors
-/// Fails only during or after the rename, when it is unknown which files exist. The log must then stop.
+/// Fails only during or after the rename, when it is unknown which files exist. The log must then
+/// stop.
 pub(crate) async fn rewrite(shared: &Arc<Shared>, sources: &[u64]) -> io::Result<()> {
     match has_room(shared, sources) {
         Ok(true) => {}
@@ -98,8 +101,8 @@ pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Re
     }
     // Once this rename is done, recovery may use the new file in place of the old ones.
     shared.disk.rename(&temporary, &segment::path(&shared.config.dir, header.sequence))?;
-    // This sync is needed although no test fails without it: unlike a real disk, the simulated one makes renames and
-    // removals durable in order.
+    // This sync is needed although no test fails without it: unlike a real disk, the simulated one
+    // makes renames and removals durable in order.
     shared.disk.sync_dir(&shared.config.dir).await?;
     swap(&mut shared.state.lock(), sources, header, &written);
     shared.metrics.observe_rewritten(written.bytes);
@@ -111,9 +114,11 @@ pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Re
     Ok(())
 }
 
-/// Whether the copy fits on the disk. If it frees more than it copies, the pool's spare files may be deleted for it.
+/// Whether the copy fits on the disk. If it frees more than it copies, the pool's spare files may
+/// be deleted for it.
 fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
-    let (mut kept, mut used) = (0, 0);
+    let mut kept = 0;
+    let mut used = 0;
     {
         let state = shared.state.lock();
         let marks = state.mark_bytes();
@@ -150,7 +155,8 @@ async fn all_queued_is_durable(shared: &Shared) -> io::Result<()> {
             // The compaction task may have ended and dropped the receiver.
             let _ = durable.send(result);
         }));
-        let (frames, dying) = (Vec::new(), Dying::default());
+        let frames = Vec::new();
+        let dying = Dying::default();
         state.enqueue(Write { frames, dying, done: Some(done), room: None });
     }
     shared.work.notify_one();
@@ -160,11 +166,13 @@ async fn all_queued_is_durable(shared: &Shared) -> io::Result<()> {
 /// Logs why these segments are not rewritten, and leaves them as they are.
 fn trouble(shared: &Shared, sources: &[u64], error: &io::Error) -> io::Result<()> {
     let mut state = shared.state.lock();
-    // An interrupted copy needs no warning: the removals that interrupted it have requested another pass.
+    // An interrupted copy needs no warning: the removals that interrupted it have requested another
+    // pass.
     if state.stop.is_some() || error.kind() == io::ErrorKind::Interrupted {
         return Ok(());
     }
-    // A faulty entry will be repaired, but other damage is permanent, so do not try these segments again.
+    // A faulty entry will be repaired, but other damage is permanent, so do not try these segments
+    // again.
     if error.kind() == io::ErrorKind::InvalidData && Faulty::of(error).is_none() {
         for sequence in sources {
             if let Some(known) = state.segments.get_mut(sequence) {
@@ -206,7 +214,8 @@ async fn write(shared: &Arc<Shared>, plan: &Plan, header: Header) -> io::Result<
     let encoded = footer::encode(&header, &directory, writer.len, header.whole_upto);
     let footer_bytes = write_footer(&*writer.file, &encoded).await?;
     writer.file.sync().await?;
-    let (len, trailer) = (writer.len, encoded.trailer);
+    let len = writer.len;
+    let trailer = encoded.trailer;
     Ok(Written { directory, trailer, len, bytes: len + footer_bytes, moved, repaired })
 }
 
@@ -215,7 +224,8 @@ fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
     let set: BTreeSet<u64> = sources.iter().copied().collect();
     let sequence = header.sequence;
     let mut account = Segment::new(header);
-    (account.len, account.last_batch) = (written.len, header.whole_upto);
+    account.len = written.len;
+    account.last_batch = header.whole_upto;
     account.sealed(&written.directory, written.trailer);
     for (id, part) in &written.directory.parts {
         let Some(group) = state.groups.get_mut(id) else { continue };
@@ -251,7 +261,8 @@ fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
             state.rewritten.insert(*source, sequence);
         }
     }
-    // Forget the removed groups whose tombstone was not copied, because no older segment has frames of them.
+    // Forget the removed groups whose tombstone was not copied, because no older segment has frames
+    // of them.
     let gone = |group: &crate::group::Group| {
         group.tombstone.is_some_and(|place| set.contains(&place.segment))
     };

@@ -37,8 +37,8 @@ pub(crate) struct Checkpoint {
 }
 
 impl Group {
-    /// Adds a checkpoint. If it replaces a checkpoint of the same entry, it keeps the old frame's place until the new
-    /// frame is durable.
+    /// Adds a checkpoint. If it replaces a checkpoint of the same entry, it keeps the old frame's
+    /// place until the new frame is durable.
     pub(crate) fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
         let index = checkpoint.id.index;
         // A new checkpoint is usually the newest. This path avoids searching and sorting the list.
@@ -54,8 +54,8 @@ impl Group {
         self.drop_old_checkpoints();
     }
 
-    /// Of the checkpoints at or below the purge point, keeps only the newest. No replica can start from an older one,
-    /// because the entries that follow it are purged.
+    /// Of the checkpoints at or below the purge point, keeps only the newest. No replica can start
+    /// from an older one, because the entries that follow it are purged.
     pub(crate) fn drop_old_checkpoints(&mut self) {
         let first = self.first();
         let below = self.checkpoints.iter().take_while(|kept| kept.id.index < first).count();
@@ -78,7 +78,8 @@ impl Group {
         self.checkpoints_upto(index).iter().map(|kept| kept.id).rfind(|&id| self.holds(id))
     }
 
-    /// The checkpoints up to `index`. The search is binary, because a busy shard makes some 100,000 a day.
+    /// The checkpoints up to `index`. The search is binary, because a busy shard makes some 100,000
+    /// a day.
     fn checkpoints_upto(&self, index: u64) -> &[Checkpoint] {
         &self.checkpoints[..self.checkpoints.partition_point(|kept| kept.id.index <= index)]
     }

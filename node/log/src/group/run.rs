@@ -1,7 +1,7 @@
 //! A run describes all entries of one group in one sealed segment, in a fixed amount of memory.
 //!
-//! Pure. Invariant: `table_at` is the row of the run's first entry in the footer's table of entry positions. Must not
-//! read footers.
+//! Pure. Invariant: `table_at` is the row of the run's first entry in the footer's table of entry
+//! positions. Must not read footers.
 
 use super::{Dying, Part};
 
@@ -21,7 +21,8 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Creates a run of `count` entries, from index `first` on, out of the group's `part` of a segment.
+    /// Creates a run of `count` entries, from index `first` on, out of the group's `part` of a
+    /// segment.
     pub(crate) fn of(segment: u64, part: &Part, first: u64, count: u64) -> Run {
         Run {
             segment,

@@ -145,7 +145,8 @@ fn rewriting_puts_one_run_in_the_place_of_several() {
     let runs: Vec<_> = group.runs().copied().collect();
     assert_eq!((runs.len(), runs[0].segment, runs[0].first, runs[0].count), (1, 9, 3, 4));
     assert_eq!((runs[0].table_at, runs[0].bytes, bytes), (3, 280, 280));
-    assert!(group.lives_in(&[0, 9].into()) && !group.lives_in(&[0, 1].into()));
+    assert!(group.lives_in(&[0, 9].into()));
+    assert!(!group.lives_in(&[0, 1].into()));
     assert_eq!(group.rewrite(&[0, 1].into(), 10, &copied), 0);
 }
 
@@ -173,7 +174,8 @@ fn a_checkpoint_is_found_by_its_entry_and_by_an_index_at_or_after_it() {
         group.add_checkpoint(checkpoint(term, index));
     }
     let upto = [1, 2, 5, 7, 8, u64::MAX].map(|index| group.checkpoint_upto(index));
-    let (second, eighth) = (Some(id(1, 2)), Some(id(1, 8)));
+    let second = Some(id(1, 2));
+    let eighth = Some(id(1, 8));
     assert_eq!(
         upto,
         [None, second, second, second, eighth, eighth],
@@ -213,7 +215,8 @@ fn committed_never_exceeds_the_last_entry() {
 
 #[test]
 fn a_checkpoint_that_is_made_again_lies_where_it_did_until_it_is_durable() {
-    let (mut group, place) = (filled(5), Place { segment: 7, offset: 64 });
+    let mut group = filled(5);
+    let place = Place { segment: 7, offset: 64 };
     group.add_checkpoint(Checkpoint { place: Some(place), state: None, ..checkpoint(1, 3) });
     group.add_checkpoint(checkpoint(1, 3));
     assert!(group.lives_in(&[7].into()), "the segment may not go yet");
@@ -223,10 +226,12 @@ fn a_checkpoint_that_is_made_again_lies_where_it_did_until_it_is_durable() {
 
 #[test]
 fn the_room_of_slots_is_freed_when_they_are_sealed_or_purged() {
-    let (mut sealed, mut purged) = (filled(5_000), filled(5_000));
+    let mut sealed = filled(5_000);
+    let mut purged = filled(5_000);
     (0..1_250).for_each(|segment| sealed.seal(segment, &part(4 * segment..4 * segment + 4)));
     purged.purge(id(1, 4_999), &mut Dying::default());
     for group in [sealed, purged] {
-        assert!(group.slots.is_empty() && group.slots.capacity() <= SLOTS_KEPT);
+        assert!(group.slots.is_empty());
+        assert!(group.slots.capacity() <= SLOTS_KEPT);
     }
 }

@@ -1,8 +1,9 @@
 //! The pool on a nearly full disk: it keeps no spare files, and sets aside the space for a restart.
 //!
-//! That space is the *ballast*, a file without data that is allocated once half of the disk's free-space reserve is
-//! used up. Opening the pool removes it like any unfinished file, so a node that has stopped on a full disk can start
-//! and delete a stream. Invariant: no failure here stops the log. Must not know what segments hold.
+//! That space is the *ballast*, a file without data that is allocated once half of the disk's
+//! free-space reserve is used up. Opening the pool removes it like any unfinished file, so a node
+//! that has stopped on a full disk can start and delete a stream. Invariant: no failure here stops
+//! the log. Must not know what segments hold.
 
 use tristream_base::disk::{Open, Storage};
 
@@ -43,7 +44,8 @@ impl Pool {
 
     /// Adapts the spare files and the ballast to the newest measurement.
     pub(crate) async fn adapt(&self) {
-        let (disk, state) = (&self.shared.disk, &self.shared.state);
+        let disk = &self.shared.disk;
+        let state = &self.shared.state;
         // The number 0 is free for the ballast, because the pool numbers its other files from 1.
         let ballast = self.shared.path("fill", 0);
         let Some(Storage { reserve_bytes, .. }) = self.low() else {

@@ -21,12 +21,14 @@ impl Bench {
     fn new() -> Bench {
         let disk = SimulatedDisk::new();
         disk.create_dir_all(Path::new(DIR)).unwrap();
-        let (tasks, metrics) = (Tasks::new(), Arc::new(Metrics::new()));
+        let tasks = Tasks::new();
+        let metrics = Arc::new(Metrics::new());
         Bench { disk, tasks, metrics, segment_bytes: SEGMENT }
     }
 
     async fn open(&self) -> Pool {
-        let (disk, metrics) = (Arc::new(self.disk.clone()), Arc::clone(&self.metrics));
+        let disk = Arc::new(self.disk.clone());
+        let metrics = Arc::clone(&self.metrics);
         Pool::open(disk, DIR.into(), self.segment_bytes, &self.tasks, metrics).await.unwrap()
     }
 
@@ -185,7 +187,8 @@ async fn ready_files_survive_a_restart_and_unfinished_ones_go() {
     write_segment(&bench.disk, &pool, 1, SEGMENT).await.unwrap();
     give(&bench.disk, &pool, 1).await.unwrap();
     drop(pool);
-    // Add files that are unfinished, unused, of the wrong length or without a mark, and some of other owners.
+    // Add files that are unfinished, unused, of the wrong length or without a mark, and some of
+    // other owners.
     for (name, len) in
         [("fill-7.tmp", SEGMENT), ("new-8.tmp", 0), ("free-9.tmp", 5), ("free-10.tmp", SEGMENT)]
     {
@@ -323,7 +326,9 @@ struct Damaged {
 
 #[tokio::test(start_paused = true)]
 async fn a_power_loss_at_any_moment_leaves_no_file_that_is_taken_for_a_segment() {
-    let (mut whole, mut names, mut ready) = (0, 0, 0);
+    let mut whole = 0;
+    let mut names = 0;
+    let mut ready = 0;
     for seed in 0..4 {
         for millis in 0..220 {
             let run = crash_after(millis, seed * 1000 + millis).await;
@@ -332,5 +337,7 @@ async fn a_power_loss_at_any_moment_leaves_no_file_that_is_taken_for_a_segment()
             ready += run.ready;
         }
     }
-    assert!(whole > 10 && names > 100 && ready > 100, "{whole} whole, {names}, {ready} ready");
+    assert!(whole > 10, "{whole} whole, {names}, {ready} ready");
+    assert!(names > 100, "{whole} whole, {names}, {ready} ready");
+    assert!(ready > 100, "{whole} whole, {names}, {ready} ready");
 }

@@ -1,8 +1,10 @@
-//! Decides when a part of a segment is read as a whole, because many groups are about to fetch their entries from it.
+//! Decides when a part of a segment is read as a whole, because many groups are about to fetch
+//! their entries from it.
 //!
-//! The entries of different groups are interleaved, so each costs a disk operation or two. One sequential read leaves them
-//! all in the page cache. Pure. Invariant: a part is read ahead at most once in [`MEMORY`], so a cache that is too small
-//! costs at most one more pass. Must not know who reads.
+//! The entries of different groups are interleaved, so each costs a disk operation or two. One
+//! sequential read leaves them all in the page cache. Pure. Invariant: a part is read ahead at most
+//! once in [`MEMORY`], so a cache that is too small costs at most one more pass. Must not know who
+//! reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -72,9 +74,11 @@ impl ReadAhead {
 mod tests {
     use super::*;
 
-    /// The MiB that are read ahead while so many groups each fetch 64 entries of 8 KiB, which are `stride` apart.
+    /// The MiB that are read ahead while so many groups each fetch 64 entries of 8 KiB, which are
+    /// `stride` apart.
     fn read_ahead(groups: u64, stride: u64, segment_of: impl Fn(u64) -> u64) -> u64 {
-        let (mut ahead, now) = (ReadAhead::default(), Instant::now());
+        let mut ahead = ReadAhead::default();
+        let now = Instant::now();
         let wanted = Vec::from_iter((0..64).map(|at| Wanted { offset: at * stride, len: 8 << 10 }));
         let plans = (0..3 * groups)
             .flat_map(|at| ahead.plan(GroupId(at % groups), segment_of(at % groups), &wanted, now));

@@ -12,11 +12,13 @@ use crate::segment::footer::offset_of;
 use crate::{Faulty, GroupLog};
 
 impl GroupLog {
-    /// Flips a bit in the stored payload of an entry, and reads the entry, which marks it as faulty. Returns `false` if
-    /// the entry is not on disk and intact, or if compaction has moved it meanwhile.
+    /// Flips a bit in the stored payload of an entry, and reads the entry, which marks it as
+    /// faulty. Returns `false` if the entry is not on disk and intact, or if compaction has moved
+    /// it meanwhile.
     #[boxed]
     pub async fn flip_bit(&self, index: u64) -> io::Result<bool> {
-        let (shared, group) = (&self.shared, self.group);
+        let shared = &self.shared;
+        let group = self.group;
         let Some(id) = self.id(index) else { return Ok(false) };
         self.evict(index);
         let chunk = plan(&shared.state.lock(), group, index..index + 1, 1)?;

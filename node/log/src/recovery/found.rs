@@ -1,7 +1,8 @@
 //! Finds the segments on disk, and refuses to open a log that lacks one.
 //!
-//! Invariant: a segment may be missing only if a rewritten one covers its batches, or if the list of dropped batches
-//! names them. A segment whose file the pool has reused is treated as missing. Changes nothing on disk.
+//! Invariant: a segment may be missing only if a rewritten one covers its batches, or if the list
+//! of dropped batches names them. A segment whose file the pool has reused is treated as missing.
+//! Changes nothing on disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,7 +39,8 @@ pub(super) struct Loaded {
     pub(super) faulty: Faulty,
 }
 
-/// Entries whose payloads are damaged, by group and index, each with its head and the head's offset in the file.
+/// Entries whose payloads are damaged, by group and index, each with its head and the head's offset
+/// in the file.
 pub(super) type Faulty = BTreeMap<(GroupId, u64), (Head, u64)>;
 
 /// Reads the headers of all segments, in the order of their names. Also returns the numbers of
@@ -50,7 +52,8 @@ pub(super) async fn headers(
     let mut sequences: Vec<u64> =
         names.iter().filter_map(|name| segment::sequence_of(name)).collect();
     sequences.sort_unstable();
-    let (mut headers, mut odd) = (Vec::with_capacity(sequences.len()), Vec::new());
+    let mut headers = Vec::with_capacity(sequences.len());
+    let mut odd = Vec::new();
     for sequence in sequences {
         match Header::read(&*files.get(sequence)?, sequence).await {
             Ok(header) => headers.push(header),
@@ -70,11 +73,12 @@ pub(super) async fn headers(
     Ok((headers, used_again))
 }
 
-/// Whether `sequence` names a dropped segment whose file the pool has reused, as a ready file or as a later segment.
-/// The old name reappears if a failed directory sync has lost its removal.
+/// Whether `sequence` names a dropped segment whose file the pool has reused, as a ready file or as
+/// a later segment. The old name reappears if a failed directory sync has lost its removal.
 ///
-/// Returns `true` only if the committer has begun a later segment. That makes a wrong result safe: `check_extents` then
-/// notices any missing batches, both of the old segment and of the segment that now occupies the file.
+/// Returns `true` only if the committer has begun a later segment. That makes a wrong result safe:
+/// `check_extents` then notices any missing batches, both of the old segment and of the segment
+/// that now occupies the file.
 async fn is_used_again(file: &dyn File, sequence: u64, headers: &[Header]) -> io::Result<bool> {
     let written = headers.iter().filter(|header| !header.rewritten);
     let Some(newest) = written.max_by_key(|header| header.sequence) else { return Ok(false) };
@@ -101,13 +105,15 @@ pub(super) fn same_log(all: &[Header]) -> io::Result<Option<u64>> {
     }
 }
 
-/// Returns the current segments in batch order, and the numbers of those that a rewritten segment has replaced.
+/// Returns the current segments in batch order, and the numbers of those that a rewritten segment
+/// has replaced.
 pub(super) fn split_replaced(all: Vec<Header>) -> (Vec<Header>, Vec<u64>) {
     let rewritten: Vec<Header> = all.iter().filter(|header| header.rewritten).copied().collect();
     let replaces = |new: &Header, old: &Header| {
-        let inside = match old.rewritten {
-            true => old.whole_upto <= new.whole_upto,
-            false => old.follows < new.whole_upto,
+        let inside = if old.rewritten {
+            old.whole_upto <= new.whole_upto
+        } else {
+            old.follows < new.whole_upto
         };
         old.sequence < new.sequence && new.follows <= old.follows && inside
     };
@@ -117,7 +123,8 @@ pub(super) fn split_replaced(all: Vec<Header>) -> (Vec<Header>, Vec<u64>) {
     (left, replaced.iter().map(|header| header.sequence).collect())
 }
 
-/// Finds segments that still exist although they were dropped. Their live frames have copies elsewhere.
+/// Finds segments that still exist although they were dropped. Their live frames have copies
+/// elsewhere.
 pub(super) fn dropped_segments(extents: &[Extent], dropped_batches: &DroppedBatches) -> Vec<u64> {
     let gone = |extent: &&Extent| {
         extent.follows < extent.upto && dropped_batches.covers(extent.follows, extent.upto)
@@ -125,9 +132,9 @@ pub(super) fn dropped_segments(extents: &[Extent], dropped_batches: &DroppedBatc
     extents.iter().filter(gone).map(|extent| extent.sequence).collect()
 }
 
-/// Whether a scan ran past a segment's end into dropped batches. That happens if an earlier recovery copied the
-/// segment's unproven blocks to a new segment, compaction later dropped the new segment, and the footer that overwrote
-/// the original blocks was lost.
+/// Whether a scan ran past a segment's end into dropped batches. That happens if an earlier
+/// recovery copied the segment's unproven blocks to a new segment, compaction later dropped the new
+/// segment, and the footer that overwrote the original blocks was lost.
 pub(super) fn reaches_dropped_batches(
     headers: &[Header],
     extents: &[Extent],
@@ -145,7 +152,8 @@ pub(super) fn check_extents(
     extents: &[Extent],
     dropped_batches: &DroppedBatches,
 ) -> io::Result<()> {
-    let (mut reached, mut before) = (0, None::<&Extent>);
+    let mut reached = 0;
+    let mut before = None::<&Extent>;
     for extent in extents {
         if !dropped_batches.covers(reached, extent.follows) {
             let batch = reached + 1;
@@ -174,7 +182,8 @@ pub(super) fn unreadable(sequence: u64, at: u64, batch: u64) -> String {
     )
 }
 
-/// Reads a full segment from its footer. If the footer is missing or damaged, scans the blocks up to the batch `bound`.
+/// Reads a full segment from its footer. If the footer is missing or damaged, scans the blocks up
+/// to the batch `bound`.
 pub(super) async fn load(
     file: &Arc<dyn File>,
     header: &Header,
@@ -192,8 +201,10 @@ pub(super) async fn load(
 
 async fn scan(file: &Arc<dyn File>, header: &Header, bound: Option<u64>) -> io::Result<Loaded> {
     let mut scanner = Scanner::new(Arc::clone(file), *header, file.len()?);
-    let (mut directory, mut faulty) = (Directory::default(), Faulty::new());
-    let (mut upto, mut end) = (header.follows, scanner.at);
+    let mut directory = Directory::default();
+    let mut faulty = Faulty::new();
+    let mut upto = header.follows;
+    let mut end = scanner.at;
     // A rewritten segment ends with the block whose batch number is `whole_upto`.
     let bound = if header.rewritten { Some(header.whole_upto) } else { bound };
     let bound = bound.unwrap_or(u64::MAX);
@@ -208,7 +219,8 @@ async fn scan(file: &Arc<dyn File>, header: &Header, bound: Option<u64>) -> io::
             }
         };
         block.frames.iter().for_each(|found| note(&mut directory, &mut faulty, found));
-        (upto, end) = (block.batch, block.end);
+        upto = block.batch;
+        end = block.end;
     }
     if header.rewritten && upto < header.whole_upto {
         return Err(damaged(unreadable(header.sequence, end, header.whole_upto)));
@@ -223,8 +235,8 @@ fn extent(header: &Header, upto: u64, damaged_at: Option<u64>) -> Extent {
     Extent { sequence: header.sequence, follows: header.follows, upto, damaged_at }
 }
 
-/// Adds a frame to the directory, and also to `faulty` if it is an entry with a damaged payload. Leaves out a
-/// checkpoint, repair or list of dropped batches whose payload is damaged.
+/// Adds a frame to the directory, and also to `faulty` if it is an entry with a damaged payload.
+/// Leaves out a checkpoint, repair or list of dropped batches whose payload is damaged.
 pub(super) fn note(directory: &mut Directory, faulty: &mut Faulty, found: &scan::Found) {
     let head = &found.head;
     let intact = found.payload.is_some();
@@ -278,7 +290,8 @@ mod tests {
         let error =
             check_extents(&[hurt, extent(2, 10, 12)], &DroppedBatches::default()).unwrap_err();
         let text = error.to_string();
-        assert!(text.contains("0000000001.seg") && text.contains("8192"), "{text}");
+        assert!(text.contains("0000000001.seg"), "{text}");
+        assert!(text.contains("8192"), "{text}");
         assert!(text.contains("batch 8"), "{text}");
     }
 }

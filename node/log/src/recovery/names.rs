@@ -1,9 +1,9 @@
 //! Makes the names of all segments durable again when the log opens.
 //!
-//! After a failed directory sync, a file name may be visible although it is not on disk, and a later successful sync
-//! does not write it. So recovery renames every segment to a temporary name and back, which forces the file system to
-//! write the names, before anything depends on them. Invariant: a segment always has one of its two names. Must not
-//! know what segments hold.
+//! After a failed directory sync, a file name may be visible although it is not on disk, and a
+//! later successful sync does not write it. So recovery renames every segment to a temporary name
+//! and back, which forces the file system to write the names, before anything depends on them.
+//! Invariant: a segment always has one of its two names. Must not know what segments hold.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,10 +24,11 @@ pub(crate) fn finish_renames(dir: &Path, disk: &dyn Disk) -> io::Result<()> {
         let Some(name) = moved.strip_suffix(MOVED).filter(|name| is_segment(name)) else {
             continue;
         };
-        match names.contains(name) {
+        if names.contains(name) {
             // Both names lead to the same file.
-            true => disk.remove(&dir.join(moved))?,
-            false => disk.rename(&dir.join(moved), &dir.join(name))?,
+            disk.remove(&dir.join(moved))?
+        } else {
+            disk.rename(&dir.join(moved), &dir.join(name))?
         }
     }
     Ok(())

@@ -37,7 +37,8 @@ pub(super) struct Rebuild {
     repairs: BTreeMap<u64, Place>,
     pub(super) faulty: BTreeMap<u64, Head>,
     runs: Vec<(Run, TermIndex)>,
-    /// The consecutive entries that were read from the newest segment's blocks instead of from a footer.
+    /// The consecutive entries that were read from the newest segment's blocks instead of from a
+    /// footer.
     young: VecDeque<Slot>,
     young_first: u64,
     young_terms: TermIndex,
@@ -79,7 +80,8 @@ impl Rebuild {
                     self.young_terms.clear();
                     self.young_first = id.index;
                 }
-                let (stamp_ms, len) = (head.stamp_ms, head.len);
+                let stamp_ms = head.stamp_ms;
+                let len = head.len;
                 let place = Some(place);
                 self.young.push_back(Slot { ticket: 0, stamp_ms, len, place, payload: None });
                 self.young_terms.push(id);
@@ -112,7 +114,8 @@ impl Rebuild {
                 self.committed = Some(Kept { value: committed, place: Some(place) });
             }
             What::Checkpoint { applied } => {
-                let (place, len) = (Some(place), head.len);
+                let place = Some(place);
+                let len = head.len;
                 let kept = Checkpoint { id: applied, len, place, state: None };
                 self.checkpoints.insert(applied.index, kept);
             }
@@ -152,7 +155,8 @@ impl Rebuild {
 
     /// Removes the entries up to `upto`.
     fn purge(&mut self, upto: u64) {
-        let (to, dying) = (upto.saturating_add(1), &mut Dying::default());
+        let to = upto.saturating_add(1);
+        let dying = &mut Dying::default();
         for (run, _) in &mut self.runs {
             run.cut_before(to, dying);
         }
@@ -188,7 +192,8 @@ impl Rebuild {
         let mut group = Group::default();
         if self.removed {
             // Nothing but the tombstone is kept of a removed group.
-            (group.removed, group.tombstone) = (true, self.tombstone);
+            group.removed = true;
+            group.tombstone = self.tombstone;
             return Ok(group);
         }
         if let Some(kept) = self.purged {
@@ -230,8 +235,9 @@ impl Rebuild {
 
 fn check_next(id: GroupId, group: &Group, index: u64) -> io::Result<()> {
     let next = group.next();
-    match index == next {
-        true => Ok(()),
-        false => Err(damaged(format!("group {id}: entry {next} is missing from the log"))),
+    if index == next {
+        Ok(())
+    } else {
+        Err(damaged(format!("group {id}: entry {next} is missing from the log")))
     }
 }

@@ -44,8 +44,8 @@ impl Replay {
         }
         if let Some(mark) = &directory.dropped_batches {
             let place = Place { segment, offset: mark.offset };
-            // If this list is damaged, keep the previous one. The log then refuses to open if a segment is missing that
-            // the previous list does not cover.
+            // If this list is damaged, keep the previous one. The log then refuses to open if a
+            // segment is missing that the previous list does not cover.
             if let Some(payload) = fetch_payload(file, mark.offset, &mark.head).await? {
                 self.dropped_batches = Some((DroppedBatches::decode(&payload), Some(place)));
             }
@@ -89,7 +89,8 @@ impl Replay {
     /// The finished state of the log.
     pub(super) fn finish(self) -> io::Result<State> {
         let mut state = State::default();
-        (state.segments, state.dropped_batches) = (self.segments, kept(self.dropped_batches));
+        state.segments = self.segments;
+        state.dropped_batches = kept(self.dropped_batches);
         for (id, rebuild) in self.groups {
             state.groups.insert(id, rebuild.finish(id)?);
         }

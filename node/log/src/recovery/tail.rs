@@ -1,8 +1,9 @@
 //! The torn tail: reads the newest segment, and decides whether its end is torn or damaged.
 //!
-//! A crash may leave the last block partly written, or *torn*. That block was never acknowledged, so recovery discards
-//! it. Invariant: an unreadable block is treated as torn only if neither the watermark nor the rest of the file proves
-//! that it was durable; otherwise the log refuses to open. Changes nothing on disk.
+//! A crash may leave the last block partly written, or *torn*. That block was never acknowledged,
+//! so recovery discards it. Invariant: an unreadable block is treated as torn only if neither the
+//! watermark nor the rest of the file proves that it was durable; otherwise the log refuses to
+//! open. Changes nothing on disk.
 
 use std::io;
 use std::sync::Arc;
@@ -27,8 +28,8 @@ pub(super) struct Tail {
     pub(super) torn: bool,
 }
 
-/// Reads the newest segment, and adds the blocks that are proven durable to the index. `marked` is the newest durable
-/// block according to the watermark.
+/// Reads the newest segment, and adds the blocks that are proven durable to the index. `marked` is
+/// the newest durable block according to the watermark.
 pub(super) async fn read(
     file: Arc<dyn File>,
     header: &Header,

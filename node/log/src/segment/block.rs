@@ -1,11 +1,12 @@
 //! Blocks: the unit that one fsync makes durable, also called a batch.
 //!
-//! Pure. Invariants: a block begins at a multiple of `ALIGN_BYTES` and is padded to one; a block that decodes was
-//! written for this segment, not for an earlier use of the file. Damage in the header or the frame heads loses the
-//! whole block; damage in a payload loses only that payload, and its head is still readable. Must not know what frames
-//! mean.
+//! Pure. Invariants: a block begins at a multiple of `ALIGN_BYTES` and is padded to one; a block
+//! that decodes was written for this segment, not for an earlier use of the file. Damage in the
+//! header or the frame heads loses the whole block; damage in a payload loses only that payload,
+//! and its head is still readable. Must not know what frames mean.
 //!
-//! A block has a header, the heads of all frames, their payloads without gaps, and padding. The header is:
+//! A block has a header, the heads of all frames, their payloads without gaps, and padding. The
+//! header is:
 //!
 //! ```text
 //!  0  u32  "TSLB"
@@ -29,8 +30,8 @@ use crate::frame::{self, Bad, Frame, HEAD_BYTES};
 pub(crate) const HEADER_BYTES: usize = 64;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"TSLB");
-/// Payloads up to this size are copied into one buffer, because an extra slice in the write call costs about as much as
-/// copying this many bytes.
+/// Payloads up to this size are copied into one buffer, because an extra slice in the write call
+/// costs about as much as copying this many bytes.
 const COPY_BYTES_MAX: usize = 2 << 10;
 
 static ZEROS: [u8; ALIGN_BYTES as usize] = [0; ALIGN_BYTES as usize];
@@ -64,8 +65,8 @@ impl Header {
         (bytes, crc)
     }
 
-    /// Decodes the block header at the beginning of `bytes`, and returns it with its checksum. Returns `None` unless
-    /// the header is intact and belongs to the segment `sequence`.
+    /// Decodes the block header at the beginning of `bytes`, and returns it with its checksum.
+    /// Returns `None` unless the header is intact and belongs to the segment `sequence`.
     pub(crate) fn decode(bytes: &[u8], salt: u32, sequence: u64) -> Option<(Header, u32)> {
         let bytes = bytes.get(..HEADER_BYTES)?;
         let mut from = bytes;
@@ -110,7 +111,8 @@ impl Header {
         if crc32c::crc32c_append(salt, bytes) != self.heads_crc {
             return Ok(None);
         }
-        let (mut heads, mut payload_at) = (Vec::new(), HEADER_BYTES as u64 + self.heads_bytes());
+        let mut heads = Vec::new();
+        let mut payload_at = HEADER_BYTES as u64 + self.heads_bytes();
         for (at, bytes) in bytes.chunks(HEAD_BYTES).enumerate() {
             let begins = (HEADER_BYTES + at * HEAD_BYTES) as u64;
             match frame::Head::decode(bytes, salt) {
@@ -159,7 +161,8 @@ pub(crate) fn block_bytes<'a>(frames: impl Iterator<Item = &'a Frame>) -> u64 {
 pub(crate) fn encode(position: Position, frames: &[&Frame]) -> Encoded {
     let Position { salt, sequence, prev_crc, batch, durable_upto } = position;
     let heads_end = HEADER_BYTES + frames.len() * HEAD_BYTES;
-    let (mut heads, mut payload_at) = (Vec::with_capacity(frames.len()), heads_end);
+    let mut heads = Vec::with_capacity(frames.len());
+    let mut payload_at = heads_end;
     let lens = frames.iter().map(|frame| frame.payload.len());
     let payload_bytes: usize = lens.clone().sum();
     let copied: usize = lens.filter(|len| *len <= COPY_BYTES_MAX).sum();
@@ -197,7 +200,8 @@ pub(crate) fn encode(position: Position, frames: &[&Frame]) -> Encoded {
             parts.push(frame.payload.clone());
         }
     }
-    let (len, used) = (header.block_bytes(), payload_at as u64);
+    let len = header.block_bytes();
+    let used = payload_at as u64;
     if !to.is_empty() {
         parts.push(to.freeze());
     }

@@ -1,5 +1,5 @@
-//! The directory of a segment: a summary of what it holds for each group, built from its frames or read from its
-//! footer.
+//! The directory of a segment: a summary of what it holds for each group, built from its frames or
+//! read from its footer.
 //!
 //! Pure. Invariant: replaying the directories of all segments in order gives the same index as
 //! replaying all their frames. Must not know about other segments: `cut_from`, `removed` and the
@@ -56,7 +56,8 @@ pub(crate) struct Part {
     pub(crate) committed: Option<Mark>,
     /// The checkpoints, sorted by index.
     pub(crate) checkpoints: Vec<Mark>,
-    /// The newest repair of each entry, by index. The damaged entry itself may be in this segment or in an older one.
+    /// The newest repair of each entry, by index. The damaged entry itself may be in this segment
+    /// or in an older one.
     pub(crate) repairs: BTreeMap<u64, Mark>,
 }
 
@@ -140,7 +141,8 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Creates a directory without the positions of its entries, which are read from the footer when needed.
+    /// Creates a directory without the positions of its entries, which are read from the footer
+    /// when needed.
     pub(crate) fn without_positions(
         parts: BTreeMap<GroupId, Part>,
         dropped_batches: Option<Mark>,
@@ -205,7 +207,8 @@ impl Directory {
         }
     }
 
-    /// The positions of a group's entries, in index order. There are none if the directory was read from a footer.
+    /// The positions of a group's entries, in index order. There are none if the directory was read
+    /// from a footer.
     pub(crate) fn positions(&self, group: GroupId) -> impl Iterator<Item = Position> {
         self.positions.get(&group).into_iter().flatten().copied()
     }
@@ -242,7 +245,8 @@ fn cut_front(part: &mut Part, positions: &mut VecDeque<Position>, to: u64) {
     }
 }
 
-/// Of the checkpoints at or below the purge point, keeps only the newest, since no replica can start from an older one.
+/// Of the checkpoints at or below the purge point, keeps only the newest, since no replica can
+/// start from an older one.
 fn drop_old_checkpoints(part: &mut Part, purged: u64) {
     let below = part.checkpoints.iter().filter(|mark| checkpoint_index(mark) <= purged).count();
     part.checkpoints.drain(..below.saturating_sub(1));
@@ -303,7 +307,8 @@ mod tests {
         assert_eq!((part.stamp_min, part.stamp_max), (1000, 1240));
         assert_eq!(part.term_index.id(8), Some(id(2, 8)));
         assert_eq!(build.offsets(), [0, 80, 160, 240]);
-        assert!(part.reaches(8) && !part.reaches(9));
+        assert!(part.reaches(8));
+        assert!(!part.reaches(9));
     }
 
     #[test]
@@ -315,7 +320,8 @@ mod tests {
         build.entries(2, 7..8).note(What::Truncate { from: 3 }).entries(3, 3..5);
         let part = build.part();
         assert_eq!((part.first, part.count, part.cut_from, part.bytes), (3, 2, 3, 2 * 74));
-        assert!(part.checkpoints.is_empty() && part.repairs.is_empty());
+        assert!(part.checkpoints.is_empty());
+        assert!(part.repairs.is_empty());
         assert_eq!(part.term_index.id(4), Some(id(3, 4)));
         assert_eq!(build.offsets().len(), 2);
     }

@@ -158,7 +158,8 @@ impl Trailer {
         file: &dyn File,
         header: &Header,
     ) -> io::Result<bool> {
-        let (mut at, end) = (self.table_offset(0), self.table_offset(self.entries));
+        let mut at = self.table_offset(0);
+        let end = self.table_offset(self.entries);
         let mut crc = header.salt;
         while at < end {
             let len = (end - at).min(1 << 20);
@@ -168,8 +169,8 @@ impl Trailer {
         Ok(crc == self.table_crc)
     }
 
-    /// Reads the rows `at..at + count` of the table. The table's checksum is not verified, because each row points to a
-    /// frame head that has its own checksum.
+    /// Reads the rows `at..at + count` of the table. The table's checksum is not verified, because
+    /// each row points to a frame head that has its own checksum.
     pub(crate) async fn read_positions(
         &self,
         file: &dyn File,
@@ -188,10 +189,12 @@ impl Trailer {
         let (marks, spans) = rest.split_at(self.marks as usize * MARK_BYTES as usize);
         let mut marks = marks.chunks_exact(MARK_BYTES as usize);
         let mut spans = spans.chunks_exact(SPAN_BYTES as usize);
-        let (mut parts, mut table_at) = (BTreeMap::new(), 0);
+        let mut parts = BTreeMap::new();
+        let mut table_at = 0;
         for mut from in groups.chunks_exact(GROUP_BYTES as usize) {
             let group = GroupId(from.get_u64_le());
-            let (flags, mark_count) = (from.get_u32_le(), from.get_u32_le());
+            let flags = from.get_u32_le();
+            let mark_count = from.get_u32_le();
             let span_count = from.get_u32_le();
             from.advance(4);
             let mut part = Part {
@@ -214,10 +217,8 @@ impl Trailer {
             }
             parts.insert(group, part);
         }
-        let dropped_batches = match self.dropped_batches {
-            true => Some(decode_mark(marks.next()?, salt)?),
-            false => None,
-        };
+        let dropped_batches =
+            if self.dropped_batches { Some(decode_mark(marks.next()?, salt)?) } else { None };
         Some(Directory::without_positions(parts, dropped_batches))
     }
 }
@@ -228,7 +229,9 @@ fn decode_mark(mut bytes: &[u8], salt: u32) -> Option<Mark> {
 }
 
 fn decode_span(mut from: &[u8]) -> EntryId {
-    let (index, term, node) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
+    let index = from.get_u64_le();
+    let term = from.get_u64_le();
+    let node = from.get_u64_le();
     EntryId { term, node: NodeId(node), index }
 }
 
@@ -246,7 +249,8 @@ pub(crate) struct Encoded {
 }
 
 impl Encoded {
-    /// The length of the shortest segment file that has room for the blocks, this footer and its trailer.
+    /// The length of the shortest segment file that has room for the blocks, this footer and its
+    /// trailer.
     pub(crate) fn file_bytes(&self) -> u64 {
         let end = self.trailer.blocks_end + self.trailer.footer_bytes();
         end.next_multiple_of(ALIGN_BYTES) + TRAILER_BYTES
@@ -260,8 +264,12 @@ pub(crate) fn encode(
     blocks_end: u64,
     last_batch: u64,
 ) -> Encoded {
-    let (mut groups, mut marks, mut spans) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
-    let (mut mark_count, mut span_count, mut entries) = (0, 0, 0);
+    let mut groups = BytesMut::new();
+    let mut marks = BytesMut::new();
+    let mut spans = BytesMut::new();
+    let mut mark_count = 0;
+    let mut span_count = 0;
+    let mut entries = 0;
     let mut table = BytesMut::new();
     for (&group, part) in &directory.parts {
         groups.put_u64_le(group.0);

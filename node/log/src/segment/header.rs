@@ -1,9 +1,10 @@
 //! The header of a segment: which log it belongs to, and which batches it covers.
 //!
-//! Pure, except that it reads the header. Invariant: a header decodes only in the file whose name it was written for.
-//! Must not know about blocks.
+//! Pure, except that it reads the header. Invariant: a header decodes only in the file whose name
+//! it was written for. Must not know about blocks.
 //!
-//! The header is little-endian, and begins the file. The rest of the first `HEADER_BYTES` is unused:
+//! The header is little-endian, and begins the file. The rest of the first `HEADER_BYTES` is
+//! unused:
 //!
 //! ```text
 //!  0  8 bytes  "TSLOGSEG"
@@ -102,7 +103,8 @@ impl Header {
         let intact = crc.get_u32_le() == crc32c::crc32c(&from[..ENCODED_BYTES - 4]);
         from.advance(8);
         let format = from.get_u32_le();
-        // Format 1 has the same checksum in the same place, so its header is reported as unsupported, not as damaged.
+        // Format 1 has the same checksum in the same place, so its header is reported as
+        // unsupported, not as damaged.
         if intact && format != FORMAT {
             return Err(unsupported(&name, format));
         }

@@ -1,7 +1,8 @@
 //! Segments: the names and the byte layout of the log's files.
 //!
-//! Pure, except for the few reads that `header` and `footer` do on an open file. Invariant: bytes are trusted only if a
-//! checksum that started from this segment's salt covers them. Must not know which segments there are.
+//! Pure, except for the few reads that `header` and `footer` do on an open file. Invariant: bytes
+//! are trusted only if a checksum that started from this segment's salt covers them. Must not know
+//! which segments there are.
 //!
 //! ```text
 //! NNNNNNNNNN.seg   header | block block block .. | junk | footer: directory, table | junk | trailer

@@ -61,7 +61,8 @@ impl State {
         }
     }
 
-    /// Subtracts the entries that a write removed from their segments' live counts, once that write is durable.
+    /// Subtracts the entries that a write removed from their segments' live counts, once that write
+    /// is durable.
     pub(crate) fn count_dead(&mut self, dying: &Dying) {
         for (segment, dead) in &dying.0 {
             if let Some(segment) = self.segments.get_mut(segment) {
@@ -72,14 +73,16 @@ impl State {
             } else if let Some(by) = self.rewritten.get(segment)
                 && let Some(by) = self.segments.get_mut(by)
             {
-                // The segment was replaced by a rewritten one, whose live counts already exclude these entries.
+                // The segment was replaced by a rewritten one, whose live counts already exclude
+                // these entries.
                 by.dying -= 1;
             }
         }
     }
 }
 
-/// The rewrite budget that appending `bytes` earns, which is slightly less than `bytes`. See `State::rewrite_budget`.
+/// The rewrite budget that appending `bytes` earns, which is slightly less than `bytes`. See
+/// `State::rewrite_budget`.
 pub(crate) fn rewritable(bytes: u64) -> i64 {
     i64::try_from(bytes - bytes / 32).unwrap_or(i64::MAX)
 }

@@ -24,8 +24,8 @@ pub(crate) enum Stage {
     Sealed(Trailer),
 }
 
-/// A truncation or removal in a segment that hides entries of older segments. It must stay on disk as long as those
-/// entries do, or recovery would bring them back.
+/// A truncation or removal in a segment that hides entries of older segments. It must stay on disk
+/// as long as those entries do, or recovery would bring them back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shadow {
     pub(crate) group: GroupId,
@@ -89,7 +89,8 @@ impl Segment {
         let runs = directory.parts.values().filter(|part| part.count > 0);
         let (count, bytes) = runs.fold((0, 0), |sum, part| (sum.0 + 1, sum.1 + part.bytes));
         self.entry_bytes = bytes;
-        (self.runs, self.run_bytes) = (count, bytes / u64::max(count, 1));
+        self.runs = count;
+        self.run_bytes = bytes / u64::max(count, 1);
     }
 
     /// The footer's place, when it has one.
@@ -118,8 +119,8 @@ pub(crate) fn shadows(directory: &Directory) -> Vec<Shadow> {
 }
 
 impl State {
-    /// Lists the segments in batch order. A rewritten segment has a new number, but is listed where the segments that
-    /// it replaced were.
+    /// Lists the segments in batch order. A rewritten segment has a new number, but is listed where
+    /// the segments that it replaced were.
     pub(crate) fn in_order(&self) -> Vec<u64> {
         let mut order: Vec<_> = self
             .segments
@@ -135,7 +136,8 @@ impl State {
         self.segments.range(sequence + 1..).any(|(_, later)| !later.header.rewritten)
     }
 
-    /// Whether one of the segments holds a live frame, or an entry whose removal is not durable yet.
+    /// Whether one of the segments holds a live frame, or an entry whose removal is not durable
+    /// yet.
     pub(crate) fn lives_in(&self, sequences: &BTreeSet<u64>) -> bool {
         let mut known = sequences.iter().filter_map(|sequence| self.segments.get(sequence));
         known.any(|segment| segment.dying > 0)
@@ -151,7 +153,8 @@ impl State {
         bytes
     }
 
-    /// Records that a segment has a durable footer. `Directory::number` must have been called on `directory`.
+    /// Records that a segment has a durable footer. `Directory::number` must have been called on
+    /// `directory`.
     pub(crate) fn sealed(&mut self, sequence: u64, directory: &Directory, trailer: Trailer) {
         let Some(segment) = self.segments.get_mut(&sequence) else { return };
         segment.sealed(directory, trailer);

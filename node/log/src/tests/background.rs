@@ -16,7 +16,8 @@ async fn shared_segment() -> (Bench, Log) {
     let mut bench = Bench::simulated();
     bench.config.segment_bytes = (GROUPS * GROUP_MIB + 1) * MIB;
     bench.config.rewrite_bytes_per_second = 64 * MIB;
-    let (log, payload) = (bench.open().await, Bytes::from(vec![7; MIB as usize]));
+    let log = bench.open().await;
+    let payload = Bytes::from(vec![7; MIB as usize]);
     let turns = (0..GROUP_MIB).flat_map(|index| (1..=GROUPS).map(move |group| (group, index)));
     for (group, index) in turns.chain([(GROUPS, GROUP_MIB)]) {
         let entry = Entry { payload: payload.clone(), ..entry(1, index) };
@@ -38,7 +39,8 @@ async fn remove(log: &Log, groups: Range<u64>) {
 #[tokio::test(start_paused = true)]
 async fn a_copy_never_has_much_to_sync() {
     let (mut bench, log) = shared_segment().await;
-    let (disk, mut most) = (bench.simulated.clone().unwrap(), 0);
+    let disk = bench.simulated.clone().unwrap();
+    let mut most = 0;
     remove(&log, 1..3).await;
     until(|| {
         most = most.max(disk.unsynced_bytes());
@@ -66,7 +68,8 @@ async fn a_copy_is_given_up_when_most_of_it_dies() {
     bench.stop().await;
 }
 
-/// `set_len` runs on a blocking thread, whereas the last close of a file runs wherever its handle is dropped.
+/// `set_len` runs on a blocking thread, whereas the last close of a file runs wherever its handle
+/// is dropped.
 #[tokio::test(start_paused = true)]
 async fn a_segment_that_is_not_reused_is_emptied_before_it_is_closed() {
     let mut bench = Bench::simulated();
@@ -91,7 +94,8 @@ async fn payloads_stay_in_memory_for_8_to_16_seconds() {
         }
         sleep(Duration::from_secs(1)).await;
         for index in 0..40.min(second + 1) {
-            let (age, is_cached) = (second + 1 - index, group.is_in_memory(index));
+            let age = second + 1 - index;
+            let is_cached = group.is_in_memory(index);
             assert!(if is_cached { age <= 16 } else { age >= 8 }, "{index} at {age} s");
         }
     }
@@ -103,7 +107,8 @@ async fn payloads_stay_in_memory_for_8_to_16_seconds() {
 async fn zeros_are_written_ahead_of_small_blocks_but_not_of_a_bulk_load() {
     let mut bench = Bench::simulated();
     bench.config.segment_bytes = 32 * MIB;
-    let (log, mut indexes) = (bench.open().await, 0..);
+    let log = bench.open().await;
+    let mut indexes = 0..;
     let mut zeros_after = async |blocks: usize, bytes: usize| {
         for index in indexes.by_ref().take(blocks) {
             let entry = Entry { payload: vec![7; bytes].into(), ..entry(1, index) };

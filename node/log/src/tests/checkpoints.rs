@@ -101,7 +101,8 @@ async fn they_outlive_the_segments_of_their_time() {
     bench.config.segment_bytes = 64 << 10;
     bench.config.tail_bytes = 0;
     let log = bench.open().await;
-    let (idle, busy) = (log.group(GROUP), log.group(GroupId(8)));
+    let idle = log.group(GROUP);
+    let busy = log.group(GroupId(8));
     let large = |index: u64| Entry { payload: vec![7; 1000].into(), ..entry(1, index) };
     append(&idle, entries(1, 0..10)).await.unwrap();
     for index in [2, 5, 8] {

@@ -18,7 +18,8 @@ async fn unclosed(bench: &mut Bench, blocks: u64) {
     assert_eq!(bench.segments(), [FIRST]);
 }
 
-/// Returns the segment of a log that was not closed: one page for the header, and one for each block.
+/// Returns the segment of a log that was not closed: one page for the header, and one for each
+/// block.
 async fn raw_segment(bench: &mut Bench, blocks: u64) -> Vec<u8> {
     unclosed(bench, blocks).await;
     let mut whole = bench.content(FIRST).await;
@@ -42,13 +43,15 @@ async fn with_segment(make: fn() -> Bench, content: &[u8]) -> Bench {
     bench
 }
 
-/// The offsets at which to tear a block: every `every` bytes of its content, and a few in its padding.
+/// The offsets at which to tear a block: every `every` bytes of its content, and a few in its
+/// padding.
 fn torn_at(every: usize) -> impl Iterator<Item = usize> {
     let used = block_bytes(3);
     (0..used + 40).step_by(every).chain((used + 40..ALIGN_BYTES as usize).step_by(509))
 }
 
-/// Tears the last block at each offset. The file either ends there or continues with its old content.
+/// Tears the last block at each offset. The file either ends there or continues with its old
+/// content.
 async fn torn_at_every_byte(make: fn() -> Bench, every: usize) {
     let mut bench = make();
     let whole = raw_segment(&mut bench, 4).await;
@@ -96,10 +99,13 @@ async fn a_bit_flipped_before_a_later_block_costs_one_entry_or_refuses_to_open()
     let mut bench = Bench::simulated();
     let whole = raw_segment(&mut bench, 4).await;
     bench.stop().await;
-    let (page, mut refused, mut faulty) = (ALIGN_BYTES as usize, 0, 0);
+    let page = ALIGN_BYTES as usize;
+    let mut refused = 0;
+    let mut faulty = 0;
     let heads = BLOCK_HEADER_BYTES + HEAD_BYTES;
     for block in 0..4 {
-        // Skip the last block. Nothing proves that it was durable, so damage there counts as a torn tail.
+        // Skip the last block. Nothing proves that it was durable, so damage there counts as a torn
+        // tail.
         for at in (0..block_bytes(2)).filter(|_| block < 3) {
             let mut content = whole.clone();
             content[block * page + at] ^= 1 << (at % 8);
@@ -477,14 +483,16 @@ async fn power_loss_while_the_tail_is_written_again_loses_nothing() {
     }
 }
 
-/// Lets recovery finish `passing` syncs, and cuts the power during the next. Returns `false` if there is none.
+/// Lets recovery finish `passing` syncs, and cuts the power during the next. Returns `false` if
+/// there is none.
 async fn opening_loses_power(passing: u64, seed: u64) -> bool {
     let mut bench = Bench::simulated();
     unclosed(&mut bench, 4).await;
     bench.kill().await;
     let disk = bench.simulated.clone().unwrap();
     disk.hold_syncs_after(passing);
-    let (config, metrics) = (bench.config.clone(), Arc::clone(&bench.metrics));
+    let config = bench.config.clone();
+    let metrics = Arc::clone(&bench.metrics);
     let tasks = Tasks::new();
     let on: Arc<dyn Disk> = Arc::new(disk.clone());
     let was_stopped = tokio::select! {

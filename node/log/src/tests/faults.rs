@@ -139,7 +139,8 @@ async fn what_cannot_be_read_is_told_and_repaired_like_what_is_damaged() {
         group.repair(large(1, index)).await.unwrap();
     }
     assert_eq!(read_all(&group).await, whole);
-    // Recovery must scan the segment without a footer. It fails at the bad sector, and changes nothing.
+    // Recovery must scan the segment without a footer. It fails at the bad sector, and changes
+    // nothing.
     append(&group, vec![large(1, 20)]).await.unwrap();
     bad(place_of(&log, GROUP, 20).await, 0, 512);
     let names = bench.segments();
@@ -279,7 +280,8 @@ async fn a_place_from_a_footer_that_was_made_again_meanwhile_is_looked_up_again(
     let other = Place { offset: place.offset + 8, ..place };
     log.shared.suspect(GROUP, id(1, 2), other, None).await.unwrap();
     assert_eq!(log.faulty(), []);
-    // The place of a repair comes from memory, so it is faulty even though the footer names another place.
+    // The place of a repair comes from memory, so it is faulty even though the footer names another
+    // place.
     flip(&bench, place.segment, place.offset + PAYLOAD_AT);
     assert!(group.read(2..3, 1).await.is_err());
     group.repair(large(1, 2)).await.unwrap();
@@ -304,7 +306,8 @@ async fn scrubbing_finds_damage_before_a_reader_does() {
     scrub::pass(&log.shared).await;
     assert_eq!(log.faulty(), []);
     // Damage a payload, a head, a block's header, a footer, the vote and a checkpoint.
-    let (payload, head) = (place_of(&log, GROUP, 1).await, place_of(&log, GROUP, 4).await);
+    let payload = place_of(&log, GROUP, 1).await;
+    let head = place_of(&log, GROUP, 4).await;
     let header = place_of(&log, GROUP, 9).await;
     flip(&bench, payload.segment, payload.offset + PAYLOAD_AT + 7);
     flip(&bench, head.segment, head.offset + 3);

@@ -21,10 +21,12 @@ fn leave(bench: &Bench, bytes: u64) {
     disk.set_capacity((1 << 30) - free(bench) + bytes);
 }
 
-/// Reports the disk to the log for a while, as a node does. Returns whether the reserve is free then.
+/// Reports the disk to the log for a while, as a node does. Returns whether the reserve is free
+/// then.
 async fn frees(bench: &Bench, log: &Log, reserve_bytes: u64) -> bool {
     for _ in 0..5 {
-        let (free_bytes, total_bytes) = (free(bench), 0);
+        let free_bytes = free(bench);
+        let total_bytes = 0;
         let is_low = free_bytes < reserve_bytes;
         log.set_storage(Storage { free_bytes, total_bytes, reserve_bytes, is_low });
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -32,7 +34,8 @@ async fn frees(bench: &Bench, log: &Log, reserve_bytes: u64) -> bool {
     free(bench) >= reserve_bytes
 }
 
-/// A log without spare files, to which each round has appended `stays` and `goes` KiB for the two groups.
+/// A log without spare files, to which each round has appended `stays` and `goes` KiB for the two
+/// groups.
 async fn filled(rounds: u64, stays: u64, goes: u64) -> (Bench, Log) {
     let mut bench = Bench::simulated();
     bench.config.scrub_bytes_per_second = 0;

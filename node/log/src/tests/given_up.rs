@@ -8,7 +8,8 @@ use super::*;
 async fn segments_that_were_given_up_and_are_back_are_dropped() {
     let mut bench = small_segments();
     let log = bench.open().await;
-    let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+    let stays = log.group(GroupId(1));
+    let goes = log.group(GroupId(2));
     goes.save_vote(Bytes::from_static(b"old")).await.unwrap();
     fill(&goes, 0..150).await;
     sealed(&log).await;
@@ -31,7 +32,8 @@ async fn segments_that_were_given_up_and_are_back_are_dropped() {
         bench.set_content(name, content.clone()).await;
     }
     let log = bench.open().await;
-    let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+    let stays = log.group(GroupId(1));
+    let goes = log.group(GroupId(2));
     assert_eq!((stays.state(), goes.state()), expected);
     assert_eq!(read_all(&stays).await, all(0..60));
     assert!(files.iter().all(|(name, _)| !bench.segments().contains(name)));
@@ -85,7 +87,8 @@ async fn a_tail_that_was_written_again_counts_once_also_when_its_copy_is_rewritt
 async fn with_a_stale_tail(bench: &mut Bench) -> Vec<u8> {
     // Compaction drops segments, and rewrites none.
     bench.config.rewrite_bytes_per_second = 0;
-    let (log, disk) = (bench.open().await, bench.simulated.clone().unwrap());
+    let log = bench.open().await;
+    let disk = bench.simulated.clone().unwrap();
     let group = log.group(GroupId(1));
     append(&group, entries(1, 0..3)).await.unwrap();
     disk.hold_syncs();
@@ -99,9 +102,11 @@ async fn with_a_stale_tail(bench: &mut Bench) -> Vec<u8> {
     // Simulate that the operating system has flushed the segment without a sync.
     bench.set_content("0000000001.seg", bench.content("0000000001.seg").await).await;
 
-    let (log, disk) = (bench.open().await, bench.simulated.clone().unwrap());
+    let log = bench.open().await;
+    let disk = bench.simulated.clone().unwrap();
     disk.hold_syncs();
-    // Wait for the sync of the first segment's footer, which is already readable from the page cache.
+    // Wait for the sync of the first segment's footer, which is already readable from the page
+    // cache.
     until(|| disk.waiting_syncs() == 1).await;
     disk.process_crash();
     disk.release_syncs();
@@ -109,7 +114,8 @@ async fn with_a_stale_tail(bench: &mut Bench) -> Vec<u8> {
     bench.kill().await;
 
     let log = bench.open().await;
-    let (group, other) = (log.group(GroupId(1)), log.group(GroupId(2)));
+    let group = log.group(GroupId(1));
+    let other = log.group(GroupId(2));
     assert_eq!(read_all(&group).await, entries(1, 0..6));
     let second = bench.content("0000000002.seg").await;
     group.truncate_after(Some(2)).await.unwrap();
@@ -134,7 +140,8 @@ async fn a_tail_that_was_written_again_does_not_count_when_its_copy_was_given_up
         }
         for round in 0..2 {
             let log = bench.open().await;
-            let (group, other) = (log.group(GroupId(1)), log.group(GroupId(2)));
+            let group = log.group(GroupId(1));
+            let other = log.group(GroupId(2));
             let what = format!("seed {seed}, back {is_back}, round {round}");
             assert_eq!(group.state().last, Some(id(1, 2)), "{what}");
             assert_eq!(read_all(&group).await, entries(1, 0..3), "{what}");
@@ -151,14 +158,16 @@ async fn segments_that_are_back_after_their_files_were_used_again_are_dropped() 
         let mut bench = small_segments();
         bench.config.rewrite_bytes_per_second = 0;
         let log = bench.open().await;
-        let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+        let stays = log.group(GroupId(1));
+        let goes = log.group(GroupId(2));
         fill(&goes, 0..150).await;
         sealed(&log).await;
         goes.purge(id(1, 149)).await.unwrap();
         until(|| !bench.segments().contains(&"0000000002.seg".to_owned())).await;
         until(|| log.shared.pool.ready() == 2).await;
         // Simulate that another task's failed directory sync has lost the pool's renames.
-        let (disk, dir) = (bench.simulated.clone().unwrap(), bench.config.dir.clone());
+        let disk = bench.simulated.clone().unwrap();
+        let dir = bench.config.dir.clone();
         let names = disk.list(&dir).unwrap().into_iter().filter(|name| name.starts_with("free-"));
         let names: Vec<(String, &str)> = names.zip(["0000000001.seg", "0000000002.seg"]).collect();
         assert_eq!(names.len(), 2);
@@ -179,7 +188,8 @@ async fn segments_that_are_back_after_their_files_were_used_again_are_dropped() 
         assert!(names.iter().all(|(_, old)| bench.segments().iter().any(|name| name == old)));
         for _ in 0..2 {
             let log = bench.open().await;
-            let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+            let stays = log.group(GroupId(1));
+            let goes = log.group(GroupId(2));
             assert_eq!((stays.state(), goes.state()), expected, "{more} more");
             assert_eq!(read_all(&stays).await, all(0..more), "{more} more");
             let there = bench.segments();

@@ -96,7 +96,9 @@ struct Model {
 
 impl Default for Model {
     fn default() -> Model {
-        let (purged, entries, vote) = (None, Vec::new(), None);
+        let purged = None;
+        let entries = Vec::new();
+        let vote = None;
         Model { purged, entries, vote, checkpoints: vec![None], committed: Vec::new() }
     }
 }
@@ -128,7 +130,8 @@ impl Model {
         self.purged == Some(id) || self.entries.iter().any(|entry| entry.id == id)
     }
 
-    /// Checks the state after a crash. Where several outcomes are legal, the model adopts the actual one.
+    /// Checks the state after a crash. Where several outcomes are legal, the model adopts the
+    /// actual one.
     fn check(
         &mut self,
         group: u64,
@@ -186,7 +189,8 @@ impl Run {
 
     fn make_entries(&mut self, group: u64, count: u64, bytes: usize) -> Vec<Entry> {
         self.counter += 1;
-        let (term, next) = (self.counter, self.model(group).next());
+        let term = self.counter;
+        let next = self.model(group).next();
         let payload = |index: u64| Bytes::from(vec![(term + index) as u8; bytes]);
         let entry = |index| Entry { payload: payload(index), ..entry(term, index) };
         (next..next + count).map(entry).collect()
@@ -360,7 +364,8 @@ impl Run {
         }
         for (&id, model) in &mut self.models {
             let group = log.group(GroupId(id));
-            let (state, entries) = (group.state(), read_all(&group).await);
+            let state = group.state();
+            let entries = read_all(&group).await;
             let durable = state.last.map(|last| last.index);
             assert_eq!(group.durable(), durable);
             let newest = match state.checkpoint {
@@ -408,7 +413,9 @@ proptest! {
             bench.config.segment_bytes = pages * 4096;
             bench.config.tail_bytes = tail_bytes;
             let log = Some(bench.open().await);
-            let (models, generation, counter) = (BTreeMap::new(), [0; 4], 0);
+            let models = BTreeMap::new();
+            let generation = [0; 4];
+            let counter = 0;
             let mut run = Run { bench, log, models, generation, counter };
             for op in ops {
                 run.apply(op).await;

@@ -53,7 +53,8 @@ fn small_segments() -> Bench {
 
 /// One of each kind of frame; `round` tells them apart.
 async fn one_of_each(log: &Log, round: u64, removed: GroupId) {
-    let (stays, goes) = (log.group(STAYS), log.group(removed));
+    let stays = log.group(STAYS);
+    let goes = log.group(removed);
     let next = stays.state().last.map_or(0, |last| last.index + 1);
     append(&stays, entries(round, next..next + 4)).await.unwrap();
     stays.save_vote(format!("vote {round}").into_bytes().into()).await.unwrap();
@@ -66,7 +67,8 @@ async fn one_of_each(log: &Log, round: u64, removed: GroupId) {
 
 /// Flips a bit in the entry's payload, and repairs the entry.
 async fn repair(bench: &Bench, log: &Log, entry: Entry) {
-    let (index, group) = (entry.id.index, log.group(STAYS));
+    let index = entry.id.index;
+    let group = log.group(STAYS);
     let place = faults::place_of(log, STAYS, index).await;
     let path = bench.path(&segment::name(place.segment));
     let at = place.offset + payload_at(bench, place).await;
@@ -122,8 +124,10 @@ async fn museum() -> Museum {
     append(&log.group(STAYS), entries(3, 6..8)).await.unwrap();
     append(&log.group(STAYS), entries(3, 8..9)).await.unwrap();
     let stays = log.group(STAYS);
-    let (state, checkpoints) = (stays.state(), stays.checkpoints());
-    let (entries, purged) = (read_all(&stays).await, log.group(PURGED).state());
+    let state = stays.state();
+    let checkpoints = stays.checkpoints();
+    let entries = read_all(&stays).await;
+    let purged = log.group(PURGED).state();
     assert_eq!(entries.len(), 9);
     drop((log, stays));
     bench.kill().await;
@@ -365,7 +369,8 @@ async fn a_footer_that_cannot_be_read_is_not_told_as_damage() {
         append(&group, vec![large(1, index)]).await.unwrap();
     }
     sealed(&log).await;
-    let (disk, path) = (bench.simulated.clone().unwrap(), bench.path("0000000001.seg"));
+    let disk = bench.simulated.clone().unwrap();
+    let path = bench.path("0000000001.seg");
     // Damage the frame's head, so that the footer cannot be rebuilt from the blocks.
     disk.flip_bit(&path, place.offset, 3).unwrap();
     let end = bench.content("0000000001.seg").await.len() as u64;

@@ -52,7 +52,8 @@ async fn is_gone(log: &Log, group: GroupId) -> bool {
 async fn space_comes_back_after_a_group_is_removed() {
     let mut bench = small_segments();
     let log = bench.open().await;
-    let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+    let stays = log.group(GroupId(1));
+    let goes = log.group(GroupId(2));
     for index in 0..100 {
         append(&stays, vec![entry(1, index)]).await.unwrap();
         append(&goes, vec![large(1, index)]).await.unwrap();
@@ -99,7 +100,8 @@ async fn nothing_is_copied_where_votes_would_then_have_no_room() {
 async fn the_largest_of_ten_interleaved_groups_gives_its_space_back_after_one_pass() {
     let mut bench = small_segments();
     let log = bench.open().await;
-    // The groups take turns to append several entries. The first group writes a quarter of the bytes.
+    // The groups take turns to append several entries. The first group writes a quarter of the
+    // bytes.
     let index_of = |round: u64, group: u64| match group {
         1 => round * 6..round * 6 + 6,
         _ => round * 2..round * 2 + 2,
@@ -162,7 +164,8 @@ async fn rewriting_brings_a_groups_entries_together_and_stays_within_its_budget(
         let group = &state.groups[&GroupId(3)];
         (group.runs().filter(|run| run.count > 20).count(), group.young_slots().count())
     };
-    assert!(runs > 2 && young < 40, "{runs} long runs, {young} slots");
+    assert!(runs > 2, "{runs} long runs, {young} slots");
+    assert!(young < 40, "{runs} long runs, {young} slots");
     for group in 1..=6 {
         assert_eq!(read_all(&log.group(GroupId(group))).await, all(0..399));
     }
@@ -252,7 +255,9 @@ async fn space_stays_flat_over_many_rounds_of_appending_and_purging() {
 async fn an_idle_group_keeps_its_marks_and_entries_when_the_segments_of_their_time_go() {
     let mut bench = small_segments();
     let log = bench.open().await;
-    let (idle, busy, quiet) = (log.group(GroupId(1)), log.group(GroupId(2)), log.group(GroupId(3)));
+    let idle = log.group(GroupId(1));
+    let busy = log.group(GroupId(2));
+    let quiet = log.group(GroupId(3));
     append(&idle, entries(1, 0..5)).await.unwrap();
     idle.checkpoint(id(1, 4), Bytes::from_static(b"machine")).await.unwrap();
     idle.save_committed(Some(id(1, 4)));
@@ -272,7 +277,8 @@ async fn an_idle_group_keeps_its_marks_and_entries_when_the_segments_of_their_ti
     drop((log, idle, busy, quiet));
     bench.lose_power(9).await;
     let log = bench.open().await;
-    let (idle, quiet) = (log.group(GroupId(1)), log.group(GroupId(3)));
+    let idle = log.group(GroupId(1));
+    let quiet = log.group(GroupId(3));
     assert_eq!((idle.state(), quiet.state()), states);
     assert_eq!(read_all(&quiet).await, entries(1, 0..5));
     let machine = idle.read_checkpoint(id(1, 4)).await.unwrap();
@@ -289,7 +295,8 @@ async fn marks_outlive_segments_that_are_given_up_because_nothing_else_counts_th
     // Nothing is rewritten, so marks survive only because they are relocated.
     bench.config.rewrite_bytes_per_second = 0;
     let log = bench.open().await;
-    let (idle, busy) = (log.group(GroupId(1)), log.group(GroupId(2)));
+    let idle = log.group(GroupId(1));
+    let busy = log.group(GroupId(2));
     append(&idle, entries(1, 0..5)).await.unwrap();
     idle.checkpoint(id(1, 4), Bytes::from_static(b"machine")).await.unwrap();
     idle.save_vote(Bytes::from_static(b"vote")).await.unwrap();
@@ -320,8 +327,10 @@ async fn marks_outlive_segments_that_are_given_up_because_nothing_else_counts_th
 async fn a_truncation_outlives_the_entries_it_removed() {
     let mut bench = small_segments();
     let log = bench.open().await;
-    let (group, other) = (log.group(GroupId(1)), log.group(GroupId(2)));
-    // Segment 1 has the entries that will be truncated. Most of it stays live, so it is never rewritten.
+    let group = log.group(GroupId(1));
+    let other = log.group(GroupId(2));
+    // Segment 1 has the entries that will be truncated. Most of it stays live, so it is never
+    // rewritten.
     append(&group, entries(1, 0..10)).await.unwrap();
     fill(&other, 0..39).await;
     // Segment 2 has the truncation. Most of it will be dead, so it is rewritten.
@@ -349,13 +358,15 @@ async fn a_truncation_outlives_the_entries_it_removed() {
 async fn damage_met_by_compaction_leaves_the_segment_alone_until_it_is_repaired() {
     let mut bench = small_segments();
     let log = bench.open().await;
-    let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+    let stays = log.group(GroupId(1));
+    let goes = log.group(GroupId(2));
     append(&stays, entries(1, 0..3)).await.unwrap();
     let place = log.shared.state.lock().groups[&GroupId(1)].place(1).unwrap();
     let path = bench.path("0000000001.seg");
     fill(&goes, 0..60).await;
     sealed(&log).await;
-    // The block has three entries. The second payload follows the three heads and the first payload.
+    // The block has three entries. The second payload follows the three heads and the first
+    // payload.
     let payload = 2 * 64 + entry(1, 0).payload.len() as u64;
     bench.simulated.as_ref().unwrap().flip_bit(&path, place.offset + payload, 1).unwrap();
     let damaged = bench.content("0000000001.seg").await;
@@ -400,7 +411,8 @@ async fn nothing_is_dropped_before_what_made_it_useless_is_durable() {
     let mut bench = small_segments();
     let log = bench.open().await;
     let disk = bench.simulated.clone().unwrap();
-    let (group, other) = (log.group(GroupId(1)), log.group(GroupId(2)));
+    let group = log.group(GroupId(1));
+    let other = log.group(GroupId(2));
     append(&other, vec![large(1, 0)]).await.unwrap();
     fill(&group, 0..60).await;
     sealed(&log).await;
@@ -429,7 +441,8 @@ async fn power_loss_at_every_step_of_a_rewriting_loses_nothing() {
     for seed in 0..40 {
         let mut bench = small_segments();
         let log = bench.open().await;
-        let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+        let stays = log.group(GroupId(1));
+        let goes = log.group(GroupId(2));
         for index in 0..60 {
             append(&stays, vec![entry(1, index)]).await.unwrap();
             append(&goes, vec![large(1, index)]).await.unwrap();
@@ -456,7 +469,8 @@ async fn a_copy_that_lacks_marks_queued_to_go_does_not_count_before_they_are_gon
     for seed in 0..8 {
         let mut bench = small_segments();
         let log = bench.open().await;
-        let (stays, goes) = (log.group(GroupId(1)), log.group(GroupId(2)));
+        let stays = log.group(GroupId(1));
+        let goes = log.group(GroupId(2));
         within(goes.save_vote(Bytes::from_static(b"vote"))).await.unwrap();
         fill(&stays, 0..60).await;
         append(&goes, entries(1, 0..1)).await.unwrap();
@@ -477,7 +491,8 @@ async fn a_copy_that_lacks_marks_queued_to_go_does_not_count_before_they_are_gon
             };
             tokio::join!(copied, release).0
         });
-        assert!(gone.is_err() && copied.is_ok(), "{gone:?} {copied:?}");
+        assert!(gone.is_err(), "{gone:?} {copied:?}");
+        assert!(copied.is_ok(), "{gone:?} {copied:?}");
         bench.failure().await;
         bench.lose_power(seed).await;
         let log = bench.open().await;

@@ -20,7 +20,8 @@ async fn check(log: &Log, stamps: &[u64], purged: usize) {
         assert!(found >= purged, "stamp {wanted}");
         let older = stamps[purged..found].iter().all(|stamp| *stamp < wanted);
         let first = stamps[found..].iter().find(|stamp| **stamp > 0);
-        assert!(older && first.is_some_and(|stamp| *stamp >= wanted), "stamp {wanted}: {found}");
+        assert!(older, "stamp {wanted}: {found}");
+        assert!(first.is_some_and(|stamp| *stamp >= wanted), "stamp {wanted}: {found}");
     }
 }
 

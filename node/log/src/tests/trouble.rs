@@ -1,5 +1,5 @@
-//! Makes each disk call in turn fail, stall or run out of space. After recovery, every acknowledged write must be
-//! present, and any other write must be either complete or absent.
+//! Makes each disk call in turn fail, stall or run out of space. After recovery, every acknowledged
+//! write must be present, and any other write must be either complete or absent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -173,7 +173,8 @@ async fn found(log: &Log) -> io::Result<World> {
         for at in &checkpoints {
             assert_eq!(group.read_checkpoint(*at).await?, Some(state_of(*at)), "group {id}");
         }
-        let (purged, vote) = (state.purged, state.vote);
+        let purged = state.purged;
+        let vote = state.vote;
         world.insert(id.0, Known { purged, entries, vote, checkpoints });
     }
     Ok(world)
@@ -213,8 +214,8 @@ async fn judge(mut bench: Bench, left: &Left, seed: u64, what: &str) {
     bench.stop().await;
 }
 
-/// Opens the log and writes to it. After `turn` disk calls of this kind, the next one fails. Returns `false` if there
-/// were not that many calls.
+/// Opens the log and writes to it. After `turn` disk calls of this kind, the next one fails.
+/// Returns `false` if there were not that many calls.
 async fn trouble_in_a_day(turn: u64, call: Call) -> bool {
     let mut bench = bench();
     let disk = bench.simulated.clone().unwrap();
@@ -271,7 +272,9 @@ async fn a_read_that_fails_while_the_log_works_loses_nothing_whichever_it_is() {
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_is_full_from_any_call_on_loses_nothing() {
-    let (mut turn, mut refused, mut went_on) = (0, 0, 0);
+    let mut turn = 0;
+    let mut refused = 0;
+    let mut went_on = 0;
     loop {
         let mut bench = bench();
         let disk = bench.simulated.clone().unwrap();
@@ -292,14 +295,16 @@ async fn a_disk_that_is_full_from_any_call_on_loses_nothing() {
         };
         let calls = disk.space_calls();
         disk.set_capacity(1 << 30);
-        (refused, went_on) = (refused + u32::from(!left.whole), went_on + u32::from(left.whole));
+        refused = refused + u32::from(!left.whole);
+        went_on = went_on + u32::from(left.whole);
         judge(bench, &left, turn, &format!("full from call {turn} on")).await;
         turn += 1;
         if turn > calls {
             break;
         }
     }
-    assert!(refused > 20 && went_on > 0, "{refused} refused, {went_on} went on");
+    assert!(refused > 20, "{refused} refused, {went_on} went on");
+    assert!(went_on > 0, "{refused} refused, {went_on} went on");
 }
 
 #[tokio::test(start_paused = true)]
@@ -312,7 +317,8 @@ async fn a_read_that_fails_while_the_log_opens_is_an_error_or_nothing_and_change
     sealed(&log).await;
     drop(log);
     bench.kill().await;
-    let (mut turn, mut refused) = (0, 0);
+    let mut turn = 0;
+    let mut refused = 0;
     loop {
         let names = bench.segments();
         let disk = bench.simulated.clone().unwrap();
@@ -355,7 +361,8 @@ async fn a_read_that_fails_later_is_an_error_and_never_other_records() {
     let log = bench.open().await;
     let left = work(&log, day()).await;
     sealed(&log).await;
-    let (mut turn, mut failed) = (0, 0);
+    let mut turn = 0;
+    let mut failed = 0;
     loop {
         let disk = bench.simulated.clone().unwrap();
         disk.fail_after(Call::Read, turn);
@@ -379,7 +386,8 @@ async fn a_read_that_fails_later_is_an_error_and_never_other_records() {
         assert!(agrees(&found(&log).await.unwrap(), &left.acked), "after read {turn}");
         turn += 1;
     }
-    assert!(turn > 20 && failed > 0, "{turn} reads, {failed} seen");
+    assert!(turn > 20, "{turn} reads, {failed} seen");
+    assert!(failed > 0, "{turn} reads, {failed} seen");
     bench.stop().await;
 }
 

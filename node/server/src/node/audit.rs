@@ -42,7 +42,8 @@ pub(super) fn start(
         let (copies, lines) = mpsc::channel(WAITING_LINES);
         (copies, Copier { stream, zone: config.name().to_owned(), lines, metrics: metrics.clone() })
     });
-    let ((copies, copier), dir) = (copying.unzip(), config.data_dir.join("audit"));
+    let (copies, copier) = copying.unzip();
+    let dir = config.data_dir.join("audit");
     let writer = Writer { audit: audit.clone(), lines, dir, copies, metrics: metrics.clone() };
     tasks.spawn_to_end(Kind::Helper, writer.run(tasks.stopping()));
     (audit, copier)

@@ -45,8 +45,8 @@ use super::readiness;
 use crate::config::Config;
 use crate::rpc;
 
-/// How often the first founder campaigns in the new metadata group, in addition to the elections that Raft starts
-/// by itself.
+/// How often the first founder campaigns in the new metadata group, in addition to the elections
+/// that Raft starts by itself.
 const FIRST_CAMPAIGNS_MAX: u32 = 10;
 const FIRST_CAMPAIGN_PAUSE: Duration = Duration::from_millis(250);
 
@@ -96,8 +96,9 @@ impl Layers {
     }
 }
 
-/// Removes the metadata tables that programs up to 0.2.0 kept in `state`. They hold nothing that the log does not, and
-/// an older program that finds none rebuilds them from the log. `db` goes last: it shows that the folder held tables.
+/// Removes the metadata tables that programs up to 0.2.0 kept in `state`. They hold nothing that
+/// the log does not, and an older program that finds none rebuilds them from the log. `db` goes
+/// last: it shows that the folder held tables.
 fn remove_old_tables(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
     let dir = data_dir.join("state");
     let names = match disk.list(&dir) {
@@ -495,7 +496,8 @@ impl Boot {
     fn watch_free_space(&self, groups: &Groups) {
         let log = &self.config.log;
         let reserve = Reserve { configured: log.reserve_bytes, segment_bytes: log.segment_bytes };
-        let (disk, metrics) = (self.world.disk.clone(), self.metrics.clone());
+        let disk = self.world.disk.clone();
+        let metrics = self.metrics.clone();
         groups.room().watch(disk, log_dir(&self.config), reserve, &self.tasks, metrics);
     }
 
@@ -505,7 +507,8 @@ impl Boot {
         if !ages.begins_anew() {
             return (ages, vec![]);
         }
-        // Written before any group opens, so that the next start does not take this program for an older one.
+        // Written before any group opens, so that the next start does not take this program for an
+        // older one.
         match ages.begin().await {
             Ok(()) => (ages, logged),
             Err(error) => {
@@ -515,9 +518,9 @@ impl Boot {
         }
     }
 
-    /// The first founder campaigns in the new metadata group until the group has a leader. It repeats this because
-    /// the other nodes may not have opened the group yet. If the first founder is away, another node campaigns
-    /// after its election timeout.
+    /// The first founder campaigns in the new metadata group until the group has a leader. It
+    /// repeats this because the other nodes may not have opened the group yet. If the first founder
+    /// is away, another node campaigns after its election timeout.
     fn elect_first_leader(&self, groups: &Groups) {
         let groups = groups.clone();
         self.tasks.spawn(Kind::Boot, async move {
@@ -540,7 +543,8 @@ mod tests {
 
     #[test]
     fn tables_of_an_older_program_are_removed_and_other_folders_stay() {
-        let (disk, data) = (SimulatedDisk::new(), Path::new("data"));
+        let disk = SimulatedDisk::new();
+        let data = Path::new("data");
         let remove = || remove_old_tables(&disk, data).map_err(|error| error.to_string());
         assert_eq!(remove(), Ok(()), "there is no such folder");
         let dir = data.join("state");

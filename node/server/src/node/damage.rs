@@ -1,7 +1,8 @@
 //! Guards the faults that destroy data, and chooses the record for a flipped bit.
 //!
-//! Invariant: a node first announces such a fault among its warnings, and then asks all others for theirs. Of two nodes
-//! that do so at once, at least one sees the other and declines. The announcement lasts until the damage itself shows.
+//! Invariant: a node first announces such a fault among its warnings, and then asks all others for
+//! theirs. Of two nodes that do so at once, at least one sees the other and declines. The
+//! announcement lasts until the damage itself shows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,12 +48,14 @@ impl Drop for Announced {
 /// Lends the node's data to its faults, if it has any, once the router runs.
 pub(super) fn attach(boot: &Boot, faults: Option<Faults>) {
     let Some(faults) = faults else { return };
-    let (mut routers, layers) = (boot.rpc.router.subscribe(), boot.layers.clone());
+    let mut routers = boot.rpc.router.subscribe();
+    let layers = boot.layers.clone();
     let metrics = boot.metrics.clone();
     boot.tasks.spawn(Kind::Helper, async move {
         let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
         let (Some(router), Some(layers)) = (router, layers.get()) else { return };
-        let (log, turn) = (layers.log.clone(), Arc::default());
+        let log = layers.log.clone();
+        let turn = Arc::default();
         let data = Arc::new(Damage { faults, router, log, metrics, turn });
         data.faults.lend_data(Arc::<Damage>::downgrade(&data));
         std::future::pending().await
@@ -153,7 +156,8 @@ mod tests {
         let members = vec![1, 2, 3];
         let group =
             GroupStatus { leader: 3, members, committed: 9, replicas, ..Default::default() };
-        let (nodes, groups) = ([1, 2, 3].map(node).to_vec(), vec![group]);
+        let nodes = [1, 2, 3].map(node).to_vec();
+        let groups = vec![group];
         let calm = Status { collected_by: 1, nodes, groups, ..Default::default() };
         let troubles: [fn(&mut Status, usize); 5] = [
             |it, at| it.nodes[at].alive = false,

@@ -1,7 +1,7 @@
 //! How a node enters its cluster: as whom it starts, founding or joining, and opening the log.
 //!
-//! Invariant: the log is opened only in a directory that belongs to a cluster and has never been refused. Must not know
-//! what runs on the log.
+//! Invariant: the log is opened only in a directory that belongs to a cluster and has never been
+//! refused. Must not know what runs on the log.
 
 use std::io;
 use std::path::PathBuf;
@@ -59,8 +59,8 @@ pub(super) async fn arrive(
     Ok((portrait.with(config.durability, witness, is_rejoining).at(address), arrival))
 }
 
-/// Refuses a data folder whose log has disappeared. The node has forgotten its votes with it, so it could vote
-/// twice in a term.
+/// Refuses a data folder whose log has disappeared. The node has forgotten its votes with it, so it
+/// could vote twice in a term.
 fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Result<()> {
     let dir = log_dir(config);
     let names = match world.disk.list(&dir) {
@@ -89,7 +89,8 @@ fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Res
 }
 
 impl Boot {
-    /// Founds or joins the cluster, makes sure that this directory may take part in it, and opens the log.
+    /// Founds or joins the cluster, makes sure that this directory may take part in it, and opens
+    /// the log.
     pub(super) async fn enter(&self) -> anyhow::Result<(Peers, Log)> {
         let Boot { folder, portrait, world, .. } = self;
         let others = self.others()?;
@@ -120,7 +121,9 @@ impl Boot {
         let log = self.open_log().await?;
         eligibility::check_log(folder, portrait, log.durable_block(), &responses).await?;
         let peers = Peers::following(&world.net, roster.clone(), portrait.witness().clone())?;
-        let (folder, portrait, tasks) = (folder.clone(), portrait.clone(), self.tasks.clone());
+        let folder = folder.clone();
+        let portrait = portrait.clone();
+        let tasks = self.tasks.clone();
         self.tasks.spawn_to_end(Kind::Boot, async move {
             if let Err(reason) = eligibility::keep(&folder, &portrait, &roster, &tasks).await {
                 portrait.fail(&tasks, &reason);
@@ -132,7 +135,8 @@ impl Boot {
 
     /// Offers recoveries, and finishes the one for which this node has restarted.
     async fn recover(&self, roster: Roster, log: Log) -> anyhow::Result<()> {
-        let (folder, portrait) = (self.folder.clone(), self.portrait.clone());
+        let folder = self.folder.clone();
+        let portrait = self.portrait.clone();
         let recovery = Recovery::open(
             folder,
             portrait,
@@ -182,13 +186,12 @@ impl Boot {
                  `nodes`, or start with --rejoin to join as a new node"
             )));
         }
-        let (cluster, configured) = (
-            founding.cluster.clone(),
-            self.config.nodes.iter().map(NodeAddress::address).collect(),
-        );
+        let cluster = founding.cluster.clone();
+        let configured = self.config.nodes.iter().map(NodeAddress::address).collect();
         let mut members = Members { cluster, me, members, configured, ..Members::default() };
         members.learn(&identity.successors, &identity.removed);
-        let (name, dir) = (members.name_of(me), self.config.data_dir.display());
+        let name = members.name_of(me);
+        let dir = self.config.data_dir.display();
         if name != self.config.name() {
             bail!(
                 "data directory {dir} belongs to the node {name}, not to {}: check data_dir and name",
@@ -228,7 +231,8 @@ impl Boot {
             }
         };
         if !self.portrait.identity().log_created {
-            // A successor writes nothing until a leader reaches it, and a log without a file would pass for a lost one.
+            // A successor writes nothing until a leader reaches it, and a log without a file would
+            // pass for a lost one.
             log.group(GroupId::META).settle().await.context("creating the log")?;
             self.portrait.change(&self.folder, |identity| identity.log_created = true).await?;
         }
@@ -259,7 +263,8 @@ mod tests {
         assert!(gone.contains("is missing"), "{gone}");
         std::fs::write(log_dir(&config), "").expect("a file in its place");
         let refused = check().expect_err("no folder");
-        assert!(refused.contains("Not a directory") && !refused.contains("missing"), "{refused}");
+        assert!(refused.contains("Not a directory"), "{refused}");
+        assert!(!refused.contains("missing"), "{refused}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A look into a node from the same process, for the checks and the recording of a simulated run.
 //!
-//! Invariant: looking sends nothing, wakes no task and keeps no part of the node alive, so a run is the same whether
-//! anybody looks or not. Must not know who looks.
+//! Invariant: looking sends nothing, wakes no task and keeps no part of the node alive, so a run is
+//! the same whether anybody looks or not. Must not know who looks.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -58,7 +58,8 @@ impl Window {
         replicas.unwrap_or_default()
     }
 
-    /// The stream as this node, which is in `zone`, sees it; `None` if the node does not run or does not know it.
+    /// The stream as this node, which is in `zone`, sees it; `None` if the node does not run or
+    /// does not know it.
     pub fn sight(&self, zone: &str, stream: &StreamName) -> Option<Sight> {
         let layers = self.0.upgrade()?;
         let Layers { groups, view, .. } = layers.get()?;

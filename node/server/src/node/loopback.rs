@@ -85,11 +85,13 @@ mod tests {
         assert_eq!(config.kinesis_listen.as_deref(), Some("0.0.0.0:4567"));
     }
 
-    /// The warnings of a node that is bound to `own`, once the names of its peers resolve to `peers`.
+    /// The warnings of a node that is bound to `own`, once the names of its peers resolve to
+    /// `peers`.
     async fn warnings(kinesis_listen: Option<&str>, own: &str, peers: &str) -> Vec<String> {
         let kinesis_listen = kinesis_listen.map(str::to_owned);
         let config = Config { kinesis_listen, peer_listen: None, ..packaged() };
-        let (net, metrics) = (Arc::new(MemoryNet::default()), Arc::new(Metrics::new()));
+        let net = Arc::new(MemoryNet::default());
+        let metrics = Arc::new(Metrics::new());
         let bound = |port| SocketAddr::new(own.parse().unwrap(), port);
         let register_late = async {
             sleep(RETRY_AFTER * 3).await;

@@ -1,12 +1,13 @@
-//! Readiness, as `/readyz` and the `ready` line report it: the node can complete every put and every read of the shards
-//! that it holds, through whatever node leads.
+//! Readiness, as `/readyz` and the `ready` line report it: the node can complete every put and
+//! every read of the shards that it holds, through whatever node leads.
 //!
 //! Readiness does not decide whether the node leaves service. That decision is made in
 //! `raft/src/health/machine.rs`, and `standing.rs` reports it.
 //!
-//! Owns what is told while it cannot: the text of `/readyz`, one line in the log when it begins and one when it is
-//! over, and the warnings of `tristream status`. Streams in CREATING and the children of reshards under way do not count:
-//! no client uses them yet. Nor does a full disk: it refuses puts, and whoever makes room needs the node.
+//! Owns what is told while it cannot: the text of `/readyz`, one line in the log when it begins and
+//! one when it is over, and the warnings of `tristream status`. Streams in CREATING and the
+//! children of reshards under way do not count: no client uses them yet. Nor does a full disk: it
+//! refuses puts, and whoever makes room needs the node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,12 +23,14 @@ use tristream_state::metadata::{self, View};
 
 /// How often readiness is checked.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A node that was ready stays so for this long after a leader was lost. A change of leader is over by then, and
-/// requests wait for it. Nothing is logged any earlier, either.
+/// A node that was ready stays so for this long after a leader was lost. A change of leader is over
+/// by then, and requests wait for it. Nothing is logged any earlier, either.
 const GRACE: Duration = Duration::from_secs(3);
-/// How often the other nodes are asked while something is wrong. It also must have lasted that long.
+/// How often the other nodes are asked while something is wrong. It also must have lasted that
+/// long.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Warnings at a time: two for other nodes, one for what follows from it, and one for lagging metadata.
+/// Warnings at a time: two for other nodes, one for what follows from it, and one for lagging
+/// metadata.
 const SUBJECTS_MAX: usize = 4;
 
 /// What `/readyz` says until the node has joined its cluster.
@@ -38,7 +41,8 @@ pub(super) const STARTING: &str = "put=no read=no: the node is starting";
 enum Lack {
     /// Shards of the map are not open here.
     Shards,
-    /// That many of its groups have no leader with a majority in sight. `founded`: the metadata group has one.
+    /// That many of its groups have no leader with a majority in sight. `founded`: the metadata
+    /// group has one.
     Leaders { unled: usize, of: usize, founded: bool },
     /// The cluster is new, and does not have its version yet.
     Version,
@@ -50,8 +54,8 @@ enum Lack {
     Peers,
 }
 
-/// Notices a replica that does not catch up. One that keeps up with a busy leader may never have the newest entry, so
-/// it only has to reach the entry that was the newest at an earlier look.
+/// Notices a replica that does not catch up. One that keeps up with a busy leader may never have
+/// the newest entry, so it only has to reach the entry that was the newest at an earlier look.
 #[derive(Debug, Default)]
 struct Lag {
     goal: Option<u64>,
@@ -226,7 +230,8 @@ impl Watcher {
     }
 
     fn lag(&self) -> String {
-        let (applied, committed) = (self.metadata.view().applied, self.metadata.leader_committed());
+        let applied = self.metadata.view().applied;
+        let committed = self.metadata.leader_committed();
         format!(
             "this node has not caught up with the metadata (it has entry {applied} of {committed}); if this lasts, \
              see the log of the metadata leader, and upgrade any node that runs an older version"
@@ -263,9 +268,10 @@ impl Watcher {
             }
         }
 
-        match texts.is_empty() {
-            true => tracing::info!("all nodes are responding again, and all groups have a leader"),
-            false => tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; ")),
+        if texts.is_empty() {
+            tracing::info!("all nodes are responding again, and all groups have a leader")
+        } else {
+            tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; "))
         }
     }
 }
@@ -303,7 +309,8 @@ impl News {
     /// How long `seen` has lasted, if it is to be told now.
     fn look(&mut self, seen: Trouble, now: Instant) -> Option<Duration> {
         if seen != self.seen || self.since.is_none() {
-            (self.seen, self.since) = (seen, Some(now));
+            self.seen = seen;
+            self.since = Some(now);
         }
         let lasted = now - self.since?;
         if self.seen == self.told || lasted < GRACE {
@@ -324,10 +331,12 @@ mod tests {
 
     #[test]
     fn a_change_of_leader_does_not_turn_the_check_red_and_a_lost_majority_does() {
-        let (mut verdict, start) = (Verdict::default(), Instant::now());
+        let mut verdict = Verdict::default();
+        let start = Instant::now();
         assert!(!verdict.look(true, start), "a node that starts is not ready");
         assert!(verdict.look(false, at(start, 1.0)));
-        assert!(verdict.look(true, at(start, 2.0)) && verdict.look(true, at(start, 4.9)));
+        assert!(verdict.look(true, at(start, 2.0)));
+        assert!(verdict.look(true, at(start, 4.9)));
         assert!(verdict.look(false, at(start, 4.9)), "the new leader is there");
         assert!(verdict.look(true, at(start, 6.0)));
         assert!(!verdict.look(true, at(start, 9.0)));
@@ -345,7 +354,8 @@ mod tests {
 
     #[test]
     fn trouble_that_lasts_is_told_once_and_so_is_its_end() {
-        let (mut news, start) = (News::default(), Instant::now());
+        let mut news = News::default();
+        let start = Instant::now();
         let well = Trouble::default;
         let bad = |absent: &str| Trouble {
             is_unled: true,

@@ -15,8 +15,9 @@ use crate::config::Config;
 pub(super) fn guard(config: &Config, world: &World, trust: Trust, audit: Audit) -> Arc<Guard> {
     // The settings were validated. If they were not, no proxy is trusted.
     let trusted_proxies = access::parse_networks(&config.trusted_proxies).unwrap_or_default();
-    let (account, region, clock) =
-        (config.account.clone(), config.region.clone(), world.clock.clone());
+    let account = config.account.clone();
+    let region = config.region.clone();
+    let clock = world.clock.clone();
     Guard::new(access::Parts { trust, audit, clock, account, region, trusted_proxies })
 }
 

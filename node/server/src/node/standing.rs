@@ -19,7 +19,8 @@ use tristream_raft::Outage;
 
 use super::boot::Boot;
 
-/// A node that has opened its API has started once it is ready, or after this time if a shard is stuck.
+/// A node that has opened its API has started once it is ready, or after this time if a shard is
+/// stuck.
 const READY_WAIT: Duration = Duration::from_secs(10);
 
 /// Returns the function that tells the current state.
@@ -29,7 +30,8 @@ pub(super) fn watch(
     is_stopping: Arc<AtomicBool>,
 ) -> impl Fn() -> Standing + use<> {
     let started = Arc::new(OnceLock::new());
-    let (mut api, slot) = (boot.api.subscribe(), started.clone());
+    let mut api = boot.api.subscribe();
+    let slot = started.clone();
     boot.tasks.spawn(Kind::Helper, async move {
         if api.wait_for(Option::is_some).await.is_ok() {
             let _ = timeout(READY_WAIT, ready.wait_for(Result::is_ok)).await;

@@ -1,7 +1,8 @@
 //! Admits the calls of the peer port, by a table of all its methods.
 //!
-//! Invariant: a method that the table does not know is open only to nodes. Must not look into a call's messages: a
-//! method whose permission depends on them gets what it serves from a check of its [`Grant`].
+//! Invariant: a method that the table does not know is open only to nodes. Must not look into a
+//! call's messages: a method whose permission depends on them gets what it serves from a check of
+//! its [`Grant`].
 
 mod grant;
 pub(super) mod groups;
@@ -120,8 +121,8 @@ const METHODS: &[(&str, Rule, Class)] = &[
 /// Stands for every method that is only for nodes.
 const FOR_NODES: Method = Method { path: "Peer/NodeCall", rule: Rule::Nobody, class: Data };
 
-/// Whether a request comes from a node. Until the cluster is enforced, nodes may connect in the clear, and
-/// then all such connections are closed.
+/// Whether a request comes from a node. Until the cluster is enforced, nodes may connect in the
+/// clear, and then all such connections are closed.
 pub(super) fn is_node(agent: Option<&str>, caller: &Caller, stage: Stage) -> bool {
     match caller.transport {
         Transport::Node => true,

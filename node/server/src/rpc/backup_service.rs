@@ -1,4 +1,5 @@
-//! The gRPC service from which `tristream backup` copies the metadata, the lease tables and the shards.
+//! The gRPC service from which `tristream backup` copies the metadata, the lease tables and the
+//! shards.
 
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -38,9 +39,10 @@ impl Backup for BackupService {
         &self,
         request: Request<wire::BackupBeginRequest>,
     ) -> Result<Response<wire::BackupBeginResponse>, Status> {
-        respond(match request.get_ref().is_unconfirmed {
-            true => self.router()?.begin_partial_backup(),
-            false => self.router()?.begin_backup().await,
+        respond(if request.get_ref().is_unconfirmed {
+            self.router()?.begin_partial_backup()
+        } else {
+            self.router()?.begin_backup().await
         })
     }
 

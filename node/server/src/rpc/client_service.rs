@@ -1,8 +1,8 @@
 //! The gRPC service for native clients: `wire::Tristream`. Nodes forward their puts to it, too.
 //!
-//! Owns the checks of requests and the wording of answers. Invariant: only the leader of a shard accepts a put, and
-//! only while the shard is open; a put that arrives here is never forwarded. Until the node has joined its cluster,
-//! every answer is "unavailable".
+//! Owns the checks of requests and the wording of answers. Invariant: only the leader of a shard
+//! accepts a put, and only while the shard is open; a put that arrives here is never forwarded.
+//! Until the node has joined its cluster, every answer is "unavailable".
 
 pub(super) mod budget;
 mod control;
@@ -60,7 +60,8 @@ pub struct ClientService {
 }
 
 impl ClientService {
-    /// A service over `router`, which may get its value later. `deadline_default` is for calls that name none.
+    /// A service over `router`, which may get its value later. `deadline_default` is for calls that
+    /// name none.
     pub fn new(
         router: watch::Receiver<Option<Router>>,
         tasks: Tasks,
@@ -190,7 +191,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::CreateStreamRequest>,
     ) -> Result<Response<wire::CreateStreamResponse>, Status> {
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let parameters = json!({"streamName": request.name, "shardCount": request.shard_count});
         let refusal = control::audited(&grant, parameters, self.create(&grant, request).await);
         Ok(Response::new(wire::CreateStreamResponse { refusal }))
@@ -200,7 +202,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::DeleteStreamRequest>,
     ) -> Result<Response<wire::DeleteStreamResponse>, Status> {
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let parameters = json!({"streamName": request.name});
         let refusal = control::audited(&grant, parameters, self.delete(&grant, request).await);
         Ok(Response::new(wire::DeleteStreamResponse { refusal }))
@@ -235,7 +238,8 @@ impl Tristream for ClientService {
         request: Request<wire::DescribeStreamRequest>,
     ) -> Result<Response<wire::DescribeStreamResponse>, Status> {
         let is_first = request.metadata().contains_key("tristream-first-description");
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let described = grant.audit(self.describe(&grant, &request, is_first).await);
         let asked = request.name;
         Ok(Response::new(match described {
@@ -254,7 +258,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::SplitShardRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let parameters = json!({"streamName": request.stream, "shardToSplit": request.shard_index});
         Ok(control::answer(&grant, parameters, self.split(&grant, request).await))
     }
@@ -263,7 +268,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::MergeShardsRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let parameters = json!({"streamName": request.stream, "shardToMerge": request.shard_index});
         Ok(control::answer(&grant, parameters, self.merge(&grant, request).await))
     }
@@ -272,7 +278,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::UpdateShardCountRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let parameters = json!({"streamName": request.stream, "targetShardCount": request.target});
         Ok(control::answer(&grant, parameters, self.rescale(&grant, request).await))
     }
@@ -281,7 +288,8 @@ impl Tristream for ClientService {
         &self,
         request: Request<wire::UpdateStreamModeRequest>,
     ) -> Result<Response<wire::ChangeStreamResponse>, Status> {
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let parameters = json!({"streamName": request.stream, "onDemand": request.on_demand});
         Ok(control::answer(&grant, parameters, self.set_mode(&grant, request).await))
     }
@@ -393,7 +401,8 @@ async fn with_newest_settings(
     newest.filter(|newest| newest.incarnation == stream.incarnation).unwrap_or(stream)
 }
 
-/// Checks with a quorum before the refusal "stream not found" is sent, because this node's view may be old.
+/// Checks with a quorum before the refusal "stream not found" is sent, because this node's view may
+/// be old.
 async fn confirmed(
     router: &Router,
     stream: &Stream,

@@ -1,7 +1,8 @@
-//! Injected faults, for tests: holds the first request of a peer's connection while that peer is cut off.
+//! Injected faults, for tests: holds the first request of a peer's connection while that peer is
+//! cut off.
 //!
-//! It also tells the connection which peer it belongs to; `faults` then holds everything that follows. Used only
-//! where the settings allow faults. Must not look into a call.
+//! It also tells the connection which peer it belongs to; `faults` then holds everything that
+//! follows. Used only where the settings allow faults. Must not look into a call.
 
 use std::task::{Context, Poll};
 
@@ -65,7 +66,8 @@ where
                 return Box::pin(self.inner.call(request));
             }
         }
-        let (faults, zone) = (self.faults.clone(), zone.to_owned());
+        let faults = self.faults.clone();
+        let zone = zone.to_owned();
         // `poll_ready` was called on this instance, so it answers; the clone gets the next request.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
@@ -100,7 +102,8 @@ mod tests {
     #[tokio::test]
     async fn a_peer_is_named_and_its_first_request_waits_for_the_heal() {
         let peers = ["az-b", "az-c"].map(|zone| (format!("{zone}:1"), zone.to_owned()));
-        let (metrics, tasks) = (Arc::new(Metrics::new()), Tasks::new());
+        let metrics = Arc::new(Metrics::new());
+        let tasks = Tasks::new();
         let faults = Faults::new(peers, Arc::new(OsEntropy), metrics, tasks);
         let cut = r#"{"fault":"partition","az":["az-b"],"direction":"from"}"#;
         faults.impose(serde_json::from_str(cut).expect("an order")).expect("imposed");

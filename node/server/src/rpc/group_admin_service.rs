@@ -27,8 +27,9 @@ impl GroupAdminService {
         lag.ok_or_else(|| Error::Unavailable("this node is not serving requests yet".to_owned()))
     }
 
-    /// Makes a change, unless the caller is denied the group's stream or the group belongs to a job. A job allows only
-    /// two seeks: past a record that blocks it, and for a channel that replaces another, to a time.
+    /// Makes a change, unless the caller is denied the group's stream or the group belongs to a
+    /// job. A job allows only two seeks: past a record that blocks it, and for a channel that
+    /// replaces another, to a time.
     async fn change(
         &self,
         grant: &Grant,
@@ -89,7 +90,8 @@ impl GroupAdmin for GroupAdminService {
     async fn seek_group(&self, request: Request<wire::SeekGroupRequest>) -> Reply {
         let grant = Grant::of(&request);
         let wire::SeekGroupRequest { group, shard_index, to } = request.into_inner();
-        let (group, shard) = (group.unwrap_or_default(), shard_index.map(ShardId::from));
+        let group = group.unwrap_or_default();
+        let shard = shard_index.map(ShardId::from);
         let asked = to.clone();
         let seek =
             async { Ok(of_groups(vec![self.lag()?.seek(&group, shard, destination(to)?).await?])) };

@@ -1,7 +1,7 @@
 //! The gRPC service of native consumer groups: the sessions of members, and their steps.
 //!
-//! Invariant: a session ends when its member closes the stream or is silent for a second, even while the member reads
-//! nothing. Must not decide who holds a shard.
+//! Invariant: a session ends when its member closes the stream or is silent for a second, even
+//! while the member reads nothing. Must not decide who holds a shard.
 
 use std::convert::Infallible;
 
@@ -140,7 +140,8 @@ impl consumer_groups_server::ConsumerGroups for GroupService {
         &self,
         request: Request<wire::StepRequest>,
     ) -> Result<Response<wire::StepResponse>, Status> {
-        let (grant, step) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let step = request.into_inner();
         let claim = Claim {
             stream: &step.stream,
             incarnation: step.incarnation,

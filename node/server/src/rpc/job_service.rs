@@ -48,9 +48,10 @@ impl JobService {
             job: job.to_order(),
             denial: enforced.and_then(|call| denial(call, job, &catalog)).unwrap_or_default(),
         };
-        let all = match request.wants_jobs {
-            true => jobs.list().await.map_err(|error| refusal_of(&error))?,
-            false => Vec::new(),
+        let all = if request.wants_jobs {
+            jobs.list().await.map_err(|error| refusal_of(&error))?
+        } else {
+            Vec::new()
         };
         Ok(wire::WorkResponse {
             refusal: None,
@@ -118,7 +119,8 @@ impl JobService {
     }
 }
 
-/// Why the roles of a job may not use its destinations and functions. The cluster checks its streams when they are used.
+/// Why the roles of a job may not use its destinations and functions. The cluster checks its
+/// streams when they are used.
 fn denial(call: &Call, job: &Job, catalog: &Catalog) -> Option<String> {
     let plan = match job.plan() {
         Ok(plan) => plan,
@@ -133,7 +135,8 @@ fn denial(call: &Call, job: &Job, catalog: &Catalog) -> Option<String> {
         let role = role.unwrap_or_else(|| writer.to_owned());
         needs.entry(role).or_default().push(Need::new(action, Resource::Other(arn)));
     }
-    let (guard, account) = (call.guard(), job.account());
+    let guard = call.guard();
+    let account = job.account();
     guard.denial_of_role((account, reader), &[]).or_else(|| {
         needs.iter().find_map(|(role, needs)| {
             guard.denial_of_writer((account, role), needs, plan.objects(job))

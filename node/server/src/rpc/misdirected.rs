@@ -2,9 +2,11 @@
 //!
 //! A request that is not gRPC gets a 400 that names the right port. A call that is addressed to the
 //! host name of another node ends its connection: nodes and clients of release 0.4.0 do not check
-//! whom they have reached, and resolve a name again only when they reconnect. Must not look into a call.
+//! whom they have reached, and resolve a name again only when they reconnect. Must not look into a
+//! call.
 //!
-//! A call with an `Origin` header comes from a web page, which must not use a port that is published on loopback.
+//! A call with an `Origin` header comes from a web page, which must not use a port that is
+//! published on loopback.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,8 +29,8 @@ pub(super) struct Screen<S> {
     pub(super) others: Arc<[String]>,
 }
 
-/// Whether `address` names its host in DNS. Literal and loopback addresses may mean different
-/// nodes to different callers, for example behind a tunnel, and resolving them again changes nothing.
+/// Whether `address` names its host in DNS. Literal and loopback addresses may mean different nodes
+/// to different callers, for example behind a tunnel, and resolving them again changes nothing.
 pub(super) fn is_host_name(address: &str) -> bool {
     address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
 }

@@ -1,7 +1,7 @@
 //! The peer port: gRPC for the other nodes and for native clients.
 //!
-//! Owns the translation between wire messages and domain types. Must not decide anything. The port is open before the
-//! layers below run: until then every service answers UNAVAILABLE.
+//! Owns the translation between wire messages and domain types. Must not decide anything. The port
+//! is open before the layers below run: until then every service answers UNAVAILABLE.
 
 mod access;
 mod archive_service;
@@ -77,18 +77,19 @@ pub use peer_service::PeerService;
 pub use raft_service::RaftService;
 pub(crate) use recovery_service::RecoveryService;
 
-/// After this long without data the port pings the other side, and closes the connection when no answer comes within
-/// the same time: who vanished without a word would otherwise stay for ever.
+/// After this long without data the port pings the other side, and closes the connection when no
+/// answer comes within the same time: who vanished without a word would otherwise stay for ever.
 const PING_EVERY: Duration = Duration::from_secs(20);
 /// How long the other side may read nothing of what is sent to it.
 const WRITE_WAIT: Duration = Duration::from_secs(60);
 
-/// Largest HTTP/2 frame that the other side may send. By default a megabyte takes 64 frames, each with a write and a read.
+/// Largest HTTP/2 frame that the other side may send. By default a megabyte takes 64 frames, each
+/// with a write and a read.
 const FRAME_BYTES: u32 = 1 << 20;
 /// Connections of native clients at a time.
 pub const CLIENTS_MAX: usize = 4_096;
-/// Calls at a time on one connection; the other side holds back further ones. Room for the subscriptions of several
-/// consumers.
+/// Calls at a time on one connection; the other side holds back further ones. Room for the
+/// subscriptions of several consumers.
 const CALLS_MAX: u32 = 4_096;
 
 /// Through these the start hands over the layers below, once they run.
@@ -172,8 +173,8 @@ pub fn services(
     (services, slots)
 }
 
-/// Serves until the node stops. `others` are the `host:port` of the other nodes. With `faults`, requests of a peer that
-/// is cut off are held.
+/// Serves until the node stops. `others` are the `host:port` of the other nodes. With `faults`,
+/// requests of a peer that is cut off are held.
 pub fn serve(
     acceptor: Acceptor,
     services: Services,
@@ -214,7 +215,8 @@ pub fn serve(
         .http2_keepalive_interval(Some(PING_EVERY))
         .http2_keepalive_timeout(Some(PING_EVERY))
         .max_concurrent_streams(CALLS_MAX)
-        // Callers give up many calls at once while this node is busy. By default the 21st would close their connection.
+        // Callers give up many calls at once while this node is busy. By default the 21st would
+        // close their connection.
         .http2_max_pending_accept_reset_streams(Some(CALLS_MAX as usize))
         .layer(InterceptorLayer::new(move |request| admit(request, trust.stage(), &inbound)))
         .layer(option_layer(faults.map(gate::Gate::new)))
@@ -254,7 +256,8 @@ pub fn serve(
     let checked = checks.buffer_unordered(usize::MAX).filter_map(ready);
     let incoming = checked.map(|stream| io::Result::Ok(WriteTimeout::new(stream, WRITE_WAIT)));
 
-    let (stopping, failing) = (tasks.stopping(), tasks.clone());
+    let stopping = tasks.stopping();
+    let failing = tasks.clone();
     tasks.spawn(Kind::Door, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stopping.cancelled_owned());
         if let Err(error) = served.await {
@@ -263,7 +266,8 @@ pub fn serve(
     });
 }
 
-/// Refuses a client that came while clients had all their connections, and counts the bytes of a node.
+/// Refuses a client that came while clients had all their connections, and counts the bytes of a
+/// node.
 fn admit(
     request: Request<()>,
     stage: Stage,

@@ -1,4 +1,5 @@
-//! The gRPC service by which an operator maintains the cluster: drains, removals, and the rate of moves.
+//! The gRPC service by which an operator maintains the cluster: drains, removals, and the rate of
+//! moves.
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -37,7 +38,8 @@ impl Operator for OperatorService {
         &self,
         request: Request<wire::DrainRequest>,
     ) -> Result<Response<wire::OperatorResponse>, Status> {
-        let (grant, drain) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let drain = request.into_inner();
         let parameters = json!({"node": drain.node, "seconds": drain.seconds});
         respond(&grant, parameters, self.router()?.drain(drain).await)
     }

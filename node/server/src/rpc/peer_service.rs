@@ -1,8 +1,9 @@
-//! The gRPC service for the other nodes of the cluster, apart from Raft: founding, forwarded puts and metadata commands, read
-//! barriers, the steps of splits and merges, clocks and status.
+//! The gRPC service for the other nodes of the cluster, apart from Raft: founding, forwarded puts
+//! and metadata commands, read barriers, the steps of splits and merges, clocks and status.
 //!
-//! It answers from the start of the node, because founding needs it; calls that need a founded cluster are refused as
-//! unavailable until the router runs. Invariant: no call is forwarded from here.
+//! It answers from the start of the node, because founding needs it; calls that need a founded
+//! cluster are refused as unavailable until the router runs. Invariant: no call is forwarded from
+//! here.
 
 use std::time::Duration;
 
@@ -79,7 +80,8 @@ impl PeerService {
         router.check_room(&command).map_err(|e| status::of_router(&e))?;
         let proposed = router.propose_here(&command, bounded(request.deadline_ms)).await;
         let (index, outcome) = proposed.map_err(|e| status::of_propose(&e))?;
-        // The command is committed, so from here on every error means an unknown outcome to the caller.
+        // The command is committed, so from here on every error means an unknown outcome to the
+        // caller.
         let unknown = |e: serde_json::Error| status::refusal(Kind::Unknown, e.to_string());
         let outcome = serde_json::to_vec(&outcome).map_err(unknown)?.into();
         Ok(wire::ProposeMetadataResponse { outcome, index, refusal: None })
@@ -118,7 +120,8 @@ impl PeerService {
         &self,
         request: wire::InheritRequest,
     ) -> Result<wire::InheritResponse, wire::Refusal> {
-        let (group, deadline) = (GroupId(request.group), bounded(request.deadline_ms));
+        let group = GroupId(request.group);
+        let deadline = bounded(request.deadline_ms);
         let inherited = self.router()?.inherit_here(group, request.into(), deadline).await;
         Ok(inherited.map_err(|e| status::of_append(&e))?.into())
     }
@@ -222,7 +225,8 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::CallTablesRequest>,
     ) -> Result<Response<wire::CallTablesResponse>, Status> {
-        let (request, router) = (request.into_inner(), self.router());
+        let request = request.into_inner();
+        let router = self.router();
         let deadline = bounded(request.deadline_ms);
         let call = async {
             let result = Box::pin(router?.call_tables_here(request, deadline)).await;

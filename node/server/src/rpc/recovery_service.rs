@@ -1,4 +1,5 @@
-//! The gRPC services of a recovery. They need only the log, because a recovering node runs no group.
+//! The gRPC services of a recovery. They need only the log, because a recovering node runs no
+//! group.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,7 +10,8 @@ use tristream_proto::wire;
 
 use super::access::{Grant, refusal_in};
 
-/// Both services. They refuse calls until the start has filled the cell, with `None` on a node that plays an older release.
+/// Both services. They refuse calls until the start has filled the cell, with `None` on a node that
+/// plays an older release.
 #[derive(Clone, Default)]
 pub(crate) struct RecoveryService(pub(crate) Arc<OnceLock<Option<Arc<Recovery>>>>);
 
@@ -26,7 +28,8 @@ impl wire::recovery_server::Recovery for RecoveryService {
         &self,
         request: Request<wire::RecoverRequest>,
     ) -> Result<Response<wire::RecoverResponse>, Status> {
-        let (grant, request) = (Grant::of(&request), request.into_inner());
+        let grant = Grant::of(&request);
+        let request = request.into_inner();
         let parameters = json!({"lost": request.lost, "confirmed": request.is_confirmed});
         let result = self.recovery()?.recover(request).await;
         let refusal = result.as_ref().err().map(refusal_in);

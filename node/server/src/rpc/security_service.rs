@@ -72,7 +72,8 @@ impl Security for SecurityService {
         &self,
         request: Request<wire::EnforceRequest>,
     ) -> Reply<wire::SecurityResponse> {
-        let (grant, securing) = (verified(&request)?, self.securing()?);
+        let grant = verified(&request)?;
+        let securing = self.securing()?;
         let refusal = securing.enforce().await.err().map(refusal_of);
         grant.finish(Value::Null, refusal.as_ref());
         Ok(Response::new(wire::SecurityResponse { refusal }))
@@ -82,7 +83,8 @@ impl Security for SecurityService {
         &self,
         request: Request<wire::ChangeAccessRequest>,
     ) -> Reply<wire::ChangeAccessResponse> {
-        let (grant, securing) = (verified(&request)?, self.securing()?);
+        let grant = verified(&request)?;
+        let securing = self.securing()?;
         let change = request
             .into_inner()
             .change
@@ -140,7 +142,8 @@ impl Security for SecurityService {
         &self,
         request: Request<wire::IssueTokenRequest>,
     ) -> Reply<wire::IssueTokenResponse> {
-        let (grant, asked) = (verified(&request)?, request.get_ref());
+        let grant = verified(&request)?;
+        let asked = request.get_ref();
         let kinesis = self.securing()?.posture(wire::GetPostureRequest::default()).await.kinesis;
         let (purpose, life) = match asked.purpose() {
             issue_token_request::Purpose::Login => (Purpose::Login, LOGIN_LIFE),

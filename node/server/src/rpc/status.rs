@@ -1,4 +1,5 @@
-//! Translates errors of the layers below to refusals on the wire. (`router/forward.rs` reads them on the other side.)
+//! Translates errors of the layers below to refusals on the wire. (`router/forward.rs` reads them
+//! on the other side.)
 //!
 //! Invariant: exactly the errors with an unknown outcome become `KIND_UNKNOWN`.
 
@@ -14,7 +15,8 @@ pub fn refusal(kind: Kind, message: impl std::fmt::Display) -> wire::Refusal {
     wire::Refusal { kind: kind.into(), message: message.to_string(), leader: 0, map_version: 0 }
 }
 
-/// The request was routed by a shard map, or an incarnation of the stream, that this node knows to be outdated.
+/// The request was routed by a shard map, or an incarnation of the stream, that this node knows to
+/// be outdated.
 pub fn stale_map(message: impl std::fmt::Display, known: MapVersion) -> wire::Refusal {
     wire::Refusal { map_version: known.0, ..refusal(Kind::StaleMap, message) }
 }
@@ -89,7 +91,8 @@ pub fn of_router(error: &router::Error) -> wire::Refusal {
     refusal(kind, error.to_string())
 }
 
-/// Why a change of a stream's shards or mode failed. A native client gets only the kind, so this adds the remedy.
+/// Why a change of a stream's shards or mode failed. A native client gets only the kind, so this
+/// adds the remedy.
 pub(super) fn of_change(error: &router::Error) -> wire::Refusal {
     let plain = of_router(error);
     let remedy = match error {

@@ -30,7 +30,8 @@ fn open(descriptors: usize, tasks: &Tasks) -> (MemoryPort, Arc<Metrics>) {
         founding: None,
         ..Identity::default()
     };
-    let ((port, listener), metrics) = (MemoryPort::open(), Arc::new(Metrics::new()));
+    let (port, listener) = MemoryPort::open();
+    let metrics = Arc::new(Metrics::new());
     let admission = Admission::new(descriptors);
     let acceptor = Acceptor::new(listener, Port::Peer, CLIENTS_MAX, &admission, &metrics);
     let acceptor = acceptor.beside(Ports { kinesis: 4567, tls: Some(6567), peer: 5567 });
@@ -158,12 +159,14 @@ async fn http_and_tls_clients_learn_the_right_port() {
         (&b"POST / HTTP/1.1\r\nhost: x\r\n\r\n"[..], "does not accept plain HTTP"),
         (&[22, 3, 1, 2, 0, 1], "does not accept TLS"),
     ] {
-        let (mut client, mut response) = (port.connect().await, Vec::new());
+        let mut client = port.connect().await;
+        let mut response = Vec::new();
         client.write_all(request).await.expect("sent");
         client.read_to_end(&mut response).await.expect("a response");
         let response = String::from_utf8_lossy(&response);
         assert!(response.starts_with("HTTP/1.1 400 "), "{response:?}");
-        assert!(response.contains(mistake) && response.contains(ADVICE), "{response}");
+        assert!(response.contains(mistake), "{response}");
+        assert!(response.contains(ADVICE), "{response}");
     }
     // An SDK that speaks HTTP/2 would take the 200 of a gRPC error for a success.
     let request = http::Request::post("http://node/").body(Empty::new()).expect("a request");

@@ -1,7 +1,8 @@
 //! The changes of a stream's settings, as `Command::ChangeStream` carries them.
 //!
-//! An on-disk format like the commands (`command.rs`). Each change says what becomes different, not what the whole is then:
-//! so two users who change different tags at the same time both get what they asked for.
+//! An on-disk format like the commands (`command.rs`). Each change says what becomes different, not
+//! what the whole is then: so two users who change different tags at the same time both get what
+//! they asked for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +72,8 @@ pub enum Change {
         key: StoredKey,
         /// The epochs that no record needs any more.
         drop: Vec<u32>,
-        /// Whether it only serves a setting that was noted earlier. Then it has no effect if that was changed since.
+        /// Whether it only serves a setting that was noted earlier. Then it has no effect if that
+        /// was changed since.
         is_automatic: bool,
     },
     /// Lets leaders store records in the clear, because every node has seen that encryption is off.
@@ -104,7 +106,8 @@ pub enum Change {
 }
 
 impl Change {
-    /// Refuses, in AWS's words, a retention period that is on the wrong side of the stream's current one.
+    /// Refuses, in AWS's words, a retention period that is on the wrong side of the stream's
+    /// current one.
     #[doc(hidden)]
     pub fn check_direction(&self, stream: &Stream) -> Result<(), String> {
         let current = stream.retention_hours;

@@ -1,22 +1,26 @@
 //! The cluster version: the newest commands and formats that every node of the cluster knows.
 //!
-//! Invariant: it never falls, and it rises to a version only after every node has said that it speaks this version. So
-//! a node of an older program meets no command that it does not know. Pure. Must not know how nodes are asked.
+//! Invariant: it never falls, and it rises to a version only after every node has said that it
+//! speaks this version. So a node of an older program meets no command that it does not know. Pure.
+//! Must not know how nodes are asked.
 
 /// The cluster version before any was committed, and the one that a node speaks which names none.
 pub const FIRST: u32 = 1;
 
 /// The newest cluster version that this program speaks.
 ///
-/// A change that older programs cannot read (a command, a field of one, a format that peers or other nodes' disks get)
-/// raises it, and the version of the program with it. A new command also names it in `Command::since`.
+/// A change that older programs cannot read (a command, a field of one, a format that peers or
+/// other nodes' disks get) raises it, and the version of the program with it. A new command also
+/// names it in `Command::since`.
 pub const NEWEST: u32 = 9;
 
-/// The first version whose commands carry the direction of a change of retention, and the condition that a stream is unused.
+/// The first version whose commands carry the direction of a change of retention, and the condition
+/// that a stream is unused.
 #[doc(hidden)]
 pub const CONDITIONS: u32 = 9;
 
-/// The first version that stores the settings on which nodes must agree, and marks the streams of deliveries.
+/// The first version that stores the settings on which nodes must agree, and marks the streams of
+/// deliveries.
 pub const AGREEMENT: u32 = 8;
 
 /// The first version with an archive.
@@ -43,11 +47,12 @@ pub const JOINS: u32 = 4;
 /// The first version in which streams have settings, accounts and regions.
 pub const SETTINGS: u32 = 3;
 
-/// The first version in which nodes send pulses in the place of each shard's heartbeats, and so bear thousands of shards.
+/// The first version in which nodes send pulses in the place of each shard's heartbeats, and so
+/// bear thousands of shards.
 pub const PULSES: u32 = 3;
 
-/// The version to which the cluster can rise, if each of its nodes speaks the versions up to that in `spoken`. `None`
-/// stands for a node that did not answer.
+/// The version to which the cluster can rise, if each of its nodes speaks the versions up to that
+/// in `spoken`. `None` stands for a node that did not answer.
 pub fn next(current: u32, spoken: &[Option<u32>]) -> Option<u32> {
     let common = spoken.iter().copied().min().flatten();
     common.filter(|common| *common > current)

@@ -1,11 +1,12 @@
 //! The commands of the metadata group, and their outcomes.
 //!
-//! An on-disk format (tagged JSON): variants and fields are only ever added, each with a new cluster version
-//! (`cluster_version.rs`). Invariant: a node that does not know a command stops the group; it never skips one. Must not
-//! know what a command does (`apply`).
+//! An on-disk format (tagged JSON): variants and fields are only ever added, each with a new
+//! cluster version (`cluster_version.rs`). Invariant: a node that does not know a command stops the
+//! group; it never skips one. Must not know what a command does (`apply`).
 //!
-//! Other commands can be applied between a proposer's check and its command. A condition that must hold when the command
-//! takes effect therefore belongs in the command or in `apply`, even if the proposer checks it as well.
+//! Other commands can be applied between a proposer's check and its command. A condition that must
+//! hold when the command takes effect therefore belongs in the command or in `apply`, even if the
+//! proposer checks it as well.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +43,8 @@ pub enum Command {
         /// Labels.
         #[serde(default)]
         tags: BTreeMap<String, String>,
-        /// The nodes that get a replica of each shard, one per AZ. The leaders are spread over them. Once a node was
-        /// added, the view decides instead.
+        /// The nodes that get a replica of each shard, one per AZ. The leaders are spread over
+        /// them. Once a node was added, the view decides instead.
         nodes: Vec<NodeId>,
         /// What else the user sets from the start.
         #[serde(default, skip_serializing_if = "Settings::is_default")]
@@ -60,8 +61,8 @@ pub enum Command {
     DeleteStream {
         /// The stream.
         name: StreamName,
-        /// Which of that name; any when absent. So a command that is applied late does not delete a stream that was
-        /// created in the meantime.
+        /// Which of that name; any when absent. So a command that is applied late does not delete a
+        /// stream that was created in the meantime.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         incarnation: Option<Incarnation>,
     },
@@ -71,9 +72,11 @@ pub enum Command {
         name: StreamName,
         /// Which of that name.
         incarnation: Incarnation,
-        /// The last entry that the proposer had applied when it began to look for the stream's jobs. See `NoteJob`.
+        /// The last entry that the proposer had applied when it began to look for the stream's
+        /// jobs. See `NoteJob`.
         checked_at: u64,
-        /// Whether registered consumers are deleted with the stream. Otherwise they prevent the deletion.
+        /// Whether registered consumers are deleted with the stream. Otherwise they prevent the
+        /// deletion.
         with_consumers: bool,
     },
     /// Like `SetMode` to provisioned, but refused if the stream has come into use.
@@ -89,10 +92,12 @@ pub enum Command {
         /// See `SetMode`.
         limited: bool,
     },
-    /// Confirms that a stream still suits the channel or DirectPut delivery that was just stored in the tables.
+    /// Confirms that a stream still suits the channel or DirectPut delivery that was just stored in
+    /// the tables.
     ///
-    /// The metadata group cannot read the tables. From here on, it therefore refuses every command with an earlier
-    /// `checked_at` as [`Outcome::StaleMap`], and its proposer looks for jobs again.
+    /// The metadata group cannot read the tables. From here on, it therefore refuses every command
+    /// with an earlier `checked_at` as [`Outcome::StaleMap`], and its proposer looks for jobs
+    /// again.
     NoteJob {
         /// The stream.
         name: StreamName,
@@ -106,7 +111,8 @@ pub enum Command {
         /// Which of that name.
         incarnation: Incarnation,
     },
-    /// Begins to split a shard in two: the children get ids and groups, and the stream becomes UPDATING.
+    /// Begins to split a shard in two: the children get ids and groups, and the stream becomes
+    /// UPDATING.
     SplitShard {
         /// The stream.
         name: StreamName,
@@ -137,7 +143,8 @@ pub enum Command {
         /// See `SplitShard`.
         while_updating: bool,
     },
-    /// Begins to change the number of shards, by the splits and merges of `goal`, which was made for this map version.
+    /// Begins to change the number of shards, by the splits and merges of `goal`, which was made
+    /// for this map version.
     Rescale {
         /// The stream.
         name: StreamName,
@@ -152,7 +159,8 @@ pub enum Command {
         /// Whether AWS's limits hold: half, double, and 10 changes in 24 hours.
         limited: bool,
     },
-    /// Removes the goal, which is reached. Refused as [`Outcome::StaleMap`] while splits or merges are left to do.
+    /// Removes the goal, which is reached. Refused as [`Outcome::StaleMap`] while splits or merges
+    /// are left to do.
     ReachGoal {
         /// The stream.
         name: StreamName,
@@ -219,8 +227,8 @@ pub enum Command {
         /// The new version, which every node speaks.
         to: u32,
     },
-    /// Stores the settings that all nodes use. It also raises the cluster version, so that a new cluster never serves
-    /// without them.
+    /// Stores the settings that all nodes use. It also raises the cluster version, so that a new
+    /// cluster never serves without them.
     Agree {
         /// A version that every node speaks.
         version: u32,
@@ -248,7 +256,8 @@ pub enum Command {
         /// See [`Settings::is_of_delivery`].
         is_of_delivery: bool,
     },
-    /// Admits a node in place of a lost one. From here on, every replica of the lost node is to be moved to it.
+    /// Admits a node in place of a lost one. From here on, every replica of the lost node is to be
+    /// moved to it.
     AdmitNode {
         /// The new node. A nonce that was admitted before keeps its id.
         successor: Successor,
@@ -286,7 +295,8 @@ pub enum Command {
     FinishMoves {
         /// The destination of their moves.
         to: NodeId,
-        /// The groups. Those of new shards are left alone, because their first entry names the former replicas.
+        /// The groups. Those of new shards are left alone, because their first entry names the
+        /// former replicas.
         groups: Vec<GroupId>,
     },
     /// Limits the rate at which a node receives the replicas that are moved to it.
@@ -296,7 +306,8 @@ pub enum Command {
     },
     /// Places the group of the lease tables, unless it exists.
     CreateTables {
-        /// The nodes that get a replica, one per AZ. Once a node was added, the view decides instead.
+        /// The nodes that get a replica, one per AZ. Once a node was added, the view decides
+        /// instead.
         nodes: Vec<NodeId>,
     },
     /// Makes a secret that all nodes have the current one. The first one begins the trial.
@@ -323,7 +334,8 @@ impl Command {
         serde_json::from_slice(json)
     }
 
-    /// The command for a cluster of this version. An older one gets the same change without its condition.
+    /// The command for a cluster of this version. An older one gets the same change without its
+    /// condition.
     #[doc(hidden)]
     pub fn for_version(mut self, version: u32) -> Command {
         match self {
@@ -444,7 +456,8 @@ pub enum Outcome {
         /// In AWS's words.
         reason: String,
     },
-    /// The map has changed, or a job was noted, since the command was made. The caller makes a new one.
+    /// The map has changed, or a job was noted, since the command was made. The caller makes a new
+    /// one.
     StaleMap,
     /// The command is invalid, and always will be.
     Invalid {

@@ -1,4 +1,5 @@
-//! Calls that check first and commit later, in any interleaving: what a call has checked holds when it takes effect.
+//! Calls that check first and commit later, in any interleaving: what a call has checked holds when
+//! it takes effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +51,8 @@ impl Cluster {
         Stream::clone(&self.view().streams[&name("a")])
     }
 
-    /// Applies a command to a machine that was restored from a checkpoint, which must therefore hold all its state.
+    /// Applies a command to a machine that was restored from a checkpoint, which must therefore
+    /// hold all its state.
     fn commit(&mut self, command: &Command) -> Outcome {
         let checkpoint = self.machine.checkpoint().unwrap();
         self.machine = Machine::new(NEWEST);
@@ -81,8 +83,10 @@ impl Cluster {
         if !self.allows(call, !self.stored.is_empty()) {
             return None;
         }
-        let (Stream { name, incarnation, .. }, checked_at) = (self.stream(), self.view().applied);
-        let (now, limited) = (START, false);
+        let Stream { name, incarnation, .. } = self.stream();
+        let checked_at = self.view().applied;
+        let now = START;
+        let limited = false;
         let change = |change| Command::ChangeStream {
             name: name.clone(),
             incarnation,
@@ -110,9 +114,11 @@ impl Cluster {
         })
     }
 
-    /// Runs calls, of which each step begins or commits one. Returns the first whose outcome is wrong.
+    /// Runs calls, of which each step begins or commits one. Returns the first whose outcome is
+    /// wrong.
     fn run(calls: &[Call], steps: &[usize], version: u32) -> Option<(Call, Outcome)> {
-        let (mut cluster, mut begun) = (Cluster::new(), BTreeMap::new());
+        let mut cluster = Cluster::new();
+        let mut begun = BTreeMap::new();
         for number in steps.iter().map(|step| step % calls.len()) {
             let call = calls[number];
             let Some(command) = begun.remove(&number) else {
@@ -192,7 +198,8 @@ fn races_that_the_older_commands_lose_are_refused() {
         assert!(Cluster::run(&calls, &steps, CONDITIONS).is_none(), "{calls:?}");
     }
     for late in [delete, Call::Provision] {
-        let (calls, steps) = ([late, Call::CreateChannel], [0, 1, 1, 0]);
+        let calls = [late, Call::CreateChannel];
+        let steps = [0, 1, 1, 0];
         assert!(Cluster::run(&calls, &steps, CONDITIONS - 1).is_some(), "{calls:?}");
         assert!(Cluster::run(&calls, &steps, CONDITIONS).is_none(), "{calls:?}");
     }

@@ -1,7 +1,9 @@
-//! How a stream continues after a restore or a recovery: its reshards end, and shards get a child. Pure.
+//! How a stream continues after a restore or a recovery: its reshards end, and shards get a child.
+//! Pure.
 //!
-//! Invariant: a child has a later creation second than its parent, and an id far above those of its stream. So none of its
-//! sequence numbers was given out before, and no consumer has a checkpoint under its id.
+//! Invariant: a child has a later creation second than its parent, and an id far above those of its
+//! stream. So none of its sequence numbers was given out before, and no consumer has a checkpoint
+//! under its id.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +15,9 @@ use super::{Stream, StreamStatus, View};
 /// The ids of new shards begin at a multiple of this, and skip at least half as many.
 const SHARD_ID_STEP: u32 = 1_000_000;
 
-/// The stream without work in progress. A reshard is published if one of its children was opened, which `opened` gives
-/// with its creation second, because that child may hold records. Otherwise it is dropped.
+/// The stream without work in progress. A reshard is published if one of its children was opened,
+/// which `opened` gives with its creation second, because that child may hold records. Otherwise it
+/// is dropped.
 pub fn settle(stream: &Stream, opened: &BTreeMap<ShardId, u64>) -> anyhow::Result<Stream> {
     let mut map = stream.map.clone();
     for reshard in &stream.reshards {
@@ -24,18 +27,20 @@ pub fn settle(stream: &Stream, opened: &BTreeMap<ShardId, u64>) -> anyhow::Resul
             map = map.succeeded(map.version(), &reshard.parents, children.collect())?;
         }
     }
-    let (status, next_shard) = (StreamStatus::Active, stream.free_index());
+    let status = StreamStatus::Active;
+    let next_shard = stream.free_index();
     Ok(Stream { map, status, next_shard, reshards: Vec::new(), goal: None, ..stream.clone() })
 }
 
-/// The creation second of the new children, given the seconds in which their parents were closed. The lost cluster
-/// may have created shards until `now`, and the creation second of a shard can be one ahead of the clock.
+/// The creation second of the new children, given the seconds in which their parents were closed.
+/// The lost cluster may have created shards until `now`, and the creation second of a shard can be
+/// one ahead of the clock.
 pub fn creation_second(closed: impl Iterator<Item = u64>, now: Timestamp) -> u64 {
     closed.fold(now.seconds() + 1, u64::max) + 1
 }
 
-/// Closes the open shards of a settled stream that `ends` accepts, and gives each a child with the same range and replicas.
-/// Takes the group ids and the map version from `view`.
+/// Closes the open shards of a settled stream that `ends` accepts, and gives each a child with the
+/// same range and replicas. Takes the group ids and the map version from `view`.
 pub fn add_children(
     stream: &mut Stream,
     ends: impl Fn(&Shard) -> bool,

@@ -1,7 +1,7 @@
 //! The data keys of a stream, as the metadata stores them.
 //!
-//! This is a stored format. Invariants: epochs begin at 1 and rise by one, and the newest key is never dropped, so an
-//! epoch never means two keys. Must not know which records need a key.
+//! This is a stored format. Invariants: epochs begin at 1 and rise by one, and the newest key is
+//! never dropped, so an epoch never means two keys. Must not know which records need a key.
 
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::Incarnation;
@@ -12,8 +12,9 @@ use tristream_security::Wrapped;
 pub struct DataKeys {
     /// By rising epoch.
     pub all: Vec<StoredKey>,
-    /// Set while leaders encrypt, which they do with the newest key. It outlasts the user's setting until every node has
-    /// seen that it is off, because until then a node may tell a producer that a record is encrypted.
+    /// Set while leaders encrypt, which they do with the newest key. It outlasts the user's setting
+    /// until every node has seen that it is off, because until then a node may tell a producer that
+    /// a record is encrypted.
     pub period: Option<Period>,
 }
 
@@ -40,7 +41,8 @@ impl StoredKey {
 pub struct Period {
     /// Its first epoch.
     pub since: u32,
-    /// The index of the first shard that was created during it. A node that knows such a shard knows the period.
+    /// The index of the first shard that was created during it. A node that knows such a shard
+    /// knows the period.
     pub first_shard: u32,
 }
 

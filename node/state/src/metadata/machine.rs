@@ -1,7 +1,7 @@
 //! The metadata group's machine: applies commands to the view.
 //!
-//! Invariant: the view is in memory only, and the log can rebuild it at any time: from its newest checkpoint, and from
-//! the entries after that. Must not know what a command does (`apply`).
+//! Invariant: the view is in memory only, and the log can rebuild it at any time: from its newest
+//! checkpoint, and from the entries after that. Must not know what a command does (`apply`).
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -33,7 +33,8 @@ pub(super) struct Machine {
     view: watch::Sender<Arc<View>>,
     /// The last applied entry.
     last: Option<EntryId>,
-    /// The index of the last [`Command::NoteJob`] that was carried out. Jobs are created rarely, so one serves all streams.
+    /// The index of the last [`Command::NoteJob`] that was carried out. Jobs are created rarely, so
+    /// one serves all streams.
     job_noted: Option<u64>,
     /// The newest cluster version that this node speaks.
     cluster_version_max: u32,
@@ -49,7 +50,8 @@ struct Checkpoint {
     next_group: u64,
     next_incarnation: u64,
     map_version: u64,
-    /// Left out before the first rise, so that an older program finds the checkpoint that it would write.
+    /// Left out before the first rise, so that an older program finds the checkpoint that it would
+    /// write.
     #[serde(default = "first_version", skip_serializing_if = "is_first_version")]
     cluster_version: u32,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -96,7 +98,8 @@ fn is_first_version(version: &u32) -> bool {
 }
 
 impl Machine {
-    /// A machine with an empty view, on a node that speaks cluster versions up to `cluster_version_max`.
+    /// A machine with an empty view, on a node that speaks cluster versions up to
+    /// `cluster_version_max`.
     pub(super) fn new(cluster_version_max: u32) -> Machine {
         let view = watch::channel(Arc::default()).0;
         Machine {
@@ -244,7 +247,8 @@ impl raft::Machine for Machine {
         Ok(())
     }
 
-    /// Large metadata is checkpointed less often, so that the bytes written stay in proportion to the commands.
+    /// Large metadata is checkpointed less often, so that the bytes written stay in proportion to
+    /// the commands.
     fn checkpoint_every_bytes(&self) -> u64 {
         REPLAYED_BYTES_MAX.max(self.checkpoint_bytes.get() / 4)
     }

@@ -159,7 +159,8 @@ proptest! {
         checkpointed in any::<prop::sample::Index>(),
     ) {
         let checkpointed = checkpointed.index(dice.len());
-        let (mut whole, mut rebuilt) = (machine(), machine());
+        let mut whole = machine();
+        let mut rebuilt = machine();
         apply(&mut rebuilt, 1, &create("other", 7));
         for (i, dice) in dice.into_iter().enumerate() {
             let command = roll(&view(&whole), dice);

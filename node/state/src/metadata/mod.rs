@@ -1,7 +1,8 @@
 //! The metadata group: the Raft group that owns the streams and their versioned shard maps.
 //!
-//! Owns every change to streams and shard maps. Invariant: every node applies the same commands in the same order, so
-//! the views of all nodes as of one index are equal. Must not know records, or what a shard group does.
+//! Owns every change to streams and shard maps. Invariant: every node applies the same commands in
+//! the same order, so the views of all nodes as of one index are equal. Must not know records, or
+//! what a shard group does.
 //!
 //! ```text
 //!  Handle::propose --> Command --> raft --> machine --apply/--> View --> every layer above
@@ -75,8 +76,9 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Opens the metadata group on this node, and rebuilds the view from its log. In a new data folder, `members` found
-    /// the group. `cluster_version_max` is the newest cluster version that this node speaks.
+    /// Opens the metadata group on this node, and rebuilds the view from its log. In a new data
+    /// folder, `members` found the group. `cluster_version_max` is the newest cluster version that
+    /// this node speaks.
     ///
     /// # Errors
     /// Also if the cluster has a newer version.
@@ -103,7 +105,8 @@ impl Handle {
         let applied = view.borrow().applied;
         tracing::info!(node = %groups.me(), applied, "the metadata group is open");
         let size_limit = Arc::new(size::Limit::new(size::BYTES_MAX));
-        let (groups, placing) = (groups.clone(), Arc::default());
+        let groups = groups.clone();
+        let placing = Arc::default();
         Ok(Handle { group, view, cluster_version_max, size_limit, groups, placing })
     }
 
@@ -112,7 +115,8 @@ impl Handle {
         self.view.borrow().clone()
     }
 
-    /// The view. The receiver wakes with every command that changes it, but not when only `View::applied` moves.
+    /// The view. The receiver wakes with every command that changes it, but not when only
+    /// `View::applied` moves.
     pub fn watch(&self) -> watch::Receiver<Arc<View>> {
         self.view.clone()
     }
@@ -131,7 +135,8 @@ impl Handle {
     /// Proposes a command; succeeds only on the leader. Returns the command's index and outcome.
     ///
     /// # Errors
-    /// Also when some node may not know the command yet: nothing happened, and the caller may try again later.
+    /// Also when some node may not know the command yet: nothing happened, and the caller may try
+    /// again later.
     #[boxed]
     pub async fn propose(
         &self,
@@ -158,7 +163,8 @@ impl Handle {
         self.propose_known(command, deadline).await
     }
 
-    /// Raises the cluster version; succeeds only on the leader. Every node must have said that it speaks `to`.
+    /// Raises the cluster version; succeeds only on the leader. Every node must have said that it
+    /// speaks `to`.
     #[boxed]
     pub async fn raise_cluster_version(
         &self,
@@ -187,7 +193,8 @@ impl Handle {
         self.submit(command, Instant::now() + deadline).await?.await
     }
 
-    /// Gives a command its place in the order of proposals. The returned future waits until it is applied.
+    /// Gives a command its place in the order of proposals. The returned future waits until it is
+    /// applied.
     async fn submit(
         &self,
         command: &Command,
@@ -206,7 +213,8 @@ impl Handle {
         })
     }
 
-    /// The read barrier: the index that a node must have applied so that its view is up to date. Leader only.
+    /// The read barrier: the index that a node must have applied so that its view is up to date.
+    /// Leader only.
     #[boxed]
     pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ProposeError> {
         self.group.read_barrier(deadline).await
@@ -220,8 +228,8 @@ impl Handle {
         matches!(timeout_at(Instant::now() + deadline, reached).await, Ok(Ok(_)))
     }
 
-    /// Replaces this node's log of the group by a checkpoint of the view, if more than `entries_max` entries were
-    /// applied since the last time. Returns the last purged entry.
+    /// Replaces this node's log of the group by a checkpoint of the view, if more than
+    /// `entries_max` entries were applied since the last time. Returns the last purged entry.
     ///
     /// # Errors
     /// The group has stopped, or gave no answer within `deadline`. Trying again is safe.
@@ -236,7 +244,8 @@ impl Handle {
         self.group.purge_trimmed(deadline).await
     }
 
-    /// The newest entry that a leader has called committed. The view lags while `View::applied` is below it.
+    /// The newest entry that a leader has called committed. The view lags while `View::applied` is
+    /// below it.
     pub fn leader_committed(&self) -> u64 {
         self.group.leader_committed()
     }

@@ -1,7 +1,8 @@
-//! The view outside a running group: in a backup, in the log of a stopped node, and in the log of a restored one.
+//! The view outside a running group: in a backup, in the log of a stopped node, and in the log of a
+//! restored one.
 //!
-//! Invariant: a view of a newer cluster version than this binary supports is refused. Must not know what a restore
-//! changes in a view.
+//! Invariant: a view of a newer cluster version than this binary supports is refused. Must not know
+//! what a restore changes in a view.
 
 use std::io;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Where the replicas are and where they are going: the nodes of each zone, the planned moves, and the choice of nodes
-//! for new groups. Pure.
+//! Where the replicas are and where they are going: the nodes of each zone, the planned moves, and
+//! the choice of nodes for new groups. Pure.
 //!
-//! Invariants: a group has one replica in each zone, and moves in one zone at a time. A node holds a group for as long as
-//! the group's membership may name it. Must not know how a replica is moved, or why.
+//! Invariants: a group has one replica in each zone, and moves in one zone at a time. A node holds
+//! a group for as long as the group's membership may name it. Must not know how a replica is moved,
+//! or why.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +54,8 @@ pub enum Health {
 /// A planned move of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The node that is to hold the replica of its zone. If it does so already, the move is being cancelled.
+    /// The node that is to hold the replica of its zone. If it does so already, the move is being
+    /// cancelled.
     pub to: NodeId,
     /// Earlier destinations, which the group's membership may still name.
     pub former: Vec<NodeId>,
@@ -162,7 +164,8 @@ impl View {
         self.layout.nodes.get(&self.in_place_of(node))
     }
 
-    /// Whether a node is being removed or has been. A list of members that is older than this view may still name it.
+    /// Whether a node is being removed or has been. A list of members that is older than this view
+    /// may still name it.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.node(node).is_some_and(|row| row.is_leaving)
             || self.layout.removed.contains(&self.in_place_of(node))
@@ -177,7 +180,8 @@ impl View {
         replicas.iter().copied().find(is_beside)
     }
 
-    /// The move of a group with these `replicas`: a planned one, or else that to the successor of a lost node.
+    /// The move of a group with these `replicas`: a planned one, or else that to the successor of a
+    /// lost node.
     pub fn move_of(&self, group: GroupId, replicas: &[NodeId]) -> Option<Order> {
         if let Some(planned) = self.layout.moves.get(&group) {
             return Some(Order { group, to: self.in_place_of(planned.to), reason: planned.reason });
@@ -231,7 +235,8 @@ impl View {
     }
 }
 
-/// Chooses the nodes for new groups: in each zone the one with the fewest open shards, among those that take replicas.
+/// Chooses the nodes for new groups: in each zone the one with the fewest open shards, among those
+/// that take replicas.
 pub(super) struct Placer {
     zones: Vec<Vec<NodeId>>,
     /// The open shards of each node, and how many of them it leads.
@@ -277,7 +282,8 @@ impl Placer {
     fn count(&mut self, replicas: &[NodeId]) {
         for (at, node) in replicas.iter().enumerate() {
             let (shards, led) = self.counts.entry(*node).or_default();
-            (*shards, *led) = (*shards + 1, *led + usize::from(at == 0));
+            *shards = *shards + 1;
+            *led = *led + usize::from(at == 0);
         }
     }
 }

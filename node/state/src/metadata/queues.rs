@@ -1,6 +1,7 @@
 //! The definitions of queues. Their delivery state is in the tables' group.
 //!
-//! An on-disk format like the commands (`command.rs`). Invariant: the stream of a queue exists and is on demand.
+//! An on-disk format like the commands (`command.rs`). Invariant: the stream of a queue exists and
+//! is on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,7 +87,8 @@ pub enum QueueChange {
 }
 
 impl Queue {
-    /// A queue in the scope of its stream, with AWS's defaults. It has no ID, secret or creation time yet.
+    /// A queue in the scope of its stream, with AWS's defaults. It has no ID, secret or creation
+    /// time yet.
     pub fn new(name: impl Into<String>, stream: &Stream) -> Queue {
         Queue {
             id: 0,

@@ -62,7 +62,8 @@ async fn purged(handle: &Handle, upto: u64) {
 async fn after_a_power_loss_at_any_step_the_view_is_that_of_a_node_that_never_stopped() {
     let disk = SimulatedDisk::new();
     disk.set_sync_latency(1, Duration::from_millis(1), Duration::from_millis(20));
-    let (mut never_stopped, mut compactions) = (Trial::default(), 0);
+    let mut never_stopped = Trial::default();
+    let mut compactions = 0;
     for (step, command) in (0..).zip(resharding()) {
         let life = Life::begin(&disk).await;
         let handle = life.lead().await;
@@ -81,7 +82,8 @@ async fn after_a_power_loss_at_any_step_the_view_is_that_of_a_node_that_never_st
     }
     let handle = Life::begin(&disk).await.lead().await;
     assert_eq!(content(&handle), never_stopped.view);
-    assert!(compactions > 3 && handle.group.purged().is_some(), "{compactions} compactions");
+    assert!(compactions > 3, "{compactions} compactions");
+    assert!(handle.group.purged().is_some(), "{compactions} compactions");
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,7 +110,8 @@ async fn the_leader_refuses_growth_beyond_the_limit_and_checkpoints_large_metada
     let life = Life::begin(&SimulatedDisk::new()).await;
     let size_limit = Arc::new(size::Limit::new(8 << 20));
     let handle = Handle { size_limit, ..life.lead().await };
-    let (mut created, mut checkpoints) = (0, std::collections::BTreeSet::new());
+    let mut created = 0;
+    let mut checkpoints = std::collections::BTreeSet::new();
     for stream in 0..100 {
         let mut command = create(&format!("s{stream}"), 1, StreamMode::Provisioned);
         let Command::CreateStream { tags, .. } = &mut command else { unreachable!() };

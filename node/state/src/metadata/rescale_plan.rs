@@ -119,7 +119,8 @@ fn nearest(edges: &[HashKey], ideal: &[HashKey]) -> Vec<HashKey> {
         });
         takes.push(row.collect::<Vec<bool>>());
     }
-    let (mut keep, mut skipped) = (vec![], least.len() - 1);
+    let mut keep = vec![];
+    let mut skipped = least.len() - 1;
     for (i, row) in takes.iter().enumerate().rev() {
         skipped = row.iter().take(skipped + 1).rposition(|takes| *takes).unwrap_or(0);
         keep.extend(edges.get(i + skipped));
@@ -135,7 +136,8 @@ pub fn next(stream: &Stream) -> Vec<Step> {
     let (Some(goal), StreamStatus::Updating) = (&stream.goal, stream.status) else {
         return vec![];
     };
-    let (mut steps, splits) = (vec![], splits(goal));
+    let mut steps = vec![];
+    let splits = splits(goal);
     // The shard before, if it may be merged with the one that follows.
     let mut before: Option<&Shard> = None;
     for shard in stream.map.by_range() {
@@ -154,8 +156,8 @@ pub fn next(stream: &Stream) -> Vec<Step> {
     steps
 }
 
-/// Whether nothing is left to do for the stream's goal. The result decides whether a Raft command is refused, so it must
-/// be equal on every replica.
+/// Whether nothing is left to do for the stream's goal. The result decides whether a Raft command
+/// is refused, so it must be equal on every replica.
 pub(super) fn is_reached(stream: &Stream, goal: &Goal) -> bool {
     let stays = |shard: &&Shard| shard.range.first.0 == 0 || is_kept(goal, shard);
     let splits = splits(goal);

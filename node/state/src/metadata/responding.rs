@@ -1,15 +1,16 @@
 //! Keeps new groups away from nodes that do not respond, or whose links carry no records.
 //!
-//! Groups are placed while a command is applied, by the health in the view. That health follows a death only after
-//! seconds, because it also starts moves. So the leader encloses such a command in two others, which every release with
-//! several nodes per zone applies in the same way:
+//! Groups are placed while a command is applied, by the health in the view. That health follows a
+//! death only after seconds, because it also starts moves. So the leader encloses such a command in
+//! two others, which every release with several nodes per zone applies in the same way:
 //!
 //! ```text
 //!  SetHealth (what the pulses show now)  -->  the command  -->  SetHealth (what was recorded)
 //! ```
 //!
-//! The three are appended without waiting for a commit. If the leader fails before the last one is replicated, the
-//! corrections remain until the next leader observes something else. Must not know why replicas move.
+//! The three are appended without waiting for a commit. If the leader fails before the last one is
+//! replicated, the corrections remain until the next leader observes something else. Must not know
+//! why replicas move.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,9 +35,11 @@ pub(super) fn places_groups(command: &Command) -> bool {
     )
 }
 
-/// The commands before and after one that places groups. `None` if the recorded health leads to nodes that respond.
+/// The commands before and after one that places groups. `None` if the recorded health leads to
+/// nodes that respond.
 fn enclosure(layout: &Layout, responds: impl Fn(NodeId) -> bool) -> Option<[Command; 2]> {
-    let (mut corrected, mut recorded) = (Vec::new(), Vec::new());
+    let mut corrected = Vec::new();
+    let mut recorded = Vec::new();
     for nodes in layout.zones().into_values() {
         if !nodes.iter().any(|(node, _)| responds(*node)) {
             continue;
@@ -56,8 +59,8 @@ fn enclosure(layout: &Layout, responds: impl Fn(NodeId) -> bool) -> Option<[Comm
 }
 
 impl Handle {
-    /// The leader's view at a moment when no health is corrected for a placement. Moves are planned from it, so that a
-    /// short silence starts none.
+    /// The leader's view at a moment when no health is corrected for a placement. Moves are planned
+    /// from it, so that a short silence starts none.
     #[doc(hidden)]
     pub async fn view_for_moves(&self) -> Arc<View> {
         let _turn = self.placing.lock().await;
@@ -98,9 +101,12 @@ impl Handle {
         outcome?.await
     }
 
-    /// Waits briefly while a node has missed pulses but does not count as down yet, or is heard but has not responded yet.
+    /// Waits briefly while a node has missed pulses but does not count as down yet, or is heard but
+    /// has not responded yet.
     async fn wait_for_pulses(&self, end: Instant) {
-        let (peers, lease, now) = (self.groups.neighbours(), self.groups.lease(), Instant::now());
+        let peers = self.groups.neighbours();
+        let lease = self.groups.lease();
+        let now = Instant::now();
         let until = now + lease.min(end.saturating_duration_since(now)) / 2;
         let is_unclear = |node: &NodeId| *node != self.groups.me() && peers.is_changing(*node);
         while Instant::now() < until && self.view().layout.nodes.keys().any(is_unclear) {

@@ -1,7 +1,7 @@
 //! What the metadata holds about security: the cluster's secret, its stage, and its users.
 //!
-//! This is a stored format. Invariants: the stage never falls, and no secret is stored in the clear. Must not know when
-//! the nodes are ready for the next stage.
+//! This is a stored format. Invariants: the stage never falls, and no secret is stored in the
+//! clear. Must not know when the nodes are ready for the next stage.
 
 use serde::{Deserialize, Serialize};
 use tristream_base::trust::Stage;
@@ -12,7 +12,8 @@ use tristream_security::{Keyring, Lineage, Secrets};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Security {
-    /// The secret under which keys are wrapped. It is set once all nodes have one, which begins the trial.
+    /// The secret under which keys are wrapped. It is set once all nodes have one, which begins the
+    /// trial.
     pub lineage: Option<Lineage>,
     /// Whether the trial has ended.
     pub is_enforced: bool,

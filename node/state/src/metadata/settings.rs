@@ -1,7 +1,8 @@
-//! What users set on a stream beside its shards and its mode: tags of consumers, metrics, policies and the like.
+//! What users set on a stream beside its shards and its mode: tags of consumers, metrics, policies
+//! and the like.
 //!
-//! An on-disk format, as a part of each stream (`view.rs`): fields are only ever added, with a default. Must not know how
-//! they are changed (`apply/settings.rs`).
+//! An on-disk format, as a part of each stream (`view.rs`): fields are only ever added, with a
+//! default. Must not know how they are changed (`apply/settings.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,8 @@ use super::data_keys::DataKeys;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
-    /// Whether only callers of its own account and region find the stream. Older programs told neither apart.
+    /// Whether only callers of its own account and region find the stream. Older programs told
+    /// neither apart.
     pub regional: bool,
     /// Who decides the shard of a record.
     pub distribution: Distribution,
@@ -34,7 +36,8 @@ pub struct Settings {
     pub warm_mib_per_second: Option<u32>,
     /// The registered consumers, by name.
     pub consumers: Vec<Consumer>,
-    /// Whether the stream holds the records of a DirectPut delivery. If this is absent, its name decides.
+    /// Whether the stream holds the records of a DirectPut delivery. If this is absent, its name
+    /// decides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_of_delivery: Option<bool>,
 }
@@ -110,9 +113,9 @@ impl Consumer {
     /// How far the clock of the node that registers a successor may be behind.
     const CLOCK_SKEW_MAX: Duration = Duration::from_millis(250);
 
-    /// How long the consumer must still exist, if at all. Its ARN ends in the second of its registration, and the
-    /// metadata forgets removed consumers. So it keeps its name until that second is over on every node, which gives a
-    /// successor of the same name another ARN.
+    /// How long the consumer must still exist, if at all. Its ARN ends in the second of its
+    /// registration, and the metadata forgets removed consumers. So it keeps its name until that
+    /// second is over on every node, which gives a successor of the same name another ARN.
     pub fn removable_in(&self, now: Timestamp) -> Option<Duration> {
         let life_min = Duration::from_secs(1) + Consumer::CLOCK_SKEW_MAX;
         let removable = Timestamp(self.created.seconds() * 1000).after(life_min);
@@ -121,7 +124,8 @@ impl Consumer {
     }
 }
 
-/// An account's commitment to pay for a minimum throughput, on which AWS makes some settings depend.
+/// An account's commitment to pay for a minimum throughput, on which AWS makes some settings
+/// depend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commitment {
     /// When it began.
@@ -162,7 +166,8 @@ mod tests {
 
     #[test]
     fn a_consumer_outlasts_the_second_in_its_arn() {
-        let (name, tags) = ("c".to_owned(), BTreeMap::new());
+        let name = "c".to_owned();
+        let tags = BTreeMap::new();
         let consumer = Consumer { name, id: 1, created: Timestamp(70_400), tags, policy: None };
         for (now, millis) in [
             (70_400, Some(850)),

@@ -1,8 +1,10 @@
-//! The settings that the cluster stores because all nodes must use the same values, and the rules that choose them.
+//! The settings that the cluster stores because all nodes must use the same values, and the rules
+//! that choose them.
 //!
-//! An on-disk format: fields are only ever added, with a default. A node's value that equals the default counts as
-//! omitted. Invariants: an account or region other than the default never changes once it is stored, and only all nodes
-//! together can shorten the retention. Pure. Must not know how nodes are asked.
+//! An on-disk format: fields are only ever added, with a default. A node's value that equals the
+//! default counts as omitted. Invariants: an account or region other than the default never changes
+//! once it is stored, and only all nodes together can shorten the retention. Pure. Must not know
+//! how nodes are asked.
 
 use std::fmt;
 
@@ -10,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
-/// The values of one node, or those of the cluster. The fields are named after the keys of `node.toml`.
+/// The values of one node, or those of the cluster. The fields are named after the keys of
+/// `node.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SharedSettings {
@@ -31,7 +34,8 @@ impl Default for SharedSettings {
 impl SharedSettings {
     /// These values.
     pub fn new(account: &str, region: &str, retention_override_seconds: Option<u64>) -> Self {
-        let (account, region) = (account.to_owned(), region.to_owned());
+        let account = account.to_owned();
+        let region = region.to_owned();
         SharedSettings { account, region, retention_override_seconds }
     }
 
@@ -45,8 +49,8 @@ impl SharedSettings {
         serde_json::from_slice(json).ok()
     }
 
-    /// The first values of a cluster with these nodes. If it has served clients and it is unclear who owns its streams,
-    /// there are none, because a wrong choice would be permanent.
+    /// The first values of a cluster with these nodes. If it has served clients and it is unclear
+    /// who owns its streams, there are none, because a wrong choice would be permanent.
     pub fn first(nodes: &[SharedSettings], has_served: bool) -> Option<SharedSettings> {
         let default = SharedSettings::default();
         let choose = |of: fn(&SharedSettings) -> &String| {
@@ -59,13 +63,15 @@ impl SharedSettings {
             (is_clear || !has_served).then(|| most.clone())
         };
         let longest = nodes.iter().max_by_key(|node| node.day_seconds())?;
-        let (account, region) = (choose(|it| &it.account)?, choose(|it| &it.region)?);
+        let account = choose(|it| &it.account)?;
+        let region = choose(|it| &it.region)?;
         Some(SharedSettings { account, region, ..longest.clone() })
     }
 
     /// The cluster's values after the permitted changes that all `nodes` ask for.
     pub fn changed_by(&self, nodes: &[SharedSettings]) -> SharedSettings {
-        let (mut next, default) = (self.clone(), SharedSettings::default());
+        let mut next = self.clone();
+        let default = SharedSettings::default();
         let Some(asked) = nodes.first() else { return next };
         if self.account == default.account && nodes.iter().all(|it| it.account == asked.account) {
             next.account.clone_from(&asked.account);
@@ -100,7 +106,8 @@ impl SharedSettings {
         Ok(())
     }
 
-    /// The same for a member, which may ask for a permitted change while the nodes are restarted one by one.
+    /// The same for a member, which may ask for a permitted change while the nodes are restarted
+    /// one by one.
     pub fn check_member(&self, node: &SharedSettings) -> Result<(), String> {
         self.changed_by(std::slice::from_ref(node)).check_applicant(node)
     }
@@ -155,7 +162,8 @@ mod tests {
             ("1", "111", "1", true, true),
             ("1", "222", "1", false, false),
         ] {
-            let (stored, all) = (&nodes(stored)[0], nodes(all));
+            let stored = &nodes(stored)[0];
+            let all = nodes(all);
             assert_eq!(stored.changed_by(&all), nodes(next)[0]);
             assert_eq!(stored.check_applicant(&all[0]).is_ok(), may_join);
             assert_eq!(stored.check_member(&all[0]).is_ok(), may_run);
@@ -165,7 +173,8 @@ mod tests {
     #[test]
     fn neither_one_node_nor_an_omission_shortens_the_retention() {
         let with = |seconds| SharedSettings::new("", "", seconds);
-        let (short, long) = (Some(5), Some(DAY_SECONDS + 1));
+        let short = Some(5);
+        let long = Some(DAY_SECONDS + 1);
         for (stored, all, next) in [
             (None, [short, short, None], None),
             (None, [short; 3], short),

@@ -1,7 +1,8 @@
 //! The limit on the size of the metadata, which the leader checks before it proposes a command.
 //!
-//! Invariant: only a user's command that makes the metadata larger is refused, so deletions and reshards under way
-//! always finish. Applying a command never depends on the limit. Must not know Raft.
+//! Invariant: only a user's command that makes the metadata larger is refused, so deletions and
+//! reshards under way always finish. Applying a command never depends on the limit. Must not know
+//! Raft.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +35,8 @@ pub(super) struct Limit {
 
 #[derive(Default)]
 struct State {
-    /// The size of each stream when it was last measured. A stream that changes gets a new allocation.
+    /// The size of each stream when it was last measured. A stream that changes gets a new
+    /// allocation.
     streams: BTreeMap<Incarnation, (Weak<Stream>, usize)>,
     /// The growth by commands that were admitted and are not applied yet.
     in_flight: usize,
@@ -63,7 +65,8 @@ impl Limit {
             return Ok(Admitted { limit: self, growth: 0 });
         };
         let mut state = self.state.lock();
-        let (before, after) = (state.measure(view), state.measure(&after));
+        let before = state.measure(view);
+        let after = state.measure(&after);
         let growth = after.saturating_sub(before);
         if growth > 0 && after + state.in_flight > self.bytes_max {
             let reason = format!(
@@ -85,7 +88,8 @@ impl State {
         let streams = view.streams.values().map(|stream| {
             let (measured, bytes) = self.streams.entry(stream.incarnation).or_default();
             if measured.as_ptr() != Arc::as_ptr(stream) {
-                (*measured, *bytes) = (Arc::downgrade(stream), json_bytes(stream));
+                *measured = Arc::downgrade(stream);
+                *bytes = json_bytes(stream);
             }
             *bytes
         });
@@ -193,14 +197,16 @@ mod tests {
 
     #[test]
     fn the_size_is_that_of_the_checkpoint_with_its_escapes() {
-        let (limit, view) = (Limit::new(10_000), two_streams());
+        let limit = Limit::new(10_000);
+        let view = two_streams();
         assert!(!is_refused(&limit, &view, &policy(&view, 0, "x".repeat(6_000))));
         assert!(is_refused(&limit, &view, &policy(&view, 0, "\n".repeat(6_000))));
     }
 
     #[test]
     fn commands_in_flight_count() {
-        let (limit, view) = (Limit::new(10_000), two_streams());
+        let limit = Limit::new(10_000);
+        let view = two_streams();
         let [first, second] = [0, 1].map(|stream| policy(&view, stream, "x".repeat(6_000)));
         let admitted = limit.admit(&view, &first).ok();
         assert!(is_refused(&limit, &view, &second));
@@ -211,7 +217,8 @@ mod tests {
 
     #[test]
     fn metadata_above_the_limit_can_shrink_but_not_grow() {
-        let (limit, view) = (Limit::new(10_000), two_streams());
+        let limit = Limit::new(10_000);
+        let view = two_streams();
         let view = after(&view, &policy(&view, 0, "x".repeat(20_000)));
         assert!(is_refused(&limit, &view, &create("c", 1, StreamMode::Provisioned)));
         assert!(!is_refused(&limit, &view, &policy(&view, 0, "x".repeat(19_000))));

@@ -46,7 +46,8 @@ pub(super) fn split(stream: &Stream, shard: u32, at: HashKey, while_updating: bo
 
 pub(super) fn merge(stream: &Stream, shard: u32, adjacent: u32, while_updating: bool) -> Command {
     let Stream { name, incarnation, .. } = stream.clone();
-    let (shard, adjacent) = (ShardId::from(shard), ShardId::from(adjacent));
+    let shard = ShardId::from(shard);
+    let adjacent = ShardId::from(adjacent);
     Command::MergeShards { name, incarnation, shard, adjacent, now: START, while_updating }
 }
 
@@ -147,7 +148,8 @@ impl Trial {
     /// Applies a command that must be refused.
     pub(super) fn refused(&mut self, command: &Command) -> Outcome {
         let (outcome, changed) = self.apply(command);
-        assert!(outcome != Outcome::Done && !changed, "{command:?}: {outcome:?}");
+        assert!(outcome != Outcome::Done, "{command:?}: {outcome:?}");
+        assert!(!changed, "{command:?}: {outcome:?}");
         outcome
     }
 }
@@ -185,7 +187,8 @@ pub(super) fn check_view(view: &View) {
     for stream in view.streams.values() {
         check_stream(stream);
         for shard in stream.all_shards() {
-            assert!(groups.insert(shard.group) && shard.group.0 < view.next_group, "{shard:?}");
+            assert!(groups.insert(shard.group), "{shard:?}");
+            assert!(shard.group.0 < view.next_group, "{shard:?}");
         }
     }
     assert!(view.open_shards() <= view.shards_held());
@@ -211,7 +214,8 @@ fn check_stream(stream: &Stream) {
         assert_eq!(edges(&parents), edges(&children), "{reshard:?}");
         for child in children {
             assert_eq!(child.parents, reshard.parents);
-            assert!(child.creation_second == 0 && child.id.index() < stream.next_shard);
+            assert_eq!(child.creation_second, 0);
+            assert!(child.id.index() < stream.next_shard);
         }
     }
     assert!(stream.reshards.windows(2).all(|pair| pair[0].id() < pair[1].id()));
@@ -291,7 +295,8 @@ pub(super) fn roll(view: &View, dice: (u8, u32, u32)) -> Command {
     let beside = open.get(place + 1).map_or(b % 9, |shard| shard.id.index());
     let id = shard.id.index();
     let any_id = b % stream.free_index().saturating_add(2);
-    let (goal_step, reshard) = (rescale_plan::next(&stream), stream.reshards.first());
+    let goal_step = rescale_plan::next(&stream);
+    let reshard = stream.reshards.first();
     match kind % 16 {
         0 => create(text, b % 6, mode),
         1 if b % 4 == 0 => Command::DeleteStream { name: stream.name.clone(), incarnation: None },

@@ -1,6 +1,7 @@
 //! `View`: the metadata as of one applied entry, as every floor above reads it.
 //!
-//! Invariant: a view never changes; a newer one replaces it as a whole. Must not know how commands change it.
+//! Invariant: a view never changes; a newer one replaces it as a whole. Must not know how commands
+//! change it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub struct View {
     pub map_version: u64,
     /// The newest commands and formats that may be used: `cluster_version.rs`.
     pub cluster_version: u32,
-    /// The accounts that were committed to a minimum throughput. The cluster's own has an empty name.
+    /// The accounts that were committed to a minimum throughput. The cluster's own has an empty
+    /// name.
     pub commitments: BTreeMap<String, Commitment>,
     /// The nodes that joined after the founding, in the order of their admission.
     pub successors: Vec<Successor>,
@@ -100,8 +102,8 @@ impl View {
             .map_or(own, |it| it.retention_override_seconds.map(Duration::from_secs))
     }
 
-    /// The stream that a caller of an account and region means by its name. Streams of older programs, which told neither
-    /// apart, are found from all of them.
+    /// The stream that a caller of an account and region means by its name. Streams of older
+    /// programs, which told neither apart, are found from all of them.
     pub fn stream(&self, name: &StreamName) -> Option<&Arc<Stream>> {
         let own = self.streams.get(name);
         own.or_else(|| {
@@ -110,8 +112,8 @@ impl View {
         })
     }
 
-    /// The stream that a person means by its name: the cluster's own, or else the only one of that name in any account
-    /// and region.
+    /// The stream that a person means by its name: the cluster's own, or else the only one of that
+    /// name in any account and region.
     pub fn stream_meant(&self, name: &StreamName) -> Option<&Arc<Stream>> {
         let is_meant = |stream: &&Arc<Stream>| stream.name.plain() == name.as_str();
         self.stream(name).or_else(|| {
@@ -131,7 +133,8 @@ impl View {
         shards.sum::<usize>() + 1 + usize::from(self.tables.is_some())
     }
 
-    /// The number of groups that clients can use: the metadata, the tables, and the open shards of usable streams.
+    /// The number of groups that clients can use: the metadata, the tables, and the open shards of
+    /// usable streams.
     pub fn serving_groups(&self) -> usize {
         let serves =
             |it: &&Arc<Stream>| matches!(it.status, StreamStatus::Active | StreamStatus::Updating);
@@ -139,8 +142,9 @@ impl View {
         shards.sum::<usize>() + 1 + usize::from(self.tables.is_some())
     }
 
-    /// The limit on open shards, which grows with the smallest zone. Commands are refused by it, so it is that of the older
-    /// programs as long as one of them may apply the same commands, and wherever their log is applied again.
+    /// The limit on open shards, which grows with the smallest zone. Commands are refused by it, so
+    /// it is that of the older programs as long as one of them may apply the same commands, and
+    /// wherever their log is applied again.
     pub fn shards_max(&self) -> usize {
         if self.cluster_version < cluster_version::PULSES {
             return 200;
@@ -235,7 +239,8 @@ pub struct Goal {
 const DAY: Duration = Duration::from_secs(RETENTION_HOURS_DEFAULT as u64 * 3600);
 
 impl Stream {
-    /// For how long its records are kept. Tests replace the 24 hours of a `day`, and so all periods in proportion.
+    /// For how long its records are kept. Tests replace the 24 hours of a `day`, and so all periods
+    /// in proportion.
     pub fn kept(&self, day: Option<Duration>) -> Duration {
         day.unwrap_or(DAY).saturating_mul(self.retention_hours) / RETENTION_HOURS_DEFAULT
     }

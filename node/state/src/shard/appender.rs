@@ -7,15 +7,16 @@
 //!  seal(), inherit() -> Steps: proposed before the waiting puts; after a seal nothing is proposed
 //! ```
 //!
-//! One task per shard runs these stages (`task`); an `Appender` only adds requests to the task's queues. While the CPU
-//! cores are busy, `pacer` limits how many entries all shards of the node have in flight.
+//! One task per shard runs these stages (`task`); an `Appender` only adds requests to the task's
+//! queues. While the CPU cores are busy, `pacer` limits how many entries all shards of the node
+//! have in flight.
 //!
-//! Invariant: an entry is proposed only in the term for which its timestamp was chosen, and after all entries of
-//! earlier terms were applied here. So timestamps never decrease, and no record is stored twice while the shard
-//! remembers it. Entries enter the log in the order in which they were built. A put is answered with "no effect" only
-//! if it was never proposed, or if Raft says that the proposal had none. A put is refused for lack of room, quota or an
-//! encryption key only if no earlier attempt is stored or pending. Must not know readers, streams, or what a record
-//! means.
+//! Invariant: an entry is proposed only in the term for which its timestamp was chosen, and after
+//! all entries of earlier terms were applied here. So timestamps never decrease, and no record is
+//! stored twice while the shard remembers it. Entries enter the log in the order in which they were
+//! built. A put is answered with "no effect" only if it was never proposed, or if Raft says that
+//! the proposal had none. A put is refused for lack of room, quota or an encryption key only if no
+//! earlier attempt is stored or pending. Must not know readers, streams, or what a record means.
 
 mod control;
 mod early;
@@ -55,7 +56,8 @@ use super::machine::{self, Closed, Outcome, ShardMachine};
 use super::queue::{Put, Queue};
 use super::{AppendError, Inherited, Sealed};
 
-/// How often, while puts wait, the leader checks that a majority of the replicas still responds to it.
+/// How often, while puts wait, the leader checks that a majority of the replicas still responds to
+/// it.
 const TOUCH_INTERVAL: Duration = Duration::from_millis(100);
 const QUEUE_NAME: &str = "shard_waiting_bytes";
 
@@ -75,9 +77,11 @@ pub(super) trait Target: Send + Sync + 'static {
     fn closed(&self) -> Option<Closed>;
     /// How the shard ended, if it is sealed.
     fn sealed(&self) -> Option<Sealed>;
-    /// The epoch (version) of the encryption key that a leader must know before it stores records. See `keys`.
+    /// The epoch (version) of the encryption key that a leader must know before it stores records.
+    /// See `keys`.
     fn fence(&self) -> u32;
-    /// For each of `records`, its sequence number if it was stored before. Returns `None` if none of them was.
+    /// For each of `records`, its sequence number if it was stored before. Returns `None` if none
+    /// of them was.
     fn known(&self, records: &[Record]) -> Known;
     /// Watches which node leads the shard.
     fn watch_leader(&self) -> watch::Receiver<Leadership>;
@@ -85,11 +89,11 @@ pub(super) trait Target: Send + Sync + 'static {
     fn in_touch(&self) -> bool;
     /// See [`Group::no_room`].
     fn no_room(&self) -> Option<AppendError>;
-    /// Returns a future that resolves when the puts in `command` may be acknowledged ahead of their commit, or `None`
-    /// if the durability level does not allow early acknowledgment.
+    /// Returns a future that resolves when the puts in `command` may be acknowledged ahead of their
+    /// commit, or `None` if the durability level does not allow early acknowledgment.
     fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early>;
-    /// Notes that an entry's puts are acknowledged at its commit, unless they were acknowledged earlier. Receipts
-    /// report this to producers (docs/guides/durability.md).
+    /// Notes that an entry's puts are acknowledged at its commit, unless they were acknowledged
+    /// earlier. Receipts report this to producers (docs/guides/durability.md).
     fn committed(&self, id: EntryId);
 }
 
@@ -146,7 +150,8 @@ impl Target for Group<ShardMachine> {
     }
 
     fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early> {
-        let (reached, group) = (self.copies().early(self.id(), command)?, self.clone());
+        let reached = self.copies().early(self.id(), command)?;
+        let group = self.clone();
         Some(Box::pin(async move {
             let id = reached.await.ok()?;
             group.inspect(|machine| Some(machine.first_number(machine.opened()?, id, arrival)))
@@ -165,8 +170,8 @@ fn known(machine: &ShardMachine, records: &[Record]) -> Known {
     Some((0..).zip(records).map(|(at, r)| if at < first { None } else { number(r) }).collect())
 }
 
-/// The total bytes of queued and in-flight puts at all shards of this node, and the limit on the number of entries that
-/// these shards have in flight.
+/// The total bytes of queued and in-flight puts at all shards of this node, and the limit on the
+/// number of entries that these shards have in flight.
 pub(super) struct Depth {
     bytes: AtomicUsize,
     /// Once this many bytes wait, every shard throttles new puts.
@@ -183,9 +188,10 @@ impl Depth {
     fn check_room(&self) -> Result<(), AppendError> {
         let waiting_bytes = self.bytes.load(Ordering::Relaxed);
         // The sum is negative for a moment if a put's release is counted before its admission.
-        match waiting_bytes.cast_signed() < self.bytes_max.cast_signed() {
-            true => Ok(()),
-            false => Err(AppendError::Throttled { waiting_bytes }),
+        if waiting_bytes.cast_signed() < self.bytes_max.cast_signed() {
+            Ok(())
+        } else {
+            Err(AppendError::Throttled { waiting_bytes })
         }
     }
 
@@ -197,18 +203,20 @@ impl Depth {
     }
 }
 
-/// One sequence number per record, in order. There are fewer if the caller accepts partial success (`takes_part`) and
-/// the shard's quota had no room for the remaining records.
+/// One sequence number per record, in order. There are fewer if the caller accepts partial success
+/// (`takes_part`) and the shard's quota had no room for the remaining records.
 type Answer = Result<Vec<SequenceNumber>, AppendError>;
 
 /// The channel and the options for answering a put.
 #[derive(Debug)]
 struct Reply {
     answer: oneshot::Sender<Answer>,
-    /// Whether the caller accepts partial success: if the quota has no room for all records, the first ones are stored.
+    /// Whether the caller accepts partial success: if the quota has no room for all records, the
+    /// first ones are stored.
     takes_part: bool,
-    /// Marks the put's calls as pending (see `pending`). When the put joins an entry, this guard moves to
-    /// `RecordsInFlight`, because the entry can still be in flight after an early acknowledgment.
+    /// Marks the put's calls as pending (see `pending`). When the put joins an entry, this guard
+    /// moves to `RecordsInFlight`, because the entry can still be in flight after an early
+    /// acknowledgment.
     pending: Option<PendingPut>,
 }
 
@@ -268,11 +276,15 @@ impl Inbox {
         put.reply.send(Err(error));
     }
 
-    /// Returns a put that `Queue::gather` removed to the queue, unless its caller has stopped waiting.
+    /// Returns a put that `Queue::gather` removed to the queue, unless its caller has stopped
+    /// waiting.
     fn put_back(&self, put: Put<Reply>) {
-        self.with(|queue| match put.reply.is_closed() {
-            true => queue.settle(1, put.cost_bytes()),
-            false => queue.put_back(put),
+        self.with(|queue| {
+            if put.reply.is_closed() {
+                queue.settle(1, put.cost_bytes())
+            } else {
+                queue.put_back(put)
+            }
         });
     }
 
@@ -301,7 +313,8 @@ pub(super) struct Appender {
 }
 
 impl Appender {
-    /// Returns the handle and its task, which the caller must spawn. `figures` are the shard's quotas per second.
+    /// Returns the handle and its task, which the caller must spawn. `figures` are the shard's
+    /// quotas per second.
     pub(super) fn new(
         target: impl Target,
         me: NodeId,
@@ -310,7 +323,8 @@ impl Appender {
         figures: Option<Arc<Figures>>,
         keys: ShardKeys,
     ) -> (Appender, impl Future<Output = ()> + Send + 'static) {
-        let (queue, steps) = (Mutex::new(Queue::new()), Mutex::default());
+        let queue = Mutex::new(Queue::new());
+        let steps = Mutex::default();
         let inbox = Arc::new(Inbox { queue, steps, arrived: Notify::new(), depth });
         let leader = target.watch_leader();
         let target: Arc<dyn Target> = Arc::new(target);
@@ -318,9 +332,10 @@ impl Appender {
         (Appender { inbox, leader, target, pending: PendingCalls::default(), me }, task.run())
     }
 
-    /// Stores `records` in one entry, except those that were stored before. Dropping the future withdraws the put only
-    /// while it is queued, not once it is in flight or waits for an earlier attempt. With `takes_part`, the first
-    /// records are stored even if the shard's quota has no room for all.
+    /// Stores `records` in one entry, except those that were stored before. Dropping the future
+    /// withdraws the put only while it is queued, not once it is in flight or waits for an earlier
+    /// attempt. With `takes_part`, the first records are stored even if the shard's quota has no
+    /// room for all.
     pub(super) async fn append(
         &self,
         records: Vec<Record>,
@@ -354,8 +369,8 @@ impl Appender {
         Ok(numbers)
     }
 
-    /// The response to a put that is not admitted. Returns its sequence numbers if all its records were stored before,
-    /// and `refusal` only if no earlier attempt can have taken effect.
+    /// The response to a put that is not admitted. Returns its sequence numbers if all its records
+    /// were stored before, and `refusal` only if no earlier attempt can have taken effect.
     pub(super) fn refuse_if_new(&self, records: &[Record], refusal: AppendError) -> Answer {
         if self.is_new(records)? {
             return Err(refusal);
@@ -369,8 +384,8 @@ impl Appender {
     /// Whether none of the records is stored or pending.
     ///
     /// # Errors
-    /// Fails unless the shard is open and this replica is its leader and has applied all entries of earlier terms,
-    /// because no other replica can tell.
+    /// Fails unless the shard is open and this replica is its leader and has applied all entries of
+    /// earlier terms, because no other replica can tell.
     pub(super) fn is_new(&self, records: &[Record]) -> Result<bool, AppendError> {
         if records.iter().all(|it| it.origin.is_none()) || planted!(RefusalBeforeDeduplication) {
             return Ok(true);
@@ -393,7 +408,8 @@ impl Appender {
         }
     }
 
-    /// Proposes an inherit command, which gives a child shard parts of its parents' dedupe windows, or opens it.
+    /// Proposes an inherit command, which gives a child shard parts of its parents' dedupe windows,
+    /// or opens it.
     pub(super) async fn inherit(
         &self,
         command: Bytes,
@@ -405,8 +421,8 @@ impl Appender {
         }
     }
 
-    /// Proposes a fence: an entry that keeps later leaders from storing records until they know a given encryption key
-    /// (see `keys`).
+    /// Proposes a fence: an entry that keeps later leaders from storing records until they know a
+    /// given encryption key (see `keys`).
     pub(super) async fn fence(&self, command: Bytes, deadline: Instant) -> Result<(), AppendError> {
         self.step(Step::Fence(command), deadline).await.map(drop)
     }
@@ -433,8 +449,8 @@ impl Appender {
     }
 }
 
-/// A caller that waits for the outcome of a put or a step. `withdraw` removes the request from its queue, and returns
-/// whether it was still queued, in which case it had no effect.
+/// A caller that waits for the outcome of a put or a step. `withdraw` removes the request from its
+/// queue, and returns whether it was still queued, in which case it had no effect.
 struct Waiting<F: Fn() -> bool> {
     withdraw: F,
 }
@@ -464,7 +480,8 @@ impl<F: Fn() -> bool> Drop for Waiting<F> {
     }
 }
 
-/// Turns a refusal into an unknown outcome, because an earlier attempt of the put may have stored records.
+/// Turns a refusal into an unknown outcome, because an earlier attempt of the put may have stored
+/// records.
 fn in_doubt(refusal: &AppendError) -> AppendError {
     AppendError::Unknown(format!(
         "an earlier attempt may have stored records, and this one was refused ({refusal})"

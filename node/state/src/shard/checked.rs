@@ -1,5 +1,5 @@
-//! The parts of a shard that the model of resharding runs, and the events by which a simulated run is compared with
-//! that model (docs/internals/model.md). This is not a stable interface.
+//! The parts of a shard that the model of resharding runs, and the events by which a simulated run
+//! is compared with that model (docs/internals/model.md). This is not a stable interface.
 
 use bytes::Bytes;
 use tristream_proto::domain::{NodeId, Record, SequenceNumber};

@@ -1,9 +1,10 @@
-//! `Coalesce`: lets many concurrent callers share one request. For example, all readers at the tip of a shard share one
-//! request for the read barrier.
+//! `Coalesce`: lets many concurrent callers share one request. For example, all readers at the tip
+//! of a shard share one request for the read barrier.
 //!
-//! Invariant: every caller gets the result of a *round* (one execution of the request) that began after it called. So a
-//! caller never joins the round that is running, only the next one. Failures are not shared, because the caller that
-//! failed may have had an earlier deadline. Must not know what the request is.
+//! Invariant: every caller gets the result of a *round* (one execution of the request) that began
+//! after it called. So a caller never joins the round that is running, only the next one. Failures
+//! are not shared, because the caller that failed may have had an earlier deadline. Must not know
+//! what the request is.
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -28,8 +29,9 @@ impl<T: Clone> Default for Coalesce<T> {
 }
 
 impl<T: Clone> Coalesce<T> {
-    /// Returns the result of a round that began after this call. It runs `ask` for that round, unless another caller
-    /// runs its own first. If that caller is cancelled or fails, the next one takes over.
+    /// Returns the result of a round that began after this call. It runs `ask` for that round,
+    /// unless another caller runs its own first. If that caller is cancelled or fails, the next one
+    /// takes over.
     pub async fn join<E>(&self, ask: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let known = self.state.lock().begun;
         let Ok(_turn) = self.turn.acquire().await else {
@@ -65,7 +67,8 @@ mod tests {
     #[tokio::test]
     async fn who_comes_during_a_round_shares_the_next_one() {
         let rounds = Coalesce::default();
-        let (asked, go_on) = (AtomicU64::new(0), Notify::new());
+        let asked = AtomicU64::new(0);
+        let go_on = Notify::new();
         let ask = || async {
             let round = asked.fetch_add(1, Ordering::SeqCst);
             go_on.notified().await;

@@ -14,7 +14,8 @@
 //! 7 Archived ArchivedShard (proto/v1/archive.proto). Since cluster version 8.
 //! ```
 //!
-//! Invariant: an unknown tag is an error, never skipped. Must not know Raft or the state of a shard.
+//! Invariant: an unknown tag is an error, never skipped. Must not know Raft or the state of a
+//! shard.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -35,13 +36,15 @@ const TAG_TRIM: u8 = 4;
 const TAG_FENCE: u8 = 5;
 const TAG_EXPIRE: u8 = 6;
 const TAG_ARCHIVED: u8 = 7;
-/// The bytes of an append besides its records: tag, batch header, length of the call list, and encryption.
+/// The bytes of an append besides its records: tag, batch header, length of the call list, and
+/// encryption.
 const OVERHEAD_BYTES: usize = 1 + 13 + 4 + Batch::ENVELOPE_BYTES + Batch::TAG_BYTES;
 const _: () = assert!(OVERHEAD_BYTES <= BATCH_OVERHEAD_BYTES_MAX);
 /// How many parents a child may have: two, after a merge.
 const PARENTS_MAX: usize = 2;
 
-/// The bytes are not a command that this version knows: they are damaged, or a newer version wrote them.
+/// The bytes are not a command that this version knows: they are damaged, or a newer version wrote
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid shard command: {0}")]
 pub struct CommandError(pub(super) String);
@@ -67,10 +70,12 @@ pub enum Outline {
     Trim {
         /// The last entry whose records have expired.
         upto: u64,
-        /// The `counter` and `record_second` of the last expired record's sequence number, if the leader included them.
+        /// The `counter` and `record_second` of the last expired record's sequence number, if the
+        /// leader included them.
         last: Option<(u64, u64)>,
     },
-    /// Keeps later leaders from storing records until they know a given encryption key (see `keys`).
+    /// Keeps later leaders from storing records until they know a given encryption key (see
+    /// `keys`).
     Fence {
         /// The key's epoch (version).
         epoch: u32,
@@ -128,8 +133,8 @@ pub(super) fn fence(epoch: u32, since: u32) -> Bytes {
     [&[TAG_FENCE][..], &epoch.to_le_bytes(), &since.to_le_bytes()].concat().into()
 }
 
-/// The command that gives a child `parts`, and opens it if there is an `opening`. An error when they do not fit into an
-/// entry.
+/// The command that gives a child `parts`, and opens it if there is an `opening`. An error when
+/// they do not fit into an entry.
 pub(super) fn inherit(
     parts: &[WindowPart],
     opening: Option<&Opening>,
@@ -165,7 +170,8 @@ pub(super) fn inherit(
     Ok(command.freeze())
 }
 
-/// The timestamp in milliseconds that the log stores beside the command; 0 for a command without one.
+/// The timestamp in milliseconds that the log stores beside the command; 0 for a command without
+/// one.
 pub(super) fn stamp_ms(command: &[u8]) -> u64 {
     match outline(command) {
         Ok(Outline::Append { arrival, .. }) => arrival.0,

@@ -1,9 +1,9 @@
 //! One budget of memory for the dedupe windows of all shards of a node.
 //!
-//! The node checks the budget in periodic *passes*. If it is exceeded, the node drops the windows of long-idle shards,
-//! and then the oldest rows of the largest windows. Replicas may safely differ, because only a leader consults its
-//! window, before it proposes. Invariant: a row stays for at least the time between two passes. Must not know what a
-//! row holds.
+//! The node checks the budget in periodic *passes*. If it is exceeded, the node drops the windows
+//! of long-idle shards, and then the oldest rows of the largest windows. Replicas may safely
+//! differ, because only a leader consults its window, before it proposes. Invariant: a row stays
+//! for at least the time between two passes. Must not know what a row holds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,11 +15,12 @@ use super::dedupe_window::AGE_MAX;
 
 /// The pause between two passes, which equals the longest deadline of a put.
 const PAUSE: Duration = Duration::from_secs(30);
-/// After this many passes without a new entry, all calls in a shard's window are old enough to be forgotten.
+/// After this many passes without a new entry, all calls in a shard's window are old enough to be
+/// forgotten.
 pub(super) const IDLE_PASSES: u64 = AGE_MAX.as_secs() / PAUSE.as_secs();
 
-/// Keeps the encoded size of all windows within `bytes`, until `shards` returns `None`. In memory, the rows take a
-/// third more than their encoded size.
+/// Keeps the encoded size of all windows within `bytes`, until `shards` returns `None`. In memory,
+/// the rows take a third more than their encoded size.
 pub(super) async fn run(bytes: usize, shards: impl Fn() -> Option<Vec<Handle>>) {
     let mut budget = Budget::new(bytes);
     while let Some(open) = shards() {
@@ -31,7 +32,8 @@ pub(super) async fn run(bytes: usize, shards: impl Fn() -> Option<Vec<Handle>>) 
 
 pub(super) struct Budget {
     bytes: usize,
-    /// For each shard, its applied index at the last pass, and for how many passes that has not changed.
+    /// For each shard, its applied index at the last pass, and for how many passes that has not
+    /// changed.
     applied: BTreeMap<GroupId, (u64, u64)>,
 }
 
@@ -44,8 +46,8 @@ impl Budget {
         let before = std::mem::take(&mut self.applied);
         let is_exceeded = shards.iter().map(Handle::window_bytes).sum::<usize>() > self.bytes;
         for shard in shards {
-            let (group, applied) =
-                (shard.shard().group, shard.watch_applied().borrow().unwrap_or(0));
+            let group = shard.shard().group;
+            let applied = shard.watch_applied().borrow().unwrap_or(0);
             let idle = before
                 .get(&group)
                 .filter(|(then, _)| *then == applied)
@@ -65,8 +67,8 @@ impl Budget {
     }
 }
 
-/// The largest size limit per window with which all windows fit in `left` bytes (max-min fairness). `None` if they fit
-/// as they are.
+/// The largest size limit per window with which all windows fit in `left` bytes (max-min fairness).
+/// `None` if they fit as they are.
 fn share(mut sizes: Vec<usize>, mut left: usize) -> Option<usize> {
     sizes.sort_unstable();
     for (served, &size) in sizes.iter().enumerate() {

@@ -1,8 +1,9 @@
-//! Deduplication: the window of calls that a shard remembers, so that a retried put is stored only once.
+//! Deduplication: the window of calls that a shard remembers, so that a retried put is stored only
+//! once.
 //!
-//! A *row* describes records of one call that are adjacent in one entry. Invariant: the window is a set of rows,
-//! bounded by count, bytes and age; the oldest rows go first, and the same insertions give the same window on every
-//! replica. Pure. Must not know the log, or who asks.
+//! A *row* describes records of one call that are adjacent in one entry. Invariant: the window is a
+//! set of rows, bounded by count, bytes and age; the oldest rows go first, and the same insertions
+//! give the same window on every replica. Pure. Must not know the log, or who asks.
 
 mod table;
 
@@ -21,8 +22,8 @@ pub(super) const ROWS_MAX: usize = 65_536;
 pub(super) const AGE_MAX: Duration = Duration::from_secs(10 * 60);
 /// The limits of each window. `dedupe_budget` also limits the total of a node's windows.
 const BOUNDS: Bounds = Bounds { rows: ROWS_MAX, bytes: 8 << 20, age: AGE_MAX };
-/// The time between two consecutive rows adds at most this much to the age of the older rows. A longer gap may come
-/// from a jump of the clock, which must not make the shard forget calls.
+/// The time between two consecutive rows adds at most this much to the age of the older rows. A
+/// longer gap may come from a jump of the clock, which must not make the shard forget calls.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A window is sent to a child in parts. A part ends with the entry that brings it to this size.
 const PART_BYTES_TARGET: usize = 1 << 20;
@@ -39,7 +40,8 @@ struct Bounds {
     rows: usize,
     /// Bytes of the encoded rows, each counted with a header of its own.
     bytes: usize,
-    /// The greatest age of a row, relative to the shard's newest record. Gaps count for at most `PAUSE_MAX` each.
+    /// The greatest age of a row, relative to the shard's newest record. Gaps count for at most
+    /// `PAUSE_MAX` each.
     age: Duration,
 }
 
@@ -118,14 +120,15 @@ impl DedupeWindow {
         self.rows.insert(runs.into_iter().map(row).collect());
     }
 
-    /// Adds a parent's rows, which this shard has inherited through the entry at index `learned` of its own log.
+    /// Adds a parent's rows, which this shard has inherited through the entry at index `learned` of
+    /// its own log.
     pub(super) fn absorb(&mut self, rows: Rows, learned: u64) {
         let learn = |(place, row)| (place, Row { learned, ..row });
         self.rows.insert(rows.0.into_iter().map(learn).collect());
     }
 
-    /// Removes rows that are too old at `now`, the timestamp of the shard's newest record, and the oldest rows beyond
-    /// the other bounds. Returns how many it removed before they were too old.
+    /// Removes rows that are too old at `now`, the timestamp of the shard's newest record, and the
+    /// oldest rows beyond the other bounds. Returns how many it removed before they were too old.
     pub(super) fn evict(&mut self, now: Timestamp) -> u32 {
         self.evict_to(now, BOUNDS)
     }
@@ -148,8 +151,8 @@ impl DedupeWindow {
         early
     }
 
-    /// Removes the oldest rows until the window fits in `bytes`, but none that an entry after `upto` added. Returns how
-    /// many it removed.
+    /// Removes the oldest rows until the window fits in `bytes`, but none that an entry after
+    /// `upto` added. Returns how many it removed.
     pub(super) fn shrink(&mut self, bytes: usize, upto: u64) -> u32 {
         let mut removed = 0;
         while self.bytes() > bytes
@@ -181,8 +184,8 @@ impl DedupeWindow {
         encode(self.rows.iter())
     }
 
-    /// Encodes the rows that entries after `after` added, up to about a megabyte, and never splits the rows of one
-    /// entry. Also returns the last entry of this part, if more rows follow.
+    /// Encodes the rows that entries after `after` added, up to about a megabyte, and never splits
+    /// the rows of one entry. Also returns the last entry of this part, if more rows follow.
     pub(super) fn part(&self, after: u64) -> (Bytes, Option<u64>) {
         self.part_to(after, PART_BYTES_TARGET)
     }
@@ -190,7 +193,8 @@ impl DedupeWindow {
     pub(super) fn part_to(&self, after: u64, bytes_target: usize) -> (Bytes, Option<u64>) {
         let mut rows: Vec<(&Place, &Row)> =
             self.rows.iter().filter(|(_, row)| row.learned > after).collect();
-        // The sort is stable, so the rows of one entry stay adjacent and share a header when encoded.
+        // The sort is stable, so the rows of one entry stay adjacent and share a header when
+        // encoded.
         rows.sort_by_key(|(_, row)| row.learned);
         let mut bytes = 0;
         let cut = rows.iter().zip(rows.iter().skip(1)).position(|((_, row), (_, next))| {
@@ -219,13 +223,17 @@ impl Rows {
         while from.has_remaining() {
             let mut header = take(from, ENTRY_HEADER_BYTES)?;
             let shard = ShardId::from(header.get_u32_le());
-            let (creation_second, index) = (header.get_u64_le(), header.get_u64_le());
-            let (learned, arrival) = (header.get_u64_le(), Timestamp(header.get_u64_le()));
+            let creation_second = header.get_u64_le();
+            let index = header.get_u64_le();
+            let learned = header.get_u64_le();
+            let arrival = Timestamp(header.get_u64_le());
             for _ in 0..header.get_u32_le() {
                 let mut row = take(from, ROW_HEADER_BYTES)?;
                 let mut call = CallId([0; 16]);
                 row.copy_to_slice(&mut call.0);
-                let (start, count, kind) = (row.get_u32_le(), row.get_u16_le(), row.get_u8());
+                let start = row.get_u32_le();
+                let count = row.get_u16_le();
+                let kind = row.get_u8();
                 let place = Place { arrival, shard, index, start };
                 let ordinals = Ordinals::decode(from, count, kind)?;
                 rows.push((place, Row { call, creation_second, learned, ordinals }));
@@ -259,7 +267,8 @@ impl Ordinals {
         }
     }
 
-    /// The position within the row of the call's record `ordinal`, or `None` if the row does not have it.
+    /// The position within the row of the call's record `ordinal`, or `None` if the row does not
+    /// have it.
     fn rank(&self, ordinal: u16) -> Option<u32> {
         match self {
             Ordinals::Consecutive { first, count } => {

@@ -1,7 +1,8 @@
-//! `Handle` is how higher layers use a shard on this node: for puts, reads, barriers and the steps of a reshard.
+//! `Handle` is how higher layers use a shard on this node: for puts, reads, barriers and the steps
+//! of a reshard.
 //!
-//! Owns no state of its own. Invariant: a read shows only applied records at or after the trim point. Must not know
-//! how many shards there are, or where a request came from.
+//! Owns no state of its own. Invariant: a read shows only applied records at or after the trim
+//! point. Must not know how many shards there are, or where a request came from.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,8 @@ mod trimming;
 pub use summary::Summary;
 pub use trimming::Retained;
 
-/// How many times a read is attempted if trims or purges keep removing the entries that it is reading.
+/// How many times a read is attempted if trims or purges keep removing the entries that it is
+/// reading.
 const HORIZON_MOVES_MAX: usize = 8;
 
 /// See [`Handle::purge_point`].
@@ -71,7 +73,8 @@ struct Inner {
     archive: Option<Archive>,
     /// The cached result of `purge_point`, and the position after the last purged record.
     purge_point: Mutex<(PurgePoint, RecordPosition)>,
-    /// The first entry that is not archived, and the arrival time of the first record from there on.
+    /// The first entry that is not archived, and the arrival time of the first record from there
+    /// on.
     backlog: Mutex<Option<(u64, Timestamp)>>,
     /// Ends the appender's task.
     closing: CancellationToken,
@@ -92,7 +95,8 @@ impl Handle {
         archive: Option<Archive>,
         closing: CancellationToken,
     ) -> Handle {
-        let (leader, applied) = (group.watch_leader(), group.applied());
+        let leader = group.watch_leader();
+        let applied = group.applied();
         let barrier = Coalesce::default();
         let inner = Inner {
             shard,
@@ -115,15 +119,17 @@ impl Handle {
         Handle { inner: Arc::new(inner) }
     }
 
-    /// The shard as the metadata described it when it was opened here. For a child shard, it may lack the creation
-    /// second (the leading field of sequence numbers), so use [`Handle::creation_second`].
+    /// The shard as the metadata described it when it was opened here. For a child shard, it may
+    /// lack the creation second (the leading field of sequence numbers), so use
+    /// [`Handle::creation_second`].
     pub fn shard(&self) -> &Shard {
         &self.inner.shard
     }
 
-    /// Stores `records` in one entry, in this order, except those that were stored before (deduplication). Returns the
-    /// sequence number of each record once all are durable on a majority, or earlier if a lower durability level is
-    /// configured. An error says whether the records may have been stored anyway. Leader only.
+    /// Stores `records` in one entry, in this order, except those that were stored before
+    /// (deduplication). Returns the sequence number of each record once all are durable on a
+    /// majority, or earlier if a lower durability level is configured. An error says whether the
+    /// records may have been stored anyway. Leader only.
     pub async fn append(
         &self,
         records: Vec<Record>,
@@ -132,8 +138,9 @@ impl Handle {
         self.store(records, false, deadline).await
     }
 
-    /// Like `append`, but when the shard's quota has no room for all records, the first ones are stored. The result
-    /// then has sequence numbers only for these; the remaining records were not stored.
+    /// Like `append`, but when the shard's quota has no room for all records, the first ones are
+    /// stored. The result then has sequence numbers only for these; the remaining records were not
+    /// stored.
     pub async fn append_some(
         &self,
         records: Vec<Record>,
@@ -199,16 +206,17 @@ impl Handle {
         result
     }
 
-    /// The part of the dedupe window that entries after `after` added, as far as they are applied here. The part is
-    /// bounded in bytes; `more` says that another one follows. Leader only.
+    /// The part of the dedupe window that entries after `after` added, as far as they are applied
+    /// here. The part is bounded in bytes; `more` says that another one follows. Leader only.
     #[boxed]
     pub async fn window(&self, after: u64) -> Result<WindowPart, AppendError> {
         self.inner.appender.check_leads()?;
         Ok(self.inner.group.inspect(|machine| machine.window(after)))
     }
 
-    /// Seals the shard: proposes an entry after which it accepts no records. Does nothing if it is sealed. Also returns
-    /// the part of the dedupe window that entries after `after` added. Leader only.
+    /// Seals the shard: proposes an entry after which it accepts no records. Does nothing if it is
+    /// sealed. Also returns the part of the dedupe window that entries after `after` added. Leader
+    /// only.
     #[boxed]
     pub async fn seal(
         &self,
@@ -219,8 +227,8 @@ impl Handle {
         Ok((sealed, self.inner.group.inspect(|machine| machine.window(after))))
     }
 
-    /// Gives a child what it inherits from its parents, and returns its progress. Parts that it already has are
-    /// skipped, and an empty inheritance just queries the progress. Leader only.
+    /// Gives a child what it inherits from its parents, and returns its progress. Parts that it
+    /// already has are skipped, and an empty inheritance just queries the progress. Leader only.
     #[boxed]
     pub async fn inherit(
         &self,
@@ -243,18 +251,21 @@ impl Handle {
         self.inner.group.inspect(ShardMachine::window_bytes)
     }
 
-    /// Shrinks this replica's dedupe window toward `bytes`, but keeps the calls of entries after `upto`.
+    /// Shrinks this replica's dedupe window toward `bytes`, but keeps the calls of entries after
+    /// `upto`.
     pub(super) fn shrink_window(&self, bytes: usize, upto: u64) {
         let forgotten = self.inner.group.amend(|machine| machine.shrink_window(bytes, upto));
         self.inner.metrics.observe_forgotten(forgotten);
     }
 
-    /// Drops the calls of entries up to `upto` from this replica's dedupe window, because they are too old to be kept.
+    /// Drops the calls of entries up to `upto` from this replica's dedupe window, because they are
+    /// too old to be kept.
     pub(super) fn expire_window(&self, upto: u64) {
         self.inner.group.amend(|machine| machine.shrink_window(0, upto));
     }
 
-    /// The leading field of the shard's sequence numbers, according to its own log; `None` while a child is not open.
+    /// The leading field of the shard's sequence numbers, according to its own log; `None` while a
+    /// child is not open.
     pub fn creation_second(&self) -> Option<u64> {
         let opened = self.inner.group.inspect(ShardMachine::opened);
         opened.map(|opened| opened.creation_second)
@@ -275,8 +286,8 @@ impl Handle {
         self.inner.group.inspect(ShardMachine::last_sequence_number)
     }
 
-    /// Charges a response of `bytes` to the shard's read quota, or returns how long to wait if that is used up. The
-    /// quota is tracked only on the leader, whichever node sends the response.
+    /// Charges a response of `bytes` to the shard's read quota, or returns how long to wait if that
+    /// is used up. The quota is tracked only on the leader, whichever node sends the response.
     pub fn admit_read(&self, bytes: u64) -> Result<(), Duration> {
         self.inner.tally.admit_read(bytes)
     }
@@ -286,7 +297,8 @@ impl Handle {
         self.inner.tally.limits_reads()
     }
 
-    /// Makes this node refuse reads for `time`, because the leader has reported that the read quota is used up.
+    /// Makes this node refuse reads for `time`, because the leader has reported that the read quota
+    /// is used up.
     pub fn close_reads(&self, time: Duration) {
         self.inner.tally.close_reads(time);
     }
@@ -315,8 +327,8 @@ impl Handle {
         self.inner.tally.told()
     }
 
-    /// The position at which a read from `from` begins, according to the entries applied here. For `TrimHorizon` this
-    /// is the very first position, and the read skips what is trimmed by then.
+    /// The position at which a read from `from` begins, according to the entries applied here. For
+    /// `TrimHorizon` this is the very first position, and the read skips what is trimmed by then.
     #[boxed]
     pub async fn seek(&self, from: ReadFrom) -> Result<RecordPosition, ReadError> {
         match from {
@@ -332,8 +344,8 @@ impl Handle {
         }
     }
 
-    /// The read barrier: the log index that a replica must have applied for a linearizable read. Concurrent calls share
-    /// one round trip to the quorum. Leader only.
+    /// The read barrier: the log index that a replica must have applied for a linearizable read.
+    /// Concurrent calls share one round trip to the quorum. Leader only.
     #[boxed]
     pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ReadError> {
         let group = &self.inner.group;
@@ -345,18 +357,20 @@ impl Handle {
 
     /// Waits until this replica has applied `index`; `false` when the deadline passed first.
     pub async fn wait_applied(&self, index: u64, deadline: Duration) -> bool {
-        let (_reader, mut applied) = (self.reader(), self.watch_applied());
+        let _reader = self.reader();
+        let mut applied = self.watch_applied();
         let reached = applied.wait_for(|applied| *applied >= Some(index));
         matches!(timeout(deadline, reached).await, Ok(Ok(_)))
     }
 
-    /// Registers a reader, which makes the leader report each commit to this replica immediately. This lasts while the
-    /// returned guard exists, and for a while after it is dropped.
+    /// Registers a reader, which makes the leader report each commit to this replica immediately.
+    /// This lasts while the returned guard exists, and for a while after it is dropped.
     pub fn reader(&self) -> Reader {
         self.inner.group.reader()
     }
 
-    /// Index of the newest applied entry. Without a [`Handle::reader`], a follower may apply records a moment late.
+    /// Index of the newest applied entry. Without a [`Handle::reader`], a follower may apply
+    /// records a moment late.
     pub fn watch_applied(&self) -> watch::Receiver<Option<u64>> {
         self.inner.applied.clone()
     }
@@ -371,14 +385,14 @@ impl Handle {
         self.inner.leader.clone()
     }
 
-    /// Whether this node knows a leader that has a majority, or needs no leader because the replica is retired. If
-    /// neither is true, newer records may exist elsewhere.
+    /// Whether this node knows a leader that has a majority, or needs no leader because the replica
+    /// is retired. If neither is true, newer records may exist elsewhere.
     pub fn is_led(&self) -> bool {
         self.inner.group.led_by().is_some() || self.is_retired()
     }
 
-    /// The load of the shard, measured since this method was first called in the current term. Returns `None` unless
-    /// this node is the leader and has applied all entries of earlier terms.
+    /// The load of the shard, measured since this method was first called in the current term.
+    /// Returns `None` unless this node is the leader and has applied all entries of earlier terms.
     pub fn load(&self) -> Option<Observed> {
         let leadership = self.leadership();
         if !leadership.ready_here {
@@ -403,7 +417,8 @@ impl Handle {
         self.inner.group.status()
     }
 
-    /// Why the shard's group has stopped on this node. `None` while the group runs, and also after it was closed.
+    /// Why the shard's group has stopped on this node. `None` while the group runs, and also after
+    /// it was closed.
     pub fn stopped(&self) -> Option<String> {
         self.inner.group.stopped()
     }
@@ -413,38 +428,42 @@ impl Handle {
         self.inner.closing.cancel();
     }
 
-    /// Waits until this handle is closed and applies nothing more. The shard may be reopened with a new handle.
+    /// Waits until this handle is closed and applies nothing more. The shard may be reopened with a
+    /// new handle.
     pub async fn closed(&self) {
         self.inner.closing.cancelled().await;
     }
 
-    /// Proposes arbitrary bytes, for tests. A command that is too large for the log stops the group, but is not stored.
-    /// An unknown command is stored, and so stops the group permanently.
+    /// Proposes arbitrary bytes, for tests. A command that is too large for the log stops the
+    /// group, but is not stored. An unknown command is stored, and so stops the group permanently.
     #[doc(hidden)]
     pub async fn propose_raw(&self, command: bytes::Bytes) {
         let proposal = self.inner.group.propose(command, None).await.expect("taken");
         assert!(proposal.await.is_err());
     }
 
-    /// Repeats a failed `read` if records were trimmed, or purged after being archived, while it ran. The read may have
-    /// failed only because its entries were removed.
+    /// Repeats a failed `read` if records were trimmed, or purged after being archived, while it
+    /// ran. The read may have failed only because its entries were removed.
     async fn within_horizon<T, F: Future<Output = Result<T, ReadError>>>(
         &self,
         read: impl Fn(Extent) -> F,
     ) -> Result<T, ReadError> {
-        let (mut extent, mut purged) = (self.extent(), self.purged_to_archive());
+        let mut extent = self.extent();
+        let mut purged = self.purged_to_archive();
         for _ in 0..HORIZON_MOVES_MAX {
             let answer = read(extent).await;
-            // Damaged entries cannot be repaired once the handle is closed, so report the shard as unavailable instead
-            // of returning the read's error.
+            // Damaged entries cannot be repaired once the handle is closed, so report the shard as
+            // unavailable instead of returning the read's error.
             if answer.is_err() && self.inner.closing.is_cancelled() {
                 return Err(ReadError::Unavailable("the shard closed on this node".to_owned()));
             }
-            let (now, purged_now) = (self.extent(), self.purged_to_archive());
+            let now = self.extent();
+            let purged_now = self.purged_to_archive();
             if answer.is_ok() || now.kept_from <= extent.kept_from && purged_now == purged {
                 return answer;
             }
-            (extent, purged) = (now, purged_now);
+            extent = now;
+            purged = purged_now;
         }
         Err(ReadError::Unavailable("the shard is trimmed faster than it is read".to_owned()))
     }
@@ -454,13 +473,14 @@ impl Handle {
     }
 
     fn extent(&self) -> Extent {
-        // Read the applied index before the machine's state. The state then includes any seal up to `applied`, so
-        // readers never see an append that follows the seal.
+        // Read the applied index before the machine's state. The state then includes any seal up to
+        // `applied`, so readers never see an append that follows the seal.
         let applied = *self.inner.applied.borrow();
         let look = |machine: &ShardMachine| (machine.opened(), machine.sealed(), machine.trimmed());
         let (opened, sealed, trimmed) = self.inner.group.inspect(look);
-        // Purged entries count as trimmed, because a replica that was restored from a checkpoint may have purged them
-        // before it applies the trim. With an archive, however, a purge does not mean that records have expired.
+        // Purged entries count as trimmed, because a replica that was restored from a checkpoint
+        // may have purged them before it applies the trim. With an archive, however, a purge does
+        // not mean that records have expired.
         let gone = trimmed.max(self.inner.group.purged().filter(|_| self.inner.archive.is_none()));
         let creation_second = opened.map_or(0, |opened| opened.creation_second);
         Extent {

@@ -1,9 +1,10 @@
 //! The handover of a reshard: what the children of a split or merge get from their parents.
 //!
-//! Owns the types of the handover, and how an `Inheritance` is divided into log entries. Invariant: an entry in the
-//! parent's log seals the parent, so its end is exact. A child accepts no record before an entry in its own log has
-//! opened it; that entry is written only after all parents are sealed and the child has received their complete dedupe
-//! windows. Each step can be repeated. Must not know who drives the steps.
+//! Owns the types of the handover, and how an `Inheritance` is divided into log entries. Invariant:
+//! an entry in the parent's log seals the parent, so its end is exact. A child accepts no record
+//! before an entry in its own log has opened it; that entry is written only after all parents are
+//! sealed and the child has received their complete dedupe windows. Each step can be repeated. Must
+//! not know who drives the steps.
 
 use bytes::Bytes;
 use tristream_proto::domain::{ShardId, Timestamp};
@@ -11,7 +12,8 @@ use tristream_proto::domain::{ShardId, Timestamp};
 use super::dedupe_window::Rows;
 use super::{AppendError, command};
 
-/// A part of a shard's dedupe window: the rows that were added by the entries after `after`, up to `upto`.
+/// A part of a shard's dedupe window: the rows that were added by the entries after `after`, up to
+/// `upto`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WindowPart {
     /// The shard that owns the window.
@@ -31,7 +33,8 @@ pub struct WindowPart {
 pub struct Sealed {
     /// The time of the seal, in seconds. No record arrived in a later second.
     pub closed_second: u64,
-    /// The timestamp of the shard's newest record. If the shard has none, that of its parents' newest record, or zero.
+    /// The timestamp of the shard's newest record. If the shard has none, that of its parents'
+    /// newest record, or zero.
     pub last_arrival: Timestamp,
     /// Log index of the seal. No record lies after it.
     pub end: u64,
@@ -62,7 +65,8 @@ pub struct Inheritance {
 pub struct Inherited {
     /// Whether the child is open and accepts records.
     pub opened: bool,
-    /// For each parent, the index in the parent's log up to which the child has received the parent's dedupe window.
+    /// For each parent, the index in the parent's log up to which the child has received the
+    /// parent's dedupe window.
     pub upto: Vec<(ShardId, u64)>,
 }
 
@@ -73,8 +77,9 @@ pub struct Step {
     opening: Option<Opening>,
 }
 
-/// Cuts an inheritance into one step per part, so that each fits into an entry; the opening goes with the last one.
-/// Refuses parts that a replica could not decode, so that these never get into the log.
+/// Cuts an inheritance into one step per part, so that each fits into an entry; the opening goes
+/// with the last one. Refuses parts that a replica could not decode, so that these never get into
+/// the log.
 pub fn steps(inheritance: Inheritance) -> Result<Vec<Step>, AppendError> {
     for part in &inheritance.parts {
         Rows::decode(&part.rows).map_err(|error| AppendError::Invalid(error.to_string()))?;

@@ -1,9 +1,10 @@
-//! How a shard gets the data keys (the keys that encrypt records) of its stream, and what its log says about them.
+//! How a shard gets the data keys (the keys that encrypt records) of its stream, and what its log
+//! says about them.
 //!
-//! A leader takes the key from its node's metadata, which may lag. A *fence* is an entry in the shard's log that names
-//! an epoch, which is the version of a key, and no later leader stores a record until its metadata has that epoch.
-//! Invariant: without a key a put is refused and a read stops; neither goes on without encryption. Must not know where
-//! keys are stored.
+//! A leader takes the key from its node's metadata, which may lag. A *fence* is an entry in the
+//! shard's log that names an epoch, which is the version of a key, and no later leader stores a
+//! record until its metadata has that epoch. Invariant: without a key a put is refused and a read
+//! stops; neither goes on without encryption. Must not know where keys are stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use super::{AppendError, ReadError};
 
 /// The data keys of all streams, by the groups of their shards.
 pub trait Keys: Send + Sync + 'static {
-    /// The newest epoch that this node knows, which is 0 before the first, and whether new records are encrypted.
+    /// The newest epoch that this node knows, which is 0 before the first, and whether new records
+    /// are encrypted.
     fn newest(&self, group: GroupId) -> Result<(u32, bool), KeyError>;
     /// Loads the key of `epoch`, which may require a call to KMS.
     fn load(&self, group: GroupId, epoch: u32) -> BoxFuture<'_, Result<DataKey, KeyError>>;
@@ -75,8 +77,8 @@ impl ShardKeys {
         self.keys.load(self.group, epoch).await
     }
 
-    /// The cipher for the next batch, or `None` if the stream is not encrypted. Fails if this node does not know the
-    /// epoch `fence` yet, or if the key is not loaded.
+    /// The cipher for the next batch, or `None` if the stream is not encrypted. Fails if this node
+    /// does not know the epoch `fence` yet, or if the key is not loaded.
     pub(super) fn cipher(&self, fence: u32) -> Result<Option<Cipher>, KeyError> {
         match self.keys.newest(self.group)? {
             (epoch, _) if epoch < fence => Err(KeyError::not_received(fence)),

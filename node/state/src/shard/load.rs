@@ -1,17 +1,20 @@
-//! The load of a shard that this node leads: its highest rate within a window, and a weighted random sample of its hash
-//! keys.
+//! The load of a shard that this node leads: its highest rate within a window, and a weighted
+//! random sample of its hash keys.
 //!
-//! Owns the measurements with which `reshard` scales on-demand streams. An observation begins when somebody asks for
-//! it, and ends when nobody has asked for a while or the leadership is lost. So a shard that nobody watches pays one
-//! atomic read per put. Invariant: an observation takes about 100 KiB, whatever the load. It is deterministic: the
-//! sample is drawn by a generator seeded with the group and the term. Must not know streams, or who asks.
+//! Owns the measurements with which `reshard` scales on-demand streams. An observation begins when
+//! somebody asks for it, and ends when nobody has asked for a while or the leadership is lost. So a
+//! shard that nobody watches pays one atomic read per put. Invariant: an observation takes about
+//! 100 KiB, whatever the load. It is deterministic: the sample is drawn by a generator seeded with
+//! the group and the term. Must not know streams, or who asks.
 //!
 //! Known errors of the result:
 //! - a rate is the mean of five seconds, so a shorter burst is averaged (`peaks`);
-//! - a peak can outlast the window by up to 1/64 of its length (at least 1 s), and a sampled key by up to 1/8;
-//! - the first two seconds count for the sample but not for the peak: they bring the puts that waited for a leader;
-//! - a put counts in the second in which it came, once it is stored or its outcome is unknown. Refused puts do not
-//!   count, because their producers send them again.
+//! - a peak can outlast the window by up to 1/64 of its length (at least 1 s), and a sampled key by
+//!   up to 1/8;
+//! - the first two seconds count for the sample but not for the peak: they bring the puts that
+//!   waited for a leader;
+//! - a put counts in the second in which it came, once it is stored or its outcome is unknown.
+//!   Refused puts do not count, because their producers send them again.
 
 mod peaks;
 mod sample;
@@ -31,7 +34,8 @@ use sample::{Pick, Sample};
 
 /// The first seconds of an observation, which do not count for the peak.
 const SETTLING_SECONDS: u64 = 2;
-/// An observation ends when nobody has asked for it for this long, or for the window if that is longer.
+/// An observation ends when nobody has asked for it for this long, or for the window if that is
+/// longer.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
 /// The load of a shard within the window.
@@ -39,10 +43,11 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 pub struct Observed {
     /// Highest bytes (data and keys) per second, over five seconds.
     pub peak_bytes: u64,
-    /// Highest records per second. This peak may have occurred at a different time than `peak_bytes`.
+    /// Highest records per second. This peak may have occurred at a different time than
+    /// `peak_bytes`.
     pub peak_records: u64,
-    /// A sorted sample of at most 1,024 hash keys. The more of the shard's capacity a record uses, the more likely its
-    /// key is to be included.
+    /// A sorted sample of at most 1,024 hash keys. The more of the shard's capacity a record uses,
+    /// the more likely its key is to be included.
     pub sampled: Vec<HashKey>,
     /// How long the shard was observed, at most the window.
     pub observed: Duration,
@@ -65,7 +70,8 @@ struct State {
     sample: Sample,
 }
 
-/// The size and sampled keys of a put, which are measured before it is stored and counted afterwards.
+/// The size and sampled keys of a put, which are measured before it is stored and counted
+/// afterwards.
 #[derive(Debug)]
 pub struct Glance {
     at: Instant,
@@ -83,7 +89,8 @@ impl Glance {
 }
 
 impl Load {
-    /// Creates a `Load` that is idle until `observed` is called. `window` is raised to at least a second.
+    /// Creates a `Load` that is idle until `observed` is called. `window` is raised to at least a
+    /// second.
     pub fn new(group: GroupId, window: Duration) -> Load {
         let window = window.max(Duration::from_secs(1));
         Load { window, seed: group.0, watched: AtomicBool::new(false), state: Mutex::new(None) }
@@ -160,9 +167,9 @@ impl Load {
     }
 }
 
-/// The share of the shard's capacity per second that a record takes: of its bytes or of its records, whichever is
-/// larger. So a split at the median of the sample halves the load, whether it consists of few large records or of
-/// many small ones.
+/// The share of the shard's capacity per second that a record takes: of its bytes or of its
+/// records, whichever is larger. So a split at the median of the sample halves the load, whether it
+/// consists of few large records or of many small ones.
 fn weight(record: &Record) -> f64 {
     let bytes = record.bytes() as f64 / SHARD_BYTES_PER_SECOND as f64;
     bytes.max(1.0 / SHARD_RECORDS_PER_SECOND as f64)

@@ -1,14 +1,15 @@
-//! The replicated state of a shard: counters, how it was opened and sealed, its trim point, and its dedupe window. The
-//! records stay in the log. Applying an append assigns their sequence numbers (`first_number`).
+//! The replicated state of a shard: counters, how it was opened and sealed, its trim point, and its
+//! dedupe window. The records stay in the log. Applying an append assigns their sequence numbers
+//! (`first_number`).
 //!
 //! ```text
 //!  no parents: ------------------> open --Seal--> sealed
 //!  a child:    waiting --Inherit--> open --Seal--> sealed
 //! ```
 //!
-//! Invariant: applied indexes increase and arrival times never decrease; records count as stored only while the shard
-//! is open; the trim point never goes back; the same entries give the same state. Pure: no clock, no randomness, no
-//! I/O. Must not know who proposed an entry, or who reads.
+//! Invariant: applied indexes increase and arrival times never decrease; records count as stored
+//! only while the shard is open; the trim point never goes back; the same entries give the same
+//! state. Pure: no clock, no randomness, no I/O. Must not know who proposed an entry, or who reads.
 
 mod archived;
 mod checkpoint;
@@ -29,12 +30,14 @@ use super::dedupe_window::{DedupeWindow, Rows};
 use super::keys::KeyUse;
 use super::{AppendError, Inherited, Opening, Sealed, WindowPart};
 
-/// The fewest bytes of commands between two checkpoints. A larger value means more to replay after a crash, and a
-/// smaller one more memory, because the log keeps about 90 bytes for each checkpoint.
+/// The fewest bytes of commands between two checkpoints. A larger value means more to replay after
+/// a crash, and a smaller one more memory, because the log keeps about 90 bytes for each
+/// checkpoint.
 const CHECKPOINT_BYTES_MIN: u64 = 1 << 20;
-/// Bytes of commands between two checkpoints, as a multiple of the size of the dedupe window, which is most of a
-/// checkpoint. With 8, checkpoints add at most an eighth to the bytes written. With a full window (8 MiB) a restart
-/// replays at most 64 MiB of commands, which is little compared with the log that the node reads at startup anyway.
+/// Bytes of commands between two checkpoints, as a multiple of the size of the dedupe window, which
+/// is most of a checkpoint. With 8, checkpoints add at most an eighth to the bytes written. With a
+/// full window (8 MiB) a restart replays at most 64 MiB of commands, which is little compared with
+/// the log that the node reads at startup anyway.
 const LOG_PER_WINDOW: u64 = 8;
 
 /// The records that an entry stored.
@@ -59,9 +62,11 @@ pub enum Outcome {
     Inherited(Inherited),
     /// The shard is trimmed up to this entry, by this command or an earlier one.
     Trimmed(u64),
-    /// A fence was applied, so later leaders must know the encryption key that it names (see `keys`).
+    /// A fence was applied, so later leaders must know the encryption key that it names (see
+    /// `keys`).
     Fenced,
-    /// Whether the list of archived objects was changed. This is `false` if another change was applied first.
+    /// Whether the list of archived objects was changed. This is `false` if another change was
+    /// applied first.
     Archived(bool),
     /// The command had no effect, because the shard was not open.
     NoEffect(Closed),
@@ -78,7 +83,8 @@ pub struct Reply {
 /// Why a shard accepts no records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closed {
-    /// It was created by a split or merge, and has not been opened yet: it first needs its parents' dedupe windows.
+    /// It was created by a split or merge, and has not been opened yet: it first needs its parents'
+    /// dedupe windows.
     Waiting,
     /// It is sealed, and new records go to its children.
     Sealed,
@@ -100,7 +106,8 @@ impl From<Closed> for AppendError {
 pub(super) struct Opened {
     /// The leading field of its sequence numbers.
     pub(super) creation_second: u64,
-    /// The index of the entry that opened the shard, or 0 if it has no parents. No earlier entry stored records.
+    /// The index of the entry that opened the shard, or 0 if it has no parents. No earlier entry
+    /// stored records.
     pub(super) index: u64,
 }
 
@@ -112,8 +119,8 @@ pub struct ShardMachine {
     records: u64,
     /// Bytes of append commands since the shard's beginning.
     bytes: u64,
-    /// The timestamp of the shard's newest record. Until the shard has one, that of its parents' newest record, or
-    /// zero.
+    /// The timestamp of the shard's newest record. Until the shard has one, that of its parents'
+    /// newest record, or zero.
     last_arrival: Timestamp,
     /// The newest append. `None` after the restore of a checkpoint of format 1, which lacks it.
     newest: Option<Appended>,
@@ -121,13 +128,14 @@ pub struct ShardMachine {
     applied: Option<EntryId>,
     /// `None` while the shard waits for its parents.
     opened: Option<Opened>,
-    /// For each parent, the index in the parent's log up to which this shard has received the parent's dedupe window.
+    /// For each parent, the index in the parent's log up to which this shard has received the
+    /// parent's dedupe window.
     parents: Vec<(ShardId, u64)>,
     sealed: Option<Sealed>,
     /// The trim point: the last entry whose records have expired.
     trimmed: Option<u64>,
-    /// The `counter` and `record_second` of the last expired record's sequence number, from the trims that included
-    /// one.
+    /// The `counter` and `record_second` of the last expired record's sequence number, from the
+    /// trims that included one.
     expired: Option<(u64, u64)>,
     window: DedupeWindow,
     key_use: KeyUse,
@@ -197,8 +205,9 @@ impl ShardMachine {
         self.trimmed
     }
 
-    /// The sequence number of the newest record that is known to have expired. It cannot be computed from the trim
-    /// point alone, which is only a log index, and may be that of an entry without records.
+    /// The sequence number of the newest record that is known to have expired. It cannot be
+    /// computed from the trim point alone, which is only a log index, and may be that of an entry
+    /// without records.
     pub(super) fn last_expired(&self) -> Option<SequenceNumber> {
         let last = self.last_sequence_number()?;
         if last.position().index <= self.trimmed? {
@@ -239,7 +248,8 @@ impl ShardMachine {
         Inherited { opened: self.opened.is_some(), upto: self.parents.clone() }
     }
 
-    /// Deduplication: the sequence number of the record that came from `origin`, if it was stored before.
+    /// Deduplication: the sequence number of the record that came from `origin`, if it was stored
+    /// before.
     pub fn find(&self, origin: Origin) -> Option<SequenceNumber> {
         if planted!(NoDedupe) {
             return None;
@@ -252,13 +262,14 @@ impl ShardMachine {
         self.window.has_call(call)
     }
 
-    /// The rows that entries after the index `after` added to the dedupe window, up to a size limit.
+    /// The rows that entries after the index `after` added to the dedupe window, up to a size
+    /// limit.
     pub fn window(&self, after: u64) -> WindowPart {
         self.part(after, self.window.part(after))
     }
 
-    /// Like `window`, but returns only the rows of the first entry that added any, as if they had reached the size
-    /// limit.
+    /// Like `window`, but returns only the rows of the first entry that added any, as if they had
+    /// reached the size limit.
     pub fn smallest_window(&self, after: u64) -> WindowPart {
         self.part(after, self.window.part_to(after, 1))
     }
@@ -269,8 +280,9 @@ impl ShardMachine {
         WindowPart { parent: self.shard, after, upto, rows, more: cut.is_some() }
     }
 
-    /// Drops the dedupe window, if the shard is sealed; returns whether it is. No later entry depends on the window
-    /// of a sealed shard, so each replica may drop it at another time. `window` then returns no rows.
+    /// Drops the dedupe window, if the shard is sealed; returns whether it is. No later entry
+    /// depends on the window of a sealed shard, so each replica may drop it at another time.
+    /// `window` then returns no rows.
     pub fn drop_window(&mut self) -> bool {
         let is_sealed = self.sealed.is_some();
         if is_sealed {
@@ -371,8 +383,8 @@ impl ShardMachine {
         Ok(self.inherited())
     }
 
-    /// Moves the trim point to `upto`. It never moves back, even for an outdated command, and it stays before the
-    /// trim's own entry.
+    /// Moves the trim point to `upto`. It never moves back, even for an outdated command, and it
+    /// stays before the trim's own entry.
     fn trim(&mut self, at: EntryId, upto: u64) -> Outcome {
         let upto = upto.min(at.index.saturating_sub(1)).max(self.trimmed.unwrap_or(0));
         self.trimmed = Some(upto);
@@ -380,8 +392,8 @@ impl ShardMachine {
         Outcome::Trimmed(upto)
     }
 
-    /// Adds a part of a parent's dedupe window to this shard's. Ignores a part that would leave a gap, or that has
-    /// nothing new.
+    /// Adds a part of a parent's dedupe window to this shard's. Ignores a part that would leave a
+    /// gap, or that has nothing new.
     fn take_part(&mut self, at: EntryId, part: &WindowPart, rows: Rows) {
         let parent = self.parents.iter_mut().find(|(parent, _)| *parent == part.parent);
         let Some((_, received_upto)) = parent else { return };
@@ -396,7 +408,8 @@ impl ShardMachine {
         }
     }
 
-    /// Opens the child, if it has received the dedupe window of every parent up to that parent's seal.
+    /// Opens the child, if it has received the dedupe window of every parent up to that parent's
+    /// seal.
     fn open(&mut self, at: EntryId, opening: &Opening) {
         let has_all_windows = self.parents.iter().all(|(parent, received_upto)| {
             opening.parents.iter().any(|(sealed, end)| parent == sealed && received_upto >= end)
@@ -484,8 +497,8 @@ impl Machine for ShardMachine {
         CHECKPOINT_BYTES_MIN.max(self.window.bytes() as u64 * LOG_PER_WINDOW)
     }
 
-    /// The last entry that may be purged. Once all records are trimmed or evicted (kept only in the archive), that is
-    /// the last applied entry.
+    /// The last entry that may be purged. Once all records are trimmed or evicted (kept only in the
+    /// archive), that is the last applied entry.
     fn purgeable(&self) -> Option<u64> {
         let trimmed = self.dispensable()?;
         if planted!(PurgeTooFar) {

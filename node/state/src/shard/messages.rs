@@ -41,8 +41,8 @@ impl From<&wire::SealShardResponse> for Sealed {
     }
 }
 
-/// Builds the request that sends `inheritance` to the child shard whose Raft group is `group`. The sender sets the
-/// deadline.
+/// Builds the request that sends `inheritance` to the child shard whose Raft group is `group`. The
+/// sender sets the deadline.
 pub fn inherit_request(group: GroupId, inheritance: Inheritance) -> wire::InheritRequest {
     let Inheritance { parts, opening } = inheritance;
     wire::InheritRequest {

@@ -1,10 +1,11 @@
 //! Shards: each is a Raft group whose log holds the shard's record batches.
 //!
-//! Owns sequence numbers, arrival timestamps, batching, deduplication, and what a reader may see. Invariant: within a
-//! shard, sequence numbers strictly rise and arrival times never fall; a read shows only committed records; a shard
-//! accepts records from its opening to its seal, and stores none twice while it remembers the call
-//! (docs/guides/deduplication.md). Must not know the names of streams, other shards (except for what its parent shards
-//! hand over in a split or merge), or how a request came in.
+//! Owns sequence numbers, arrival timestamps, batching, deduplication, and what a reader may see.
+//! Invariant: within a shard, sequence numbers strictly rise and arrival times never fall; a read
+//! shows only committed records; a shard accepts records from its opening to its seal, and stores
+//! none twice while it remembers the call (docs/guides/deduplication.md). Must not know the names
+//! of streams, other shards (except for what its parent shards hand over in a split or merge), or
+//! how a request came in.
 //!
 //! | topic | file |
 //! |---|---|
@@ -66,7 +67,8 @@ pub enum AppendError {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,
     },
-    /// Too many bytes of puts are already queued, either at this shard or at all shards of the node together.
+    /// Too many bytes of puts are already queued, either at this shard or at all shards of the node
+    /// together.
     #[error("{waiting_bytes} bytes of puts are already waiting")]
     Throttled {
         /// The number of bytes that wait.
@@ -75,7 +77,8 @@ pub enum AppendError {
     /// The shard's write quota for this second is used up.
     #[error("the shard's write quota for this second is used up")]
     OverQuota,
-    /// The disk of a replica is nearly full. The records were not stored; a later attempt may succeed.
+    /// The disk of a replica is nearly full. The records were not stored; a later attempt may
+    /// succeed.
     #[error("storage full: {0}")]
     StorageFull(String),
     /// No quorum, or the shard is closing.
@@ -110,7 +113,8 @@ pub enum ReadError {
     /// KMS refuses the key of the next record: see [`tristream_base::kms::KeyError::Refused`].
     #[error("{0}")]
     KeyRefused(String),
-    /// The read timed out waiting for its turn, or for room in the node's memory budget for responses.
+    /// The read timed out waiting for its turn, or for room in the node's memory budget for
+    /// responses.
     #[error("the node has no memory for more responses until other readers have received theirs")]
     Busy,
     /// The log cannot be read, or contains an invalid batch.
@@ -121,7 +125,8 @@ pub enum ReadError {
 /// Committed records of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The records, in order. There may be none even before the tip, because some entries have no records.
+    /// The records, in order. There may be none even before the tip, because some entries have no
+    /// records.
     pub records: Vec<StoredRecord>,
     /// For each record, whether it is stored encrypted. Trailing `false` values are omitted.
     pub encrypted: Vec<bool>,

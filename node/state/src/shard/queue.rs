@@ -1,9 +1,10 @@
 //! The queue of puts that wait to be batched into an entry.
 //!
-//! Owns which puts are admitted (the bounds of the queue, beyond which a shard throttles), which go into the next entry
-//! (batching), and which expire. Pure: time is passed in. Invariant: a put leaves the queue whole and in order, either
-//! into an entry or with an answer that it had no effect. A put returns to the queue only if it was removed for an
-//! entry but not proposed after all. Must not know Raft or replies.
+//! Owns which puts are admitted (the bounds of the queue, beyond which a shard throttles), which go
+//! into the next entry (batching), and which expire. Pure: time is passed in. Invariant: a put
+//! leaves the queue whole and in order, either into an entry or with an answer that it had no
+//! effect. A put returns to the queue only if it was removed for an entry but not proposed after
+//! all. Must not know Raft or replies.
 
 use std::collections::VecDeque;
 
@@ -18,7 +19,8 @@ use super::AppendError;
 
 /// How many puts may wait at one shard, however small they are.
 pub(super) const WAITING_PUTS_MAX: usize = 16_384;
-/// How many puts may wait, be in flight, or be parked (waiting for an entry in flight that has one of their records).
+/// How many puts may wait, be in flight, or be parked (waiting for an entry in flight that has one
+/// of their records).
 pub(super) const HELD_PUTS_MAX: usize = 4 * WAITING_PUTS_MAX;
 
 /// A put that waits or is in flight.
@@ -50,8 +52,8 @@ pub(super) struct Gathered<R> {
 pub(super) struct Queue<R> {
     waiting: VecDeque<Put<R>>,
     next_id: u64,
-    /// The total `Put::cost_bytes` of all puts that were admitted and not answered: those that wait, and those in
-    /// flight.
+    /// The total `Put::cost_bytes` of all puts that were admitted and not answered: those that
+    /// wait, and those in flight.
     held_bytes: usize,
     /// The number of puts that were admitted and not yet answered.
     held_puts: usize,
@@ -109,8 +111,9 @@ impl<R> Queue<R> {
         Some(put)
     }
 
-    /// Removes and returns the puts of the next entry: whole puts, until their bytes reach `BATCH_BYTES_TARGET` or the
-    /// next put would exceed `BATCH_RECORDS_MAX`. Puts whose deadline has passed are returned separately.
+    /// Removes and returns the puts of the next entry: whole puts, until their bytes reach
+    /// `BATCH_BYTES_TARGET` or the next put would exceed `BATCH_RECORDS_MAX`. Puts whose deadline
+    /// has passed are returned separately.
     pub(super) fn gather(&mut self, now: Instant) -> Gathered<R> {
         self.gather_to(usize::MAX, now)
     }
@@ -119,7 +122,8 @@ impl<R> Queue<R> {
     pub(super) fn gather_to(&mut self, target: usize, now: Instant) -> Gathered<R> {
         let target = target.min(BATCH_BYTES_TARGET);
         let mut gathered = Gathered { puts: vec![], expired: vec![] };
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
 
         while let Some(first) = self.waiting.front() {
             // An expired put takes no room in the entry, so it leaves even if the entry is full.
@@ -143,8 +147,8 @@ impl<R> Queue<R> {
         gathered
     }
 
-    /// Returns a gathered put, which was not proposed, to its place in the queue. It has counted toward the queue's
-    /// limits all along, so it is not counted again.
+    /// Returns a gathered put, which was not proposed, to its place in the queue. It has counted
+    /// toward the queue's limits all along, so it is not counted again.
     pub(super) fn put_back(&mut self, put: Put<R>) {
         let at = self.waiting.partition_point(|waiting| waiting.id < put.id);
         self.waiting.insert(at, put);
@@ -163,7 +167,8 @@ impl<R> Queue<R> {
         self.drain()
     }
 
-    /// Stops counting puts toward the queue's limits, after they have left the queue and are finished.
+    /// Stops counting puts toward the queue's limits, after they have left the queue and are
+    /// finished.
     pub(super) fn settle(&mut self, puts: usize, cost_bytes: usize) {
         let is_held = puts <= self.held_puts && cost_bytes <= self.held_bytes;
         assert!(is_held, "settled more than was admitted");
@@ -195,13 +200,15 @@ impl<R> Queue<R> {
 }
 
 impl<R> Put<R> {
-    /// The bytes that the put counts toward the queue's limit: data, keys and an overhead per record.
+    /// The bytes that the put counts toward the queue's limit: data, keys and an overhead per
+    /// record.
     pub(super) fn cost_bytes(&self) -> usize {
         self.cost_bytes
     }
 }
 
-/// Bytes of the records' data and keys; an error if there are no records, or if they exceed the limits of one put.
+/// Bytes of the records' data and keys; an error if there are no records, or if they exceed the
+/// limits of one put.
 fn check(records: &[Record]) -> Result<usize, AppendError> {
     let bytes: usize = records.iter().map(Record::bytes).sum();
     let is_too_large = records.len() > BATCH_RECORDS_MAX || bytes > PUT_RECORDS_BYTES_MAX;
@@ -248,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_batch_closes_at_the_byte_target_and_never_tears_a_put() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         let half = BATCH_BYTES_TARGET / 2;
         for data_bytes in [half, half - 10, half, 1] {
             queue.admit(put_of(1, data_bytes), t(9), ()).expect("room");
@@ -261,7 +269,8 @@ mod tests {
 
     #[test]
     fn a_batch_closes_before_too_many_records() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         for count in [BATCH_RECORDS_MAX - 1, 2, 1] {
             queue.admit(put_of(count, 0), t(9), ()).expect("room");
         }
@@ -271,7 +280,8 @@ mod tests {
 
     #[test]
     fn late_puts_are_never_proposed() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         for deadline in [5, 3, 5, 4] {
             queue.admit(put_of(1, 10), t(deadline), ()).expect("room");
         }
@@ -283,7 +293,8 @@ mod tests {
 
     #[test]
     fn what_is_on_its_way_counts_until_it_is_settled() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         let large = || put_of(1, PUT_RECORDS_BYTES_MAX - 1);
         for _ in 0..3 {
             queue.admit(large(), t(9), ()).expect("room");
@@ -298,7 +309,8 @@ mod tests {
 
     #[test]
     fn empty_puts_are_bounded_by_count() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         for _ in 0..WAITING_PUTS_MAX {
             queue.admit(put_of(1, 0), t(9), ()).expect("room");
         }
@@ -307,7 +319,8 @@ mod tests {
 
     #[test]
     fn puts_that_left_the_queue_and_were_not_answered_are_bounded_too() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         let mut gathered = vec![];
         for _ in 0..HELD_PUTS_MAX {
             if queue.admit(put_of(1, 0), t(9), ()).is_err() {
@@ -323,7 +336,8 @@ mod tests {
 
     #[test]
     fn a_put_that_comes_back_has_its_place_again() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         for _ in 0..4 {
             queue.admit(put_of(1, 1), t(9), ()).expect("room");
         }
@@ -340,7 +354,8 @@ mod tests {
 
     #[test]
     fn a_put_that_can_never_be_stored_is_refused_as_such() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         for bad in [vec![], put_of(BATCH_RECORDS_MAX + 1, 0), put_of(1, PUT_RECORDS_BYTES_MAX)] {
             let refused = queue.admit(bad, t(9), ());
             assert!(matches!(refused, Err(AppendError::Invalid(_))), "{refused:?}");
@@ -349,7 +364,8 @@ mod tests {
 
     #[test]
     fn only_a_waiting_put_can_be_withdrawn() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         let ids: Vec<u64> =
             (0..3).filter_map(|_| queue.admit(put_of(1, 1), t(9), ()).ok()).collect();
         assert!(queue.withdraw(ids[1]).is_some());
@@ -360,7 +376,8 @@ mod tests {
 
     #[test]
     fn a_closed_queue_lets_nothing_in() {
-        let (mut queue, t) = (Queue::new(), clock());
+        let mut queue = Queue::new();
+        let t = clock();
         queue.admit(put_of(1, 1), t(9), ()).expect("room");
         assert_eq!(queue.close().len(), 1);
         assert_eq!(queue.held_bytes(), 0);
@@ -374,20 +391,23 @@ mod tests {
             puts in proptest::collection::vec((1usize..4000, 0usize..400, 0u64..4), 0..30),
             now in 0u64..4,
         ) {
-            let (mut queue, t) = (Queue::new(), clock());
+            let mut queue = Queue::new();
+            let t = clock();
             let mut let_in = vec![];
             for (count, data_bytes, deadline) in puts {
                 if let Ok(id) = queue.admit(put_of(count, data_bytes), t(deadline), ()) {
                     let_in.push((id, deadline <= now));
                 }
             }
-            let (mut stored, mut expired) = (vec![], vec![]);
+            let mut stored = vec![];
+            let mut expired = vec![];
             loop {
                 let gathered = queue.gather(t(now));
                 let last: usize = gathered.puts.last().map_or(0, |put| put.payload_bytes);
                 let bytes: usize = gathered.puts.iter().map(|put| put.payload_bytes).sum();
                 let count: usize = gathered.puts.iter().map(|put| put.records.len()).sum();
-                prop_assert!(bytes - last < BATCH_BYTES_TARGET && count <= BATCH_RECORDS_MAX);
+                prop_assert!(bytes - last < BATCH_BYTES_TARGET);
+                prop_assert!(count <= BATCH_RECORDS_MAX);
                 let done = gathered.puts.is_empty();
                 let cost_bytes = gathered.puts.iter().map(Put::cost_bytes).sum();
                 queue.settle(gathered.puts.len(), cost_bytes);

@@ -1,8 +1,9 @@
 //! Reads the applied part of a shard's log: pages of records, and the positions where reads begin.
 //!
-//! Invariant: a page contains only applied records between the shard's opening and its seal that are not trimmed, in
-//! order, and its `next` directly follows the last one. A page ends before a batch whose encryption key is missing.
-//! Positions come from clients, so they may have any value. Must not know who leads.
+//! Invariant: a page contains only applied records between the shard's opening and its seal that
+//! are not trimmed, in order, and its `next` directly follows the last one. A page ends before a
+//! batch whose encryption key is missing. Positions come from clients, so they may have any value.
+//! Must not know who leads.
 
 use std::io;
 
@@ -15,38 +16,44 @@ use super::command::{self, Outline};
 use super::keys::ShardKeys;
 use super::{Page, ReadError};
 
-/// Bytes of log that are read at a time. The first read is small, because a page may need only one record.
+/// Bytes of log that are read at a time. The first read is small, because a page may need only one
+/// record.
 const FIRST_READ_BYTES: usize = 256 << 10;
 const READ_BYTES_MAX: usize = 4 << 20;
 /// What the log may store for a record besides its key and data.
 const RECORD_OVERHEAD_BYTES: usize = 128;
-/// How many reads of the log one page may take, so that entries without records cannot delay a reader forever.
+/// How many reads of the log one page may take, so that entries without records cannot delay a
+/// reader forever.
 const READS_PER_PAGE_MAX: usize = 64;
 /// Bytes of log that are read to find the first append after an index: one entry, sometimes a few.
 const PROBE_BYTES: usize = 4 << 10;
 
 /// The applied part of a group's log.
 pub(super) trait Entries: Sync {
-    /// Reads about `bytes_max` bytes of applied entries from `from` on, and at least one entry if any exists.
+    /// Reads about `bytes_max` bytes of applied entries from `from` on, and at least one entry if
+    /// any exists.
     fn read(
         &self,
         from: u64,
         bytes_max: usize,
     ) -> impl Future<Output = io::Result<Vec<Entry>>> + Send;
 
-    /// The first entry whose timestamp is not before `time`, or an entry without a timestamp directly before it; `None`
-    /// when all timestamps are before `time`.
+    /// The first entry whose timestamp is not before `time`, or an entry without a timestamp
+    /// directly before it; `None` when all timestamps are before `time`.
     fn find(&self, time: Timestamp) -> impl Future<Output = io::Result<Option<u64>>> + Send;
 }
 
 /// The part of a log that holds the shard's records, according to the applied entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Extent {
-    /// The shard's starting sequence number. Its records' numbers differ from it only in counter and second.
+    /// The shard's starting sequence number. Its records' numbers differ from it only in counter
+    /// and second.
     pub(super) first: SequenceNumber,
-    /// The entry that opened the shard; appends before it stored nothing. `None`: the shard is not open.
+    /// The entry that opened the shard; appends before it stored nothing. `None`: the shard is not
+    /// open.
     pub(super) begin: Option<u64>,
-    /// The first entry that is not trimmed. A read from an earlier position skips ahead to this entry.
+    /// The first entry that is not trimmed. A read from an earlier position skips ahead to this
+    /// entry.
     pub(super) kept_from: u64,
     /// The newest applied entry.
     pub(super) applied: Option<u64>,
@@ -80,8 +87,8 @@ impl Extent {
     }
 }
 
-/// Records of `extent` from `from` on: at most `count_max` and about `bytes_max` bytes of data and keys, but at least
-/// one record if any exists.
+/// Records of `extent` from `from` on: at most `count_max` and about `bytes_max` bytes of data and
+/// keys, but at least one record if any exists.
 pub(super) async fn page(
     log: &impl Entries,
     keys: &ShardKeys,
@@ -136,9 +143,9 @@ pub(super) async fn page(
 
 /// Finds the first record that arrived at or after `time`, or the tip if there is none.
 ///
-/// The log finds it by the timestamps of its entries, which never decrease across the entries that stored records.
-/// Appends from before the shard was opened stored nothing and may have later timestamps, so the search then skips
-/// forward to the first matching record.
+/// The log finds it by the timestamps of its entries, which never decrease across the entries that
+/// stored records. Appends from before the shard was opened stored nothing and may have later
+/// timestamps, so the search then skips forward to the first matching record.
 pub(super) async fn seek_time(
     log: &impl Entries,
     extent: &Extent,
@@ -158,7 +165,8 @@ pub(super) async fn seek_time(
     Ok(RecordPosition { index: end, position: 0 })
 }
 
-/// The log index and timestamp of the oldest record that was not trimmed; `None` when there is none.
+/// The log index and timestamp of the oldest record that was not trimmed; `None` when there is
+/// none.
 pub(super) async fn oldest(
     log: &impl Entries,
     extent: &Extent,
@@ -166,8 +174,8 @@ pub(super) async fn oldest(
     first_append(log, extent, extent.kept_from, extent.end()).await
 }
 
-/// The timestamp of the first record at or after `from` that was not trimmed; `None` when there is none. It decodes no
-/// records.
+/// The timestamp of the first record at or after `from` that was not trimmed; `None` when there is
+/// none. It decodes no records.
 pub(super) async fn arrival_from(
     log: &impl Entries,
     extent: &Extent,
@@ -262,7 +270,8 @@ fn damaged(entry: &Entry, error: impl std::fmt::Display) -> ReadError {
     ReadError::Damaged(format!("entry {}: {error}", entry.id.index))
 }
 
-/// Decrypts an entry. A failure is not reported as damage, because the log has verified the entry's checksum.
+/// Decrypts an entry. A failure is not reported as damage, because the log has verified the entry's
+/// checksum.
 async fn decrypt(entry: &Entry, epoch: u32, keys: &ShardKeys) -> Result<Batch, ReadError> {
     let key = keys.load(epoch).await?;
     command::decrypt(&entry.payload, &key, keys.shard).ok_or_else(|| {
@@ -281,7 +290,8 @@ struct PageBuilder<'a> {
 }
 
 impl PageBuilder<'_> {
-    /// Adds the records of the entry at `next`, as many as fit. Returns `false` when the page is full.
+    /// Adds the records of the entry at `next`, as many as fit. Returns `false` when the page is
+    /// full.
     async fn take(&mut self, entry: &Entry, keys: &ShardKeys) -> Result<bool, ReadError> {
         let begin = self.page.next;
         assert_eq!(begin.index, entry.id.index, "entries come without holes");
@@ -319,7 +329,8 @@ impl PageBuilder<'_> {
         Ok(true)
     }
 
-    /// About how many more bytes of log fill the page, if its further records are like those so far.
+    /// About how many more bytes of log fill the page, if its further records are like those so
+    /// far.
     fn missing_bytes(&self) -> usize {
         let taken = self.page.records.len();
         let Some(bytes_per_record) = self.bytes.checked_div(taken) else { return usize::MAX };

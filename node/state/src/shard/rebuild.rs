@@ -1,7 +1,7 @@
 //! Writes the logs of shards for a restored cluster, offline.
 //!
-//! Invariant: every old shard ends sealed, because the lost cluster may have already assigned the sequence numbers that
-//! would come next. Must not know where an old log comes from.
+//! Invariant: every old shard ends sealed, because the lost cluster may have already assigned the
+//! sequence numbers that would come next. Must not know where an old log comes from.
 
 use std::future::ready;
 use std::io;
@@ -33,15 +33,16 @@ pub struct Copied {
     pub sealed: Sealed,
 }
 
-/// The creation second (the leading field of sequence numbers) with which a child shard was opened in its old log, or
-/// `None` if that log does not open it.
+/// The creation second (the leading field of sequence numbers) with which a child shard was opened
+/// in its old log, or `None` if that log does not open it.
 pub async fn creation_second(child: &Shard, old: Pieces<'_>) -> io::Result<Option<u64>> {
     let rebuild = Rebuild::replay(ShardMachine::new(child), old, None).await?;
     Ok(rebuild.machine.opened().map(|opened| opened.creation_second))
 }
 
-/// Copies the old log of a shard to `log`, and adds the opening and the seal if it lacks them. The copy ends before the
-/// first batch whose data key is newer than `epoch_max`, because no reader could ever get past it.
+/// Copies the old log of a shard to `log`, and adds the opening and the seal if it lacks them. The
+/// copy ends before the first batch whose data key is newer than `epoch_max`, because no reader
+/// could ever get past it.
 pub async fn copy(
     shard: &Shard,
     old: Pieces<'_>,
@@ -53,8 +54,10 @@ pub async fn copy(
     let lacks_key = AtomicBool::new(false);
     let old = old.try_filter_map(|piece| ready(Ok(with_key(piece, epoch_max, &lacks_key))));
     let mut rebuild = Rebuild::replay(ShardMachine::new(shard), old.boxed(), Some(log)).await?;
-    let (machine, last_index) = (&rebuild.machine, rebuild.last.map(|last| last.index));
-    let (was_sealed, mut commands) = (machine.sealed().is_some(), Vec::new());
+    let machine = &rebuild.machine;
+    let last_index = rebuild.last.map(|last| last.index);
+    let was_sealed = machine.sealed().is_some();
+    let mut commands = Vec::new();
     if machine.opened().is_none() {
         commands.push(opening(shard, Timestamp::default())?);
     }
@@ -87,7 +90,8 @@ fn with_key(piece: Piece, epoch_max: u32, has_ended: &AtomicBool) -> Option<Piec
     (!entries.is_empty()).then_some(Piece::Entries(entries))
 }
 
-/// Writes the log of a new, open child, whose parent's newest record has the timestamp `last_arrival`.
+/// Writes the log of a new, open child, whose parent's newest record has the timestamp
+/// `last_arrival`.
 pub async fn begin(
     child: &Shard,
     last_arrival: Timestamp,

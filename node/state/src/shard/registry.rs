@@ -1,6 +1,7 @@
 //! `Shards`: the shards that are open on this node, by their Raft group.
 //!
-//! Invariant: a group has at most one appender here. Must not know why a shard is opened or destroyed (`replicas`).
+//! Invariant: a group has at most one appender here. Must not know why a shard is opened or
+//! destroyed (`replicas`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -57,8 +58,8 @@ struct Inner {
 }
 
 impl Shards {
-    /// Creates an empty registry for the node `me`. `quotas` limit each shard's writes and reads, and `load_window` is
-    /// the period over which its load is observed.
+    /// Creates an empty registry for the node `me`. `quotas` limit each shard's writes and reads,
+    /// and `load_window` is the period over which its load is observed.
     #[expect(clippy::too_many_arguments, reason = "one for each part")]
     pub fn new(
         groups: Groups,
@@ -73,7 +74,8 @@ impl Shards {
     ) -> Shards {
         let depth = Arc::new(Depth::new(metrics.clone(), budgets.requests_bytes));
         let responses = budgets.responses.clone();
-        let (open, opened) = (Mutex::default(), watch::channel(0).0);
+        let open = Mutex::default();
+        let opened = watch::channel(0).0;
         let figures = quotas.figures().cloned().map(Arc::new);
         let inner = Inner {
             groups,
@@ -119,8 +121,9 @@ impl Shards {
         self.inner.archive.get()
     }
 
-    /// Opens the shard's group on this node. `is_new` means that the group may still need to be initialized, because
-    /// all its replicas may have empty logs. Does nothing if the shard is open.
+    /// Opens the shard's group on this node. `is_new` means that the group may still need to be
+    /// initialized, because all its replicas may have empty logs. Does nothing if the shard is
+    /// open.
     #[boxed]
     pub async fn open(&self, shard: &Shard, is_new: bool) -> anyhow::Result<Handle> {
         let cell = self.inner.open.lock().entry(shard.group).or_default().clone();
@@ -153,7 +156,8 @@ impl Shards {
         self.get(group)
     }
 
-    /// Gets a page from another node with `read`, within this node's budget for responses: see `pages::fetch`.
+    /// Gets a page from another node with `read`, within this node's budget for responses: see
+    /// `pages::fetch`.
     pub async fn fetch<T, E, F>(
         &self,
         size: pages::Size,
@@ -203,8 +207,9 @@ impl Shards {
         }
     }
 
-    /// Reopens a shard whose group has stopped on this node, or was woken from dormancy. Meanwhile its old handle still
-    /// serves the records that it had applied. This can be retried after an error.
+    /// Reopens a shard whose group has stopped on this node, or was woken from dormancy. Meanwhile
+    /// its old handle still serves the records that it had applied. This can be retried after an
+    /// error.
     #[boxed]
     pub async fn reopen(&self, group: GroupId) -> anyhow::Result<()> {
         let old = self.get(group).with_context(|| format!("group {group} is not open here"))?;
@@ -231,12 +236,14 @@ impl Shards {
         let Inner {
             groups, me, clock, tasks, metrics, depth, responses, figures, load_window, ..
         } = &*self.inner;
-        let seed = match shard.replicas.contains(me) {
-            true => Seed::Founders(if is_new { &shard.replicas } else { &[] }),
-            false => Seed::Incoming,
+        let seed = if shard.replicas.contains(me) {
+            Seed::Founders(if is_new { &shard.replicas } else { &[] })
+        } else {
+            Seed::Incoming
         };
         let group = groups.open_from(shard.group, ShardMachine::new(shard), seed).await?;
-        let (of_group, of_depth) = (group.clone(), depth.clone());
+        let of_group = group.clone();
+        let of_depth = depth.clone();
         let keys = ShardKeys::new(self.inner.keys.clone(), shard);
         let (appender, task) =
             Appender::new(of_group, *me, clock.clone(), of_depth, figures.clone(), keys.clone());
@@ -263,7 +270,8 @@ impl Shards {
             self.archive().cloned(),
             closing,
         );
-        // Retire a closed shard before it can start an election, which would wake its dormant peers.
+        // Retire a closed shard before it can start an election, which would wake its dormant
+        // peers.
         if !shard.is_open() {
             handle.retire();
         }

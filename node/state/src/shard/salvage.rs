@@ -1,4 +1,5 @@
-//! What a surviving replica says about the end of its shard, and the commands with which a recovery seals it.
+//! What a surviving replica says about the end of its shard, and the commands with which a recovery
+//! seals it.
 
 use std::io;
 
@@ -34,7 +35,8 @@ pub struct End {
     archived: Vec<u8>,
 }
 
-/// Reads a replica up to the first batch whose data key is newer than `epoch_max`, which nobody can decrypt.
+/// Reads a replica up to the first batch whose data key is newer than `epoch_max`, which nobody can
+/// decrypt.
 #[boxed]
 pub async fn examine(shard: &Shard, log: &GroupLog, epoch_max: u32) -> io::Result<(Remains, End)> {
     let (remains, machine) = salvage::examine(
@@ -58,8 +60,8 @@ impl End {
         }
     }
 
-    /// Adds commands that release the archived objects which a `later` state of the shard has released, because they
-    /// may have been deleted. Returns whether it added any commands.
+    /// Adds commands that release the archived objects which a `later` state of the shard has
+    /// released, because they may have been deleted. Returns whether it added any commands.
     #[doc(hidden)]
     pub fn release(&self, later: &ArchivedShard, log: &mut Refounding) -> io::Result<bool> {
         let Some(released) = released(ArchivedShard::decode(&*self.archived)?, later) else {
@@ -70,7 +72,8 @@ impl End {
         Ok(true)
     }
 
-    /// Adds the opening and the seal that the replica lacks. Returns the second in which the shard is closed.
+    /// Adds the opening and the seal that the replica lacks. Returns the second in which the shard
+    /// is closed.
     pub fn seal(&self, shard: &Shard, now: Timestamp, log: &mut Refounding) -> io::Result<u64> {
         if self.creation_second.is_none() && !shard.parents.is_empty() {
             End::default().open(shard, log)?;
@@ -89,7 +92,8 @@ impl End {
     }
 }
 
-/// The next revision of `own`, without the objects that `later` has released. `None` if there are none.
+/// The next revision of `own`, without the objects that `later` has released. `None` if there are
+/// none.
 fn released(mut own: ArchivedShard, later: &ArchivedShard) -> Option<ArchivedShard> {
     let kept_from =
         Some(later.kept_from.min(archived_end(&own))).filter(|it| *it > own.kept_from)?;
@@ -104,11 +108,13 @@ fn released(mut own: ArchivedShard, later: &ArchivedShard) -> Option<ArchivedSha
     Some(ArchivedShard { kept_from, revision: own.revision + 1, ..own })
 }
 
-/// A shard as the archive has it: its state in the newest restore point, and the objects that followed.
+/// A shard as the archive has it: its state in the newest restore point, and the objects that
+/// followed.
 pub struct Archived(ShardMachine);
 
 impl Archived {
-    /// Reads up to the first batch whose data key is newer than `epoch_max`. `None` if there is no usable record.
+    /// Reads up to the first batch whose data key is newer than `epoch_max`. `None` if there is no
+    /// usable record.
     #[boxed]
     pub async fn read(
         archive: &Archive,
@@ -163,7 +169,8 @@ impl Archived {
         End::of(&self.0)
     }
 
-    /// Makes `log` begin with a checkpoint of this state, to which the commands already added to `log` are applied.
+    /// Makes `log` begin with a checkpoint of this state, to which the commands already added to
+    /// `log` are applied.
     pub fn continue_in(&self, log: &mut Refounding) -> io::Result<()> {
         log.begin_with(self.0.clone())
     }
@@ -180,7 +187,8 @@ mod tests {
         let span = |at: u64| {
             let next = (objects - 3 * at).min(3);
             let first = (kept_from / 2).saturating_sub(3 * at);
-            let (prefix, end) = (at.to_string(), 2 * (3 * at + next));
+            let prefix = at.to_string();
+            let end = 2 * (3 * at + next);
             ArchivedSpan { prefix, first, next, end, expired_bytes: first, bytes: next }
         };
         let last = (objects - 1) / 3;

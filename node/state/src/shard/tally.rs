@@ -1,7 +1,8 @@
-//! Counts a shard's writes and reads on this node, as CloudWatch defines them, and enforces its read quota.
+//! Counts a shard's writes and reads on this node, as CloudWatch defines them, and enforces its
+//! read quota.
 //!
-//! Invariant: the counters only rise. Each node counts separately, and the shard's total is the sum over all nodes.
-//! Must not know who asks.
+//! Invariant: the counters only rise. Each node counts separately, and the shard's total is the sum
+//! over all nodes. Must not know who asks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tristream_base::quotas::{Figures, Reads};
 
-/// The highest age of a record that was read is tracked in periods of this length. It is reported for the rest of its
-/// period and for the next one.
+/// The highest age of a record that was read is tracked in periods of this length. It is reported
+/// for the rest of its period and for the next one.
 const AGE_STANDS: Duration = Duration::from_secs(60);
 
 /// The counters of a shard.
@@ -56,7 +57,8 @@ impl Ages {
     fn turn(&mut self, minute: u64) {
         if minute > self.minute {
             self.before = if minute == self.minute + 1 { self.highest } else { 0 };
-            (self.minute, self.highest) = (minute, 0);
+            self.minute = minute;
+            self.highest = 0;
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The command of the tables' group, and its checkpoint. An on-disk format (protobuf): fields are only ever added, each
-//! with a new cluster version.
+//! The command of the tables' group, and its checkpoint. An on-disk format (protobuf): fields are
+//! only ever added, each with a new cluster version.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,11 +7,12 @@ use prost::Message;
 /// The effects of some calls. As a checkpoint, it leads from an empty machine to the whole state.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Batch {
-    /// The number of batches that had taken effect when this one was evaluated. If the machine has another number, the
-    /// batch is void. In a checkpoint, the machine's number.
+    /// The number of batches that had taken effect when this one was evaluated. If the machine has
+    /// another number, the batch is void. In a checkpoint, the machine's number.
     #[prost(uint64, tag = "1")]
     pub(super) version: u64,
-    /// The machine's time, which leaders advance by their monotonic clocks. Only differences have a meaning.
+    /// The machine's time, which leaders advance by their monotonic clocks. Only differences have a
+    /// meaning.
     #[prost(uint64, tag = "2")]
     pub(super) time_ms: u64,
     #[prost(message, repeated, tag = "3")]

@@ -1,7 +1,8 @@
 //! The responses to recent writes, by which a repeated call is recognized. Pure.
 //!
-//! Invariant: a call is remembered for 60 seconds, or under pressure for at least [`REMEMBERED_MIN`]. Instead of
-//! forgetting one earlier, the leader refuses new ones. Must not know what a call does.
+//! Invariant: a call is remembered for 60 seconds, or under pressure for at least
+//! [`REMEMBERED_MIN`]. Instead of forgetting one earlier, the leader refuses new ones. Must not
+//! know what a call does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,7 +19,8 @@ use super::tokens::{self, Tokens};
 pub const REMEMBERED_MIN: Duration = Duration::from_secs(10);
 const REMEMBERED_MS: u64 = 60_000;
 const BYTES_MAX: usize = 32 << 20;
-/// Further memory for small responses, so that one application's large ones do not hold up the checkpoints of others.
+/// Further memory for small responses, so that one application's large ones do not hold up the
+/// checkpoints of others.
 const RESERVE_BYTES: usize = 8 << 20;
 /// The memory that a call takes besides the body of its response.
 const CALL_BYTES: usize = 128;
@@ -28,7 +30,8 @@ const CALL_BYTES: usize = 128;
 pub struct CallId(pub [u8; 16]);
 
 impl CallId {
-    /// The id of a call that its sender knows as `name`. Calls that differ in anything else get different ids.
+    /// The id of a call that its sender knows as `name`. Calls that differ in anything else get
+    /// different ids.
     pub fn of(call: &Call, name: &[u8]) -> CallId {
         let Call { account, region, operation, body, is_internal } = call;
         let mut hash = Sha256::new_with_prefix([u8::from(*is_internal)]);
@@ -100,14 +103,16 @@ impl Calls {
 
     /// How many of the oldest calls are forgotten at this time, and the bytes of the others.
     fn after_forgetting(&self, now_ms: u64) -> (usize, usize) {
-        let (mut count, mut bytes) = (0, self.bytes);
+        let mut count = 0;
+        let mut bytes = self.bytes;
         for (time_ms, id) in &self.times_ms {
             let kept_ms =
                 if bytes > BYTES_MAX { REMEMBERED_MIN.as_millis() as u64 } else { REMEMBERED_MS };
             if now_ms.saturating_sub(*time_ms) <= kept_ms {
                 break;
             }
-            (count, bytes) = (count + 1, bytes - self.responses.get(id).map_or(0, cost));
+            count = count + 1;
+            bytes = bytes - self.responses.get(id).map_or(0, cost);
         }
         (count, bytes)
     }
@@ -131,7 +136,8 @@ impl Calls {
 
 impl batch::Call {
     pub(super) fn new(id: CallId, response: &Response) -> batch::Call {
-        let (id, body) = (Bytes::copy_from_slice(&id.0), response.body.clone());
+        let id = Bytes::copy_from_slice(&id.0);
+        let body = response.body.clone();
         batch::Call { id, status: response.status.into(), body, age_ms: 0 }
     }
 }
@@ -164,7 +170,8 @@ mod tests {
         calls.add(&[call(1, BYTES_MAX / 2), call(2, 2)], 0).unwrap();
         assert!(!calls.is_full(0));
         calls.add(&[call(3, BYTES_MAX / 2)], 10_000).unwrap();
-        assert!(calls.is_full(10_000) && !calls.is_full(10_001));
+        assert!(calls.is_full(10_000));
+        assert!(!calls.is_full(10_001));
         assert_eq!(known(&calls), [1, 2, 3]);
         calls.add(&[], 10_001).unwrap();
         assert_eq!(known(&calls), [2, 3], "it forgets no more than it must");

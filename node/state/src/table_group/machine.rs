@@ -1,7 +1,9 @@
-//! The machine of the tables' group: applies batches to the rows, the remembered calls and the queues.
+//! The machine of the tables' group: applies batches to the rows, the remembered calls and the
+//! queues.
 //!
-//! Invariants: a batch takes effect only on the state on which it was evaluated. The store is derived state, which the
-//! newest checkpoint and the entries after it rebuild. Must not know what a row means.
+//! Invariants: a batch takes effect only on the state on which it was evaluated. The store is
+//! derived state, which the newest checkpoint and the entries after it rebuild. Must not know what
+//! a row means.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -48,7 +50,8 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(open_store: OpenStore) -> io::Result<Machine> {
-        let (store, calls) = (blocking(&*open_store)?, Calls::default());
+        let store = blocking(&*open_store)?;
+        let calls = Calls::default();
         Ok(Machine {
             open_store,
             store,
@@ -88,7 +91,8 @@ impl Machine {
         if rows.iter().map(size).sum::<u64>() != self.bytes {
             return Err(io::Error::other("the store has not returned all rows"));
         }
-        let (calls, queues) = (Vec::new(), self.queues.checkpoint());
+        let calls = Vec::new();
+        let queues = self.queues.checkpoint();
         Ok(Batch { version: self.version, time_ms: self.time_ms, rows, calls, queues })
     }
 
@@ -97,7 +101,8 @@ impl Machine {
             for Row { key, value } in &batch.rows {
                 let size = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
                 let former = self.store.set(key, value.as_deref())?;
-                let (before, after) = (size(former), size(value.as_ref().map(Bytes::len)));
+                let before = size(former);
+                let after = size(value.as_ref().map(Bytes::len));
                 self.bytes = (self.bytes + after).saturating_sub(before);
                 self.sizes.change(key, before, after);
             }
@@ -139,7 +144,8 @@ impl raft::Machine for Machine {
 
     fn checkpoint(&self) -> Result<Bytes, MachineError> {
         blocking(|| {
-            let (rows, calls) = (self.all_rows().map_err(failed)?, self.calls.all(self.time_ms));
+            let rows = self.all_rows().map_err(failed)?;
+            let calls = self.calls.all(self.time_ms);
             Ok(Batch { calls: calls.collect(), ..rows }.encode_to_vec().into())
         })
     }
@@ -160,7 +166,8 @@ impl raft::Machine for Machine {
         REPLAYED_BYTES_MIN.max(self.bytes + self.calls.bytes() as u64 + self.queues.bytes())
     }
 
-    /// A checkpoint holds the whole state, so no applied entry is needed. It is `None` from a restore to the next entry.
+    /// A checkpoint holds the whole state, so no applied entry is needed. It is `None` from a
+    /// restore to the next entry.
     fn purgeable(&self) -> Option<u64> {
         self.applied
     }
@@ -203,8 +210,8 @@ mod tests {
 
     #[test]
     fn a_checkpoint_replaces_rows_and_calls_and_keeps_its_format() {
-        let (mut machine, mut other) =
-            (Machine::in_memory().unwrap(), Machine::in_memory().unwrap());
+        let mut machine = Machine::in_memory().unwrap();
+        let mut other = Machine::in_memory().unwrap();
         machine.apply(AT, &batch(0, &[("a", Some("1")), ("b", Some("22"))])).unwrap();
         machine.apply(AT, &batch(1, &[("a", None), ("b", Some(""))])).unwrap();
         other.apply(AT, &batch(0, &[("c", Some("3"))])).unwrap();

@@ -1,9 +1,10 @@
-//! The Raft group of the lease tables, which holds the rows on which `tristream_tables` evaluates DynamoDB's calls.
-//! It also holds the state of the queues, whose batches the router makes.
+//! The Raft group of the lease tables, which holds the rows on which `tristream_tables` evaluates
+//! DynamoDB's calls. It also holds the state of the queues, whose batches the router makes.
 //!
-//! Invariants: entries carry changed rows, not expressions, so applying one needs no evaluator and no clock, and replicas
-//! of different versions cannot diverge. Every response to a write is in the log before it is sent, including that of a
-//! failed condition. Must not know what a row means, or which node leads.
+//! Invariants: entries carry changed rows, not expressions, so applying one needs no evaluator and
+//! no clock, and replicas of different versions cannot diverge. Every response to a write is in the
+//! log before it is sent, including that of a failed condition. Must not know what a row means, or
+//! which node leads.
 //!
 //! ```text
 //!  Handle::write --> writer: evaluates all waiting calls --> one Batch --> raft --> machine --> disk::RowStore
@@ -55,7 +56,8 @@ struct Replica {
     clock: Arc<dyn Clock>,
     /// Why the rows could not be read.
     failure: watch::Sender<Option<String>>,
-    /// Readers take turns, so that they wait for the machine's lock without occupying a thread each.
+    /// Readers take turns, so that they wait for the machine's lock without occupying a thread
+    /// each.
     reading: Semaphore,
 }
 
@@ -70,12 +72,14 @@ impl Handle {
         tasks: &Tasks,
     ) -> anyhow::Result<Handle> {
         let group = groups.open_from(GroupId::TABLES, Machine::new(open_store)?, seed).await?;
-        let (failure, reading) = (watch::channel(None).0, Semaphore::new(1));
+        let failure = watch::channel(None).0;
+        let reading = Semaphore::new(1);
         let replica = Arc::new(Replica { group, clock, failure, reading });
         Ok(Handle { writer: Writer::start(replica.clone(), tasks), replica })
     }
 
-    /// Runs a write on the leader. A call that was made before gets its first response. `bytes` is the request's size.
+    /// Runs a write on the leader. A call that was made before gets its first response. `bytes` is
+    /// the request's size.
     #[boxed]
     pub async fn write(
         &self,
@@ -87,10 +91,12 @@ impl Handle {
         self.writer.write(id, request, bytes).await
     }
 
-    /// Runs a read on the applied rows. It is linearizable once the replica has applied a read barrier.
+    /// Runs a read on the applied rows. It is linearizable once the replica has applied a read
+    /// barrier.
     #[boxed]
     pub async fn read(&self, request: &Request) -> io::Result<Response> {
-        let (_turn, now) = (self.replica.reading.acquire().await, self.replica.clock.now());
+        let _turn = self.replica.reading.acquire().await;
+        let now = self.replica.clock.now();
         self.replica.inspect(|machine| Ok(evaluate(request, machine.rows(), now)?.0))
     }
 
@@ -133,7 +139,8 @@ impl Handle {
         blocking(|| self.replica.group.inspect(Machine::bytes))
     }
 
-    /// A warning that names the largest table, if this node leads the tables and they are nearly full.
+    /// A warning that names the largest table, if this node leads the tables and they are nearly
+    /// full.
     pub fn space_warning(&self) -> Option<String> {
         let leads = self.watch_leader().borrow().ready_here;
         leads.then(|| self.replica.inspect(space::warning))?.ok()?
@@ -180,7 +187,8 @@ impl Handle {
 }
 
 impl Replica {
-    /// The term in which this node leads, if it has applied all earlier terms and is in contact with a majority.
+    /// The term in which this node leads, if it has applied all earlier terms and is in contact
+    /// with a majority.
     fn leading_term(&self) -> Result<u64, ProposeError> {
         let Leadership { leader, term, ready_here } = *self.group.watch_leader().borrow();
         if !ready_here {

@@ -1,4 +1,5 @@
-//! The tables outside a running group: in a backup, in the log of a stopped node, and in the log of a restored one.
+//! The tables outside a running group: in a backup, in the log of a stopped node, and in the log of
+//! a restored one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,8 +17,9 @@ use tristream_tables::Draft;
 use super::batch::{Batch, Row};
 use super::machine::Machine;
 
-/// The rows after all entries of an old log, committed or not, in the form that a backup has; and why they are those of
-/// an earlier time, if the log shows it. A damaged entry makes all later ones void.
+/// The rows after all entries of an old log, committed or not, in the form that a backup has; and
+/// why they are those of an earlier time, if the log shows it. A damaged entry makes all later ones
+/// void.
 pub async fn replay(old: Pieces<'_>) -> io::Result<(Bytes, Option<&'static str>)> {
     let Rebuild { machine, last, damaged, .. } =
         Rebuild::replay(Machine::in_memory()?, old, None).await?;

@@ -1,7 +1,8 @@
-//! Shares the limited space of the tables, so that an application that fills it does not stop the others. Pure.
+//! Shares the limited space of the tables, so that an application that fills it does not stop the
+//! others. Pure.
 //!
-//! Only the leader applies these rules, so replicas need not agree on them. Invariant: a write that takes no further
-//! space is never refused for lack of it.
+//! Only the leader applies these rules, so replicas need not agree on them. Invariant: a write that
+//! takes no further space is never refused for lack of it.
 
 use std::io;
 
@@ -12,15 +13,18 @@ use tristream_tables::{Changes, Draft, Rows, Sizes, Usage};
 
 use super::machine::Machine;
 
-/// The space for all keys and values that any table may use. A checkpoint of them is one write in the log that puts share.
+/// The space for all keys and values that any table may use. A checkpoint of them is one write in
+/// the log that puts share.
 const SHARED_BYTES: u64 = 32 << 20;
-/// Existing rows may grow by this much beyond it, so that the leases of a large table are still renewed.
+/// Existing rows may grow by this much beyond it, so that the leases of a large table are still
+/// renewed.
 const SPARE_BYTES: u64 = 1 << 20;
 /// A table of at most this size is small.
 const SMALL_TABLE_BYTES: u64 = SHARED_BYTES / 4;
 /// Small tables may grow until all rows have this size, ...
 const SMALL_TABLES_LIMIT: u64 = 36 << 20;
-/// ... those of native groups and jobs a little further, because an application may have many tables, ...
+/// ... those of native groups and jobs a little further, because an application may have many
+/// tables, ...
 const INTERNAL_LIMIT: u64 = 38 << 20;
 /// ... and the rest is for the checkpoints of existing leases.
 const CHECKPOINTS_LIMIT: u64 = 40 << 20;
@@ -37,7 +41,8 @@ pub(super) fn warning(machine: &Machine) -> io::Result<Option<String>> {
         return Ok(None);
     }
     let mebibytes = |bytes: u64| bytes.div_ceil(1 << 20);
-    let (used, limit) = (mebibytes(machine.bytes()), mebibytes(SHARED_BYTES));
+    let used = mebibytes(machine.bytes());
+    let limit = mebibytes(SHARED_BYTES);
     let state = if used < limit { "nearly full" } else { "full" };
     Ok(machine.sizes.largest(&Draft::new(machine.rows()))?.map(|Usage { table, bytes, .. }| {
         format!(
@@ -76,7 +81,8 @@ pub(super) fn admit(
             CHANGED_BYTES_MAX >> 20
         ))));
     }
-    let (mut after, mut added_rows) = (bytes, 0);
+    let mut after = bytes;
+    let mut added_rows = 0;
     for (key, value) in changes {
         let size = |value: &Option<Bytes>| value.as_ref().map_or(0, |it| key.len() + it.len());
         let former = rows.get(key)?;
@@ -114,7 +120,8 @@ mod tests {
             let changes = Changes::from([(key.into(), value.map(Bytes::from))]);
             admit(&Draft::new(&rows), &Sizes::default(), bytes, &changes).unwrap().ok()
         };
-        let (full, overfull) = (SHARED_BYTES, SHARED_BYTES + SPARE_BYTES);
+        let full = SHARED_BYTES;
+        let overfull = SHARED_BYTES + SPARE_BYTES;
         assert_eq!(admitted(full - 2, "b", Some("1")), Some(full));
         assert_eq!(admitted(full - 1, "b", Some("1")), None);
         assert_eq!(admitted(full, "a", Some("1234")), Some(full + 1));

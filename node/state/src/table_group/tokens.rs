@@ -1,7 +1,7 @@
 //! The `ClientRequestToken`s of the transactions that have succeeded in the last ten minutes. Pure.
 //!
-//! A token is replicated as a call with the status [`STATUS`], whose body is the digest of the request and then the
-//! response. An older node keeps it like any call, and never looks it up.
+//! A token is replicated as a call with the status [`STATUS`], whose body is the digest of the
+//! request and then the response. An older node keeps it like any call, and never looks it up.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,8 @@ use super::CallId;
 /// No response has this status.
 pub(super) const STATUS: u16 = 0;
 const LIFE_MS: u64 = 600_000;
-/// Beyond this, the oldest tokens are forgotten early. SDKs give every transaction a token, so none is refused.
+/// Beyond this, the oldest tokens are forgotten early. SDKs give every transaction a token, so none
+/// is refused.
 const BYTES_MAX: usize = 8 << 20;
 /// The memory that a token takes besides its body.
 const TOKEN_BYTES: usize = 128;
@@ -85,7 +86,8 @@ mod tests {
     fn a_token_lasts_ten_minutes_across_checkpoints_within_bounded_memory() {
         let id = |n| CallId([n; 16]);
         let entry = Response { status: STATUS, body: vec![0; BYTES_MAX / 4].into() };
-        let (mut first, mut calls) = (Calls::default(), Calls::default());
+        let mut first = Calls::default();
+        let mut calls = Calls::default();
         first.add(&[Call::new(id(0), &entry)], 5).unwrap();
         first.add(&[], 300_000).unwrap();
         calls.add(&Vec::from_iter(first.all(300_000)), 300_000).unwrap();
@@ -95,7 +97,8 @@ mod tests {
             calls.add(&[Call::new(id(n), &entry)], 700_000).unwrap();
         }
         calls.add(&[], 700_000).unwrap();
-        assert!(calls.bytes() <= BYTES_MAX && calls.token(id(9), 700_000).is_some());
+        assert!(calls.bytes() <= BYTES_MAX);
+        assert!(calls.token(id(9), 700_000).is_some());
         calls.add(&[], 1_300_001).unwrap();
         assert_eq!(calls.bytes(), 0);
     }

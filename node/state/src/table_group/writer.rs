@@ -1,7 +1,9 @@
-//! Evaluates writes on the leader, and proposes their effects. Also deletes the items whose time to live has ended.
+//! Evaluates writes on the leader, and proposes their effects. Also deletes the items whose time to
+//! live has ended.
 //!
-//! One batch is in flight at a time, and each call in it sees the changes of the earlier ones, so no key needs a lock.
-//! Invariant: a response is sent only once its batch has taken effect. Must not know what a call does.
+//! One batch is in flight at a time, and each call in it sees the changes of the earlier ones, so
+//! no key needs a lock. Invariant: a response is sent only once its batch has taken effect. Must
+//! not know what a call does.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -69,9 +71,10 @@ impl Writer {
 }
 
 async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: Tasks) {
-    // The term and the time of this node's last proposal. The time between two leaders is not counted, so a call is
-    // never forgotten early.
-    let (mut last, mut expiry_due) = (None::<(u64, Instant)>, Instant::now());
+    // The term and the time of this node's last proposal. The time between two leaders is not
+    // counted, so a call is never forgotten early.
+    let mut last = None::<(u64, Instant)>;
+    let mut expiry_due = Instant::now();
     loop {
         let mut first = tokio::select! {
             biased;
@@ -102,7 +105,8 @@ async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: T
             let time = Time { now: replica.clock.now(), elapsed, expires };
             plan(machine, calls, time, &mut replies)
         });
-        // After a failure, the dropped replies report an unknown outcome, and the callers try another node.
+        // After a failure, the dropped replies report an unknown outcome, and the callers try
+        // another node.
         let Ok(batch) = batch else { continue };
         if batch.rows.is_empty() && batch.calls.is_empty() {
             last = Some((term, since));
@@ -151,8 +155,8 @@ struct Time {
     expires: bool,
 }
 
-/// Evaluates waiting calls until a batch is full. Replies at once to those that need no entry, and adds the others to
-/// `replies`.
+/// Evaluates waiting calls until a batch is full. Replies at once to those that need no entry, and
+/// adds the others to `replies`.
 fn plan(
     machine: &Machine,
     calls: impl Iterator<Item = Waiting>,
@@ -162,8 +166,10 @@ fn plan(
     let time_ms = machine.time_ms + elapsed.as_millis() as u64;
     let is_full = machine.calls.is_full(time_ms);
     let has_reserve = machine.calls.has_reserve(time_ms);
-    let (mut draft, mut responses) = (Draft::new(machine.rows()), BTreeMap::new());
-    let (mut rows_bytes, mut batch_bytes) = (machine.bytes(), 0);
+    let mut draft = Draft::new(machine.rows());
+    let mut responses = BTreeMap::new();
+    let mut rows_bytes = machine.bytes();
+    let mut batch_bytes = 0;
     if expires {
         tristream_tables::expire(&mut draft, now, EXPIRED_PER_BATCH)?;
     }
@@ -197,7 +203,8 @@ fn plan(
             }
             match admit(&draft, &machine.sizes, rows_bytes, &changes)? {
                 Ok(after) => {
-                    (rows_bytes, batch_bytes) = (after, batch_bytes + changed_bytes(&changes));
+                    rows_bytes = after;
+                    batch_bytes = batch_bytes + changed_bytes(&changes);
                     draft.extend(changes);
                 }
                 Err(refusal) => response = refusal.into(),
@@ -248,19 +255,22 @@ mod tests {
         };
         let Alone { groups, tasks, .. } = Alone::start(SimulatedDisk::new(), config, 50).await;
         let store: OpenStore = Arc::new(|| Ok(Box::new(BTreeMap::new())));
-        let (founders, clock) = ([groups.me()], Arc::new(SystemClock));
+        let founders = [groups.me()];
+        let clock = Arc::new(SystemClock);
         let tables =
             Handle::open(&groups, Seed::Founders(&founders), store, clock, &tasks).await.unwrap();
         groups.campaign(GroupId::TABLES);
         tables.watch_leader().wait_for(|it| it.ready_here).await.unwrap();
-        let (mut times_ms, mut instants) = (Vec::new(), Vec::new());
+        let mut times_ms = Vec::new();
+        let mut instants = Vec::new();
         for id in 0..=100 {
             instants.push(Instant::now());
             tables.write(CallId([id; 16]), request(), 1).await.unwrap();
             times_ms.push(tables.replica.group.inspect(|machine| machine.time_ms));
             tokio::time::advance(Duration::from_micros(900)).await;
         }
-        let (counted, passed) = (times_ms[100] - times_ms[0], instants[100] - instants[0]);
+        let counted = times_ms[100] - times_ms[0];
+        let passed = instants[100] - instants[0];
         assert!(counted.abs_diff(passed.as_millis() as u64) <= 1, "{counted} ms of {passed:?}");
     }
 

@@ -25,7 +25,8 @@ impl Cluster {
         let mut cluster = Cluster { view: View::default(), survey: Survey::default() };
         cluster.create("a", sizes);
         for node in 4..=nodes {
-            let (az, nonce) = (zone_of(node), node.to_string());
+            let az = zone_of(node);
+            let nonce = node.to_string();
             let new = Successor { node: NodeId(node), az, nonce, ..Successor::default() };
             let zones = (1..=3).map(|node| (NodeId(node), zone_of(node))).collect();
             cluster.apply(Command::AddNode { new, zones });
@@ -138,7 +139,8 @@ fn nothing_moves_for_a_drained_node_a_silent_zone_or_the_only_node_of_a_zone() {
     let mut cluster = Cluster::new(&[100; 2], 4);
     cluster.lose(2, Health::Silent);
     let Plan { orders, warnings } = cluster.evacuation();
-    assert!(orders.is_empty() && warnings[0].contains("no other node in az-1"), "{warnings:?}");
+    assert!(orders.is_empty(), "{warnings:?}");
+    assert!(warnings[0].contains("no other node in az-1"), "{warnings:?}");
 }
 
 #[test]
@@ -155,7 +157,9 @@ fn shards_leave_a_full_disk_only_for_a_node_with_room() {
 fn a_node_is_removed_only_when_it_is_empty_and_not_the_last_of_its_zone() {
     let mut cluster = Cluster::new(&[100; 4], 4);
     let leave = |node| Command::SetLeaving { node: NodeId(node), is_leaving: true };
-    assert!(!cluster.attempt(leave(2)) && cluster.attempt(leave(1)) && !cluster.attempt(leave(4)));
+    assert!(!cluster.attempt(leave(2)));
+    assert!(cluster.attempt(leave(1)));
+    assert!(!cluster.attempt(leave(4)));
     let remove = || Command::RemoveNode { node: NodeId(1) };
     assert!(!cluster.attempt(remove()));
     cluster.settle();
@@ -166,13 +170,15 @@ fn a_node_is_removed_only_when_it_is_empty_and_not_the_last_of_its_zone() {
 #[test]
 fn the_first_destination_of_a_cancelled_move_keeps_its_replica_until_the_move_ends() {
     let mut cluster = Cluster::new(&[100], 4);
-    let (group, listed) = (GroupId(1), [1, 2, 3].map(NodeId));
+    let group = GroupId(1);
+    let listed = [1, 2, 3].map(NodeId);
     for to in [4, 1].map(NodeId) {
         let orders = vec![Order { group, to, reason: Reason::Balance }];
         cluster.apply(Command::BeginMoves { orders });
     }
     cluster.apply(Command::FinishMoves { to: NodeId(4), groups: vec![group] });
-    assert!(cluster.view.holds(group, &listed, NodeId(4)) && cluster.held() == [1, 1, 1, 0]);
+    assert!(cluster.view.holds(group, &listed, NodeId(4)));
+    assert!(cluster.held() == [1, 1, 1, 0]);
     cluster.apply(Command::FinishMoves { to: NodeId(1), groups: vec![group] });
     assert!(cluster.view.is_vacant(NodeId(4)));
 }
@@ -229,14 +235,17 @@ fn a_node_without_room_does_not_stop_the_balance_of_the_others() {
 fn a_replacement_waits_only_for_those_of_its_own_groups() {
     let mut cluster = Cluster::new(&[100], 5);
     let admit = |node, lost| {
-        let (az, nonce, replaces) = (zone_of(lost), format!("{node}"), Some(NodeId(lost)));
+        let az = zone_of(lost);
+        let nonce = format!("{node}");
+        let replaces = Some(NodeId(lost));
         let successor = Successor { node: NodeId(node), az, nonce, replaces, address: None };
         Command::AdmitNode { successor }
     };
     assert_eq!(cluster.view.partners(NodeId(1)), [2, 3].map(NodeId).into());
     assert!(cluster.view.partners(NodeId(5)).is_empty());
     cluster.apply(admit(7, 1));
-    assert!(!cluster.attempt(admit(8, 2)) && cluster.attempt(admit(8, 5)));
+    assert!(!cluster.attempt(admit(8, 2)));
+    assert!(cluster.attempt(admit(8, 5)));
 }
 
 #[test]

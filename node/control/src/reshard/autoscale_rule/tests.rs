@@ -51,7 +51,8 @@ fn stream(shards: u32) -> Stream {
 
 /// A load of so many bytes a second, spread over the shard's range.
 fn even(shard: &Shard, bytes: u64) -> Observed {
-    let (first, last) = (shard.range.first.0, shard.range.last.0);
+    let first = shard.range.first.0;
+    let last = shard.range.last.0;
     let sampled = (0..100).map(|i| HashKey(first + (last - first) / 100 * i)).collect();
     Observed { peak_bytes: bytes, peak_records: bytes / 2048, sampled, observed: WINDOW }
 }
@@ -237,7 +238,8 @@ fn a_cold_shard_with_one_key_is_no_hot_key() {
 }
 
 proptest! {
-    /// Whatever is seen: steps fit the map, no shard has two, and the number stays within its bounds.
+    /// Whatever is seen: steps fit the map, no shard has two, and the number stays within its
+    /// bounds.
     #[test]
     fn steps_always_fit(
         shards in 1u32..12,
@@ -263,13 +265,15 @@ proptest! {
             match *step {
                 Step::Split { shard, at } => {
                     let range = stream.map.get(shard).expect("a shard of the map").range;
-                    prop_assert!(range.first < at && at <= range.last);
+                    prop_assert!(range.first < at);
+                    prop_assert!(at <= range.last);
                     prop_assert!(used.insert(shard));
                     count += 1;
                 }
                 Step::Merge { shard, adjacent } => {
                     prop_assert_eq!(shard.index() + 1, adjacent.index());
-                    prop_assert!(used.insert(shard) && used.insert(adjacent));
+                    prop_assert!(used.insert(shard));
+                    prop_assert!(used.insert(adjacent));
                     count -= 1;
                 }
             }
@@ -284,15 +288,18 @@ proptest! {
 
 /// Checks that a steady load has enough shards after five minutes, and that no step undoes another.
 ///
-/// The stream need not be still by then. Whether a split helps a shard with a hot key is judged from a random sample, so
-/// that split can come at any time, and a merge of its lighter child with a cold neighbor can follow.
+/// The stream need not be still by then. Whether a split helps a shard with a hot key is judged
+/// from a random sample, so that split can come at any time, and a merge of its lighter child with
+/// a cold neighbor can follow.
 fn check_steady_load(traffic: Traffic, seed: u64) {
     let is_within = |inner: &HashKeyRange, ranges: &[HashKeyRange]| {
         ranges.iter().any(|outer| outer.first <= inner.first && inner.last <= outer.last)
     };
     let mut model = Model::new(traffic, seed);
     model.run(300);
-    let (steps, splits, hot) = (model.steps, model.split.len(), model.hot.clone());
+    let steps = model.steps;
+    let splits = model.split.len();
+    let hot = model.hot.clone();
     for range in model.overloaded() {
         assert!(is_within(&range, &hot), "{range:?} is overloaded without a hot key");
     }
@@ -323,8 +330,8 @@ proptest! {
         check_steady_load(Traffic { kib_per_second: kib, keys, ..EVEN }, seed);
     }
 
-    /// With chance in it, ever higher peaks are seen for a while: shards are added for them, never taken
-    /// away and added again.
+    /// With chance in it, ever higher peaks are seen for a while: shards are added for them, never
+    /// taken away and added again.
     #[test]
     fn noise_makes_nothing_flap(kib in 100u64..6_000, seed in any::<u64>()) {
         let traffic = Traffic { kib_per_second: kib, is_noisy: true, ..EVEN };
@@ -335,7 +342,8 @@ proptest! {
     }
 }
 
-/// The lighter side of one shard is close to the least load that a split must move, so a sample may exceed it only late.
+/// The lighter side of one shard is close to the least load that a split must move, so a sample may
+/// exceed it only late.
 #[test]
 fn a_steady_load_at_the_threshold_splits_late_and_never_merges_back() {
     let keys = vec![
@@ -423,7 +431,8 @@ fn one_hot_key_among_others_is_told_and_the_others_are_served() {
     let told = &model.last.hot_keys;
     assert_eq!(told.len(), 1, "{told:?}");
     assert_eq!(told[0].1.key, HashKey(1 << 125));
-    let (steps, open) = (model.steps, model.open());
+    let steps = model.steps;
+    let open = model.open();
     assert!((6..=14).contains(&open), "{open} shards");
     model.run(300);
     assert_eq!(model.steps, steps, "it is not split for ever");

@@ -1,7 +1,8 @@
 //! Whether this node's clock is good enough to tell the age of records by their timestamps. Pure.
 //!
-//! A clock that is ahead would make records seem older than they are, so a majority of the nodes must agree with it. A
-//! clock behind the shard's newest timestamp is wrong, or the one that produced the timestamp was.
+//! A clock that is ahead would make records seem older than they are, so a majority of the nodes
+//! must agree with it. A clock behind the shard's newest timestamp is wrong, or the one that
+//! produced the timestamp was.
 
 use std::time::Duration;
 
@@ -21,8 +22,9 @@ fn bound(kept: Duration) -> Duration {
     (kept / APART_PART).clamp(APART_MIN, APART_MAX)
 }
 
-/// Whether a shard's timestamps give the age of its records at `now`: the clocks of more than half of the `nodes`,
-/// counting this one, agree with it, and it is not behind the shard's newest timestamp.
+/// Whether a shard's timestamps give the age of its records at `now`: the clocks of more than half
+/// of the `nodes`, counting this one, agree with it, and it is not behind the shard's newest
+/// timestamp.
 pub(super) fn agree(
     others: &[ClockSample],
     nodes: usize,

@@ -1,7 +1,8 @@
 //! An admitted call, and the permits that its checks return.
 //!
-//! Invariant: a service whose permissions depend on its messages holds what it serves in a [`Locked`], which only a check
-//! opens. A handler without a check therefore does not compile. Must not know what a handler does.
+//! Invariant: a service whose permissions depend on its messages holds what it serves in a
+//! [`Locked`], which only a check opens. A handler without a check therefore does not compile. Must
+//! not know what a handler does.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use tristream_router::access::{Call, Need};
 use super::denial;
 use crate::rpc::status;
 
-/// An admitted call. It has no [`Call`] if it comes from a node, or if nothing can refuse or audit it.
+/// An admitted call. It has no [`Call`] if it comes from a node, or if nothing can refuse or audit
+/// it.
 #[derive(Clone)]
 pub(in crate::rpc) struct Grant(Option<Arc<Admitted>>);
 
@@ -51,7 +53,8 @@ impl Grant {
         self.0.as_ref().map(|admitted| &admitted.0)
     }
 
-    /// Refuses the call unless it is allowed what it needs. Its audit line then names that resource.
+    /// Refuses the call unless it is allowed what it needs. Its audit line then names that
+    /// resource.
     pub(in crate::rpc) async fn permit(
         &self,
         need: impl FnOnce() -> Need,

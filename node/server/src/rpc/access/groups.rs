@@ -18,7 +18,8 @@ pub(in crate::rpc) struct Claim<'a> {
 }
 
 impl Locked<ConsumerGroups> {
-    /// Refuses a caller that may not use a group. The incarnation decides which stream that is, whatever name comes with it.
+    /// Refuses a caller that may not use a group. The incarnation decides which stream that is,
+    /// whatever name comes with it.
     pub(in crate::rpc) async fn member(
         &self,
         grant: &Grant,
@@ -27,7 +28,8 @@ impl Locked<ConsumerGroups> {
         let Claim { stream, incarnation, group, id, is_cursor } = claim;
         let mut stream = stream.parse().map_err(|error| refusal_of(&invalid(error)))?;
 
-        let (incarnation, mut is_known) = (Incarnation(incarnation), true);
+        let incarnation = Incarnation(incarnation);
+        let mut is_known = true;
         if let Some(call) = grant.call().filter(|call| call.is_checked()) {
             match call.guard().name_of(&stream, incarnation).await {
                 Some(known) => stream = known,
@@ -64,8 +66,8 @@ impl Locked<ConsumerGroups> {
     }
 }
 
-/// Whether a member's id is `worker-PID-RANDOM`. Workers of every release have such ids, and on an open cluster nothing
-/// else distinguishes them.
+/// Whether a member's id is `worker-PID-RANDOM`. Workers of every release have such ids, and on an
+/// open cluster nothing else distinguishes them.
 fn is_worker_id(id: &str) -> bool {
     matches!(id.split('-').collect::<Vec<_>>()[..], ["worker", pid, _] if pid.parse::<u32>().is_ok())
 }

@@ -1,7 +1,8 @@
 //! Finds the stream that a native caller means by a name, and checks the caller's right to it.
 //!
-//! Invariants: a full name is exact. For a plain name the caller's own stream wins, and a stream that the caller may neither
-//! use nor see counts as absent. On a secured cluster, a deletion never falls back to another account.
+//! Invariants: a full name is exact. For a plain name the caller's own stream wins, and a stream
+//! that the caller may neither use nor see counts as absent. On a secured cluster, a deletion never
+//! falls back to another account.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +55,8 @@ impl Streams {
         Ok((router, name))
     }
 
-    /// The stream, or the refusal that says why there is none. Only a caller that has the right to it learns either.
+    /// The stream, or the refusal that says why there is none. Only a caller that has the right to
+    /// it learns either.
     pub(in crate::rpc) async fn find(
         &self,
         grant: &Grant,
@@ -127,8 +129,8 @@ impl Streams {
     }
 }
 
-/// The name that a client must resend, because for a caller of another account the plain one could come to mean its own
-/// stream.
+/// The name that a client must resend, because for a caller of another account the plain one could
+/// come to mean its own stream.
 pub(in crate::rpc) fn exact_name(grant: &Grant, name: &StreamName) -> StreamName {
     if name.scope().is_none()
         && let Some(call) = grant.call()
@@ -152,7 +154,8 @@ fn parse(text: &str) -> Result<StreamName, Refusal> {
     text.parse().map_err(|error| status::refusal(Kind::Invalid, error))
 }
 
-/// What a name means without any fallback. In the metadata, the cluster's own account and region are not part of a name.
+/// What a name means without any fallback. In the metadata, the cluster's own account and region
+/// are not part of a name.
 fn literal(name: &StreamName, account: Option<&str>, home: (&str, &str)) -> StreamName {
     let scope = name.scope().unwrap_or((account.unwrap_or(home.0), home.1));
     let elsewhere = (scope != home).then(|| name.within(scope.0, scope.1));

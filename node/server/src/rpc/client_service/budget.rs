@@ -1,8 +1,9 @@
-//! Counts the responses of the client service against the node's budget, and carries the events of subscriptions.
+//! Counts the responses of the client service against the node's budget, and carries the events of
+//! subscriptions.
 //!
-//! tonic's encoder keeps a buffer as large as the largest message of a stream for as long as the stream lasts, where no
-//! budget can see it. So a subscription encodes its own events, and they are put in front of the empty stream that tonic
-//! gets. Must not know what an event says.
+//! tonic's encoder keeps a buffer as large as the largest message of a stream for as long as the
+//! stream lasts, where no budget can see it. So a subscription encodes its own events, and they are
+//! put in front of the empty stream that tonic gets. Must not know what an event says.
 
 use std::convert::Infallible;
 use std::sync::Arc;

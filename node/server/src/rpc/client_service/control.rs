@@ -1,7 +1,7 @@
 //! The control calls of native clients: create, delete, split, merge, number of shards, mode.
 //!
-//! Invariant: a change uses a confirmed view, which has every change that was answered before. Must not decide what
-//! may be changed: the metadata group does.
+//! Invariant: a change uses a confirmed view, which has every change that was answered before. Must
+//! not decide what may be changed: the metadata group does.
 
 use std::sync::Arc;
 
@@ -109,10 +109,7 @@ impl ClientService {
     ) -> Result<(), wire::Refusal> {
         let (router, stream) =
             self.newest(grant, "kinesis:UpdateStreamMode", &request.stream).await?;
-        let mode = match request.on_demand {
-            true => StreamMode::OnDemand,
-            false => StreamMode::Provisioned,
-        };
+        let mode = if request.on_demand { StreamMode::OnDemand } else { StreamMode::Provisioned };
         if stream.mode == mode {
             return Ok(());
         }

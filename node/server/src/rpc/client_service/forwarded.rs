@@ -1,7 +1,7 @@
 //! Serves the stream on which a peer forwards small puts.
 //!
-//! Invariants: a stream of another cluster, or for another node, stores nothing; a put that waits holds up no other one.
-//! Must not know how the peer chose this node.
+//! Invariants: a stream of another cluster, or for another node, stores nothing; a put that waits
+//! holds up no other one. Must not know how the peer chose this node.
 
 use futures::future::ready;
 use futures::stream::BoxStream;
@@ -31,7 +31,8 @@ impl ClientService {
         let first = stopping.run_until_cancelled(puts.next()).await.flatten().transpose()?;
         let hello = first.and_then(|first| first.hello).unwrap_or_default();
         let members = router.members();
-        let (cluster, me) = (&members.cluster, members.me);
+        let cluster = &members.cluster;
+        let me = members.me;
         if (&hello.cluster, hello.to) != (cluster, me.0) {
             let why =
                 format!("this is node {me} of cluster {cluster}: the stream is for another one");
@@ -40,7 +41,8 @@ impl ClientService {
 
         let service = std::sync::Arc::new(self.clone());
         let answer = move |wire::ForwardedPut { id, put, .. }| {
-            let (service, grant) = (service.clone(), grant.clone());
+            let service = service.clone();
+            let grant = grant.clone();
             async move {
                 Ok(wire::ForwardedAnswer {
                     id,
@@ -49,8 +51,8 @@ impl ClientService {
             }
         };
 
-        // The producer of a late put has given it up, and may have stored newer records through another node. The stream
-        // ends, so that a next one compares the two clocks anew.
+        // The producer of a late put has given it up, and may have stored newer records through
+        // another node. The stream ends, so that a next one compares the two clocks anew.
         let began = Instant::now();
         let is_in_time = move |sent: &wire::ForwardedPut| {
             let deadline_ms = sent.put.as_ref().map_or(0, |put| put.deadline_ms);

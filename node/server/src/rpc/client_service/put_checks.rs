@@ -33,9 +33,10 @@ impl From<&wire::PutRequest> for Routed {
 
 /// The shard that the put is for, if it still takes records.
 ///
-/// An older map than this node's is fine while the shard is open, so a reshard elsewhere in the stream does not
-/// disturb the put. That is safe: a group never serves a second shard, the range of a shard never changes, and a
-/// sealed shard refuses records by itself, whatever this node's map says.
+/// An older map than this node's is fine while the shard is open, so a reshard elsewhere in the
+/// stream does not disturb the put. That is safe: a group never serves a second shard, the range of
+/// a shard never changes, and a sealed shard refuses records by itself, whatever this node's map
+/// says.
 pub(super) fn find_shard<'a>(
     stream: &'a Stream,
     routed: &Routed,

@@ -1,5 +1,5 @@
-//! Serves the call `Put` with a codec that decodes straight into records, and leaves all other calls to the generated
-//! server. Must not know how a put is stored.
+//! Serves the call `Put` with a codec that decodes straight into records, and leaves all other
+//! calls to the generated server. Must not know how a put is stored.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -52,7 +52,8 @@ impl Service<http::Request<Body>> for WithFastPuts {
         }
         let service = self.service.clone();
         let put = service_fn(move |request: Request<Put>| -> BoxFuture<'static, _> {
-            let (service, grant) = (service.clone(), Grant::of(&request));
+            let service = service.clone();
+            let grant = Grant::of(&request);
             Box::pin(async move {
                 Ok::<_, Status>(Response::new(service.answer(&grant, request.into_inner()).await))
             })

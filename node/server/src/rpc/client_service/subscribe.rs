@@ -1,7 +1,8 @@
 //! Subscriptions: pushes the committed records of a shard to one native client.
 //!
-//! Invariants: the records leave as the shard's feed gives them (`router/reads/feed.rs`). A slow subscriber delays the reads,
-//! so that about one event is buffered. The next heartbeat notices a subscriber that is gone.
+//! Invariants: the records leave as the shard's feed gives them (`router/feed.rs`). A slow
+//! subscriber delays the reads, so that about one event is buffered. The next heartbeat notices a
+//! subscriber that is gone.
 
 #[cfg(test)]
 mod reopened_tests;
@@ -63,7 +64,8 @@ impl ClientService {
         events: &Events,
     ) -> Result<(), wire::Refusal> {
         let permit = self.streams.find(grant, READ, &request.stream, Age::Any).await?;
-        let (revocation, (router, stream)) = (permit.revocation(), permit.resource);
+        let revocation = permit.revocation();
+        let (router, stream) = permit.resource;
         let id = ShardId::from(request.shard_index);
         let stream = with_shard(&router, &stream, id).await?;
         let shard = match find_shard(&stream, id) {
@@ -75,12 +77,14 @@ impl ClientService {
         let from = read_from(shard, request.from)?;
         let handle = router.has_replica(shard).then(|| open_here(&router, shard)).transpose()?;
         let position = router.seek(shard, from).await.map_err(|e| status::of_router(&e))?;
-        // A position past this replica's tip is kept: the subscriber has already read up to it from another replica.
+        // A position past this replica's tip is kept: the subscriber has already read up to it from
+        // another replica.
         let position = match from {
             ReadFrom::At(asked) => position.max(asked),
             _ => position,
         };
-        let (shard, clock) = (shard.clone(), self.clock.clone());
+        let shard = shard.clone();
+        let clock = self.clock.clone();
         let feed = match handle.clone() {
             Some(handle) => router.feed_of(handle, stream, shard.clone(), position, PORTION_BYTES),
             None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
@@ -114,8 +118,8 @@ async fn with_shard(
     }
 }
 
-/// Whether the shard may still appear in the map: it is the child of a reshard under way, or this node does not know
-/// its id yet. A shard that has left the map never returns.
+/// Whether the shard may still appear in the map: it is the child of a reshard under way, or this
+/// node does not know its id yet. A shard that has left the map never returns.
 fn may_come(stream: &Stream, id: ShardId) -> bool {
     let mut children = stream.reshards.iter().flat_map(|reshard| &reshard.children);
     let unheard = id.index() >= stream.free_index();
@@ -144,14 +148,16 @@ struct Pusher {
 }
 
 impl Pusher {
-    /// Sends what `feed` gives, and heartbeats. Returns `Ok` when the subscription is complete or the subscriber is gone.
+    /// Sends what `feed` gives, and heartbeats. Returns `Ok` when the subscription is complete or
+    /// the subscriber is gone.
     async fn run(
         &self,
         mut feed: Portions,
         mut position: RecordPosition,
         events: &Events,
     ) -> Result<(), wire::Refusal> {
-        let (mut is_behind, mut is_stale) = (true, true);
+        let mut is_behind = true;
+        let mut is_stale = true;
         loop {
             let portion = loop {
                 let news = tokio::select! {
@@ -163,7 +169,8 @@ impl Pusher {
                     Ok(Some(portion)) => break portion.map_err(|e| status::of_router(&e))?,
                     // Only a subscriber at the tip may be told that it is not behind.
                     Err(_) => {
-                        let (mut is_behind, mut is_stale) = (is_behind, is_stale);
+                        let mut is_behind = is_behind;
+                        let mut is_stale = is_stale;
                         if let Some(handle) = &self.handle {
                             is_behind |= handle.has_records_from(position);
                             is_stale |= !handle.is_led();
@@ -184,8 +191,9 @@ impl Pusher {
             let first = portion.page.records.first().map(|it| it.sequence_number.position());
             let expired_unread =
                 self.last_expired_in(position..first.unwrap_or(portion.page.next)).await;
-            (position, is_behind, is_stale) =
-                (portion.page.next, !portion.page.at_tip, portion.is_stale);
+            position = portion.page.next;
+            is_behind = !portion.page.at_tip;
+            is_stale = portion.is_stale;
             let is_last = !portion.children.is_empty();
             let event = wire::SubscribeEvent { expired_unread, ..self.tell(portion) };
             if events.send(event).await.is_err() || is_last {
@@ -194,8 +202,8 @@ impl Pusher {
         }
     }
 
-    /// The number of the last expired record if it is among the `skipped` positions, or else nothing. A subscriber that
-    /// begins at the trim horizon has missed nothing.
+    /// The number of the last expired record if it is among the `skipped` positions, or else
+    /// nothing. A subscriber that begins at the trim horizon has missed nothing.
     async fn last_expired_in(&self, skipped: Range<RecordPosition>) -> String {
         let last = match (&self.handle, &self.router) {
             _ if skipped.is_empty() || skipped.start == RecordPosition::default() => None,
@@ -385,7 +393,8 @@ mod tests {
 
     #[test]
     fn only_a_subscriber_at_the_tip_is_not_behind() {
-        let (sent, now) = (Some(Timestamp(1_000)), Timestamp(4_000));
+        let sent = Some(Timestamp(1_000));
+        let now = Timestamp(4_000);
         assert_eq!(millis_behind(false, sent, now), 3_000);
         assert_eq!(millis_behind(false, sent, Timestamp(500)), 1, "the clock went back");
         assert_eq!(millis_behind(false, None, now), 1);

@@ -1,8 +1,9 @@
 //! The effect of each metadata command on the view. Pure: no clock, no randomness, no I/O.
 //!
-//! Invariant: ids, incarnations and map versions only rise, even when a stream is deleted and created again. A
-//! command that is refused, or that was applied before, changes nothing. A stream that serves is UPDATING exactly
-//! while it has a reshard or a goal. Must not know the tables, or who proposed a command.
+//! Invariant: ids, incarnations and map versions only rise, even when a stream is deleted and
+//! created again. A command that is refused, or that was applied before, changes nothing. A stream
+//! that serves is UPDATING exactly while it has a reshard or a goal. Must not know the tables, or
+//! who proposed a command.
 
 mod modes;
 mod moves;
@@ -28,8 +29,8 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The view after a command, `None` when the command changes nothing; or why it is refused.
 type Applied = Result<Option<View>, Outcome>;
 
-/// The view after `command`, or `None` when it changes nothing; and the outcome of the command. Does not move
-/// `View::applied`, and does not compare `checked_at`: the machine does both.
+/// The view after `command`, or `None` when it changes nothing; and the outcome of the command.
+/// Does not move `View::applied`, and does not compare `checked_at`: the machine does both.
 pub fn apply(view: &View, command: &Command) -> (Option<View>, Outcome) {
     match carry_out(view, command) {
         Ok(after) => (after, Outcome::Done),
@@ -120,9 +121,10 @@ fn carry_out(view: &View, command: &Command) -> Applied {
             Ok((after != *view).then_some(after))
         }
         Command::SetArchive { state } => {
-            match state.revision == view.archive.as_ref().map_or(0, |it| it.revision) + 1 {
-                true => Ok(Some(View { archive: Some(state.clone()), ..view.clone() })),
-                false => Err(invalid("another restore point was written at the same time")),
+            if state.revision == view.archive.as_ref().map_or(0, |it| it.revision) + 1 {
+                Ok(Some(View { archive: Some(state.clone()), ..view.clone() }))
+            } else {
+                Err(invalid("another restore point was written at the same time"))
             }
         }
         Command::ChangeQueue { id, change } => queues::change(view, *id, change),
@@ -165,9 +167,10 @@ fn with(mut view: View, stream: Stream) -> View {
 
 /// The status of a stream that serves: UPDATING while it has a reshard or a goal.
 fn serving(stream: &Stream) -> StreamStatus {
-    match stream.reshards.is_empty() && stream.goal.is_none() {
-        true => StreamStatus::Active,
-        false => StreamStatus::Updating,
+    if stream.reshards.is_empty() && stream.goal.is_none() {
+        StreamStatus::Active
+    } else {
+        StreamStatus::Updating
     }
 }
 

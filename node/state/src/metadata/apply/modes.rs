@@ -18,7 +18,8 @@ pub(super) fn set(
     limited: bool,
 ) -> Applied {
     let serves = matches!(stream.status, StreamStatus::Active | StreamStatus::Updating);
-    // Terraform sets the mode that is set already, which must succeed (docs/reference/kinesis-api.md).
+    // Terraform sets the mode that is set already, which must succeed
+    // (docs/reference/kinesis-api.md).
     if serves && stream.mode == mode {
         return Ok(None);
     }

@@ -1,7 +1,7 @@
 //! Begins moves of replicas within a zone, and records those that have finished.
 //!
-//! Invariants: a group moves in one zone at a time. The replicas of a new shard do not change, because its first entry
-//! names them. Must not know how a replica is moved.
+//! Invariants: a group moves in one zone at a time. The replicas of a new shard do not change,
+//! because its first entry names them. Must not know how a replica is moved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ fn movable(view: &View) -> BTreeMap<GroupId, &[NodeId]> {
 pub(super) fn begin(view: &View, orders: &[Order]) -> Option<View> {
     let movable = movable(view);
     let planned = |&Order { group, to, reason }: &Order| {
-        let (replicas, row) = (*movable.get(&group)?, view.layout.nodes.get(&to)?);
+        let replicas = *movable.get(&group)?;
+        let row = view.layout.nodes.get(&to)?;
         let former = match view.move_of(group, replicas).map(|order| order.to) {
             None if replicas.contains(&to) => return None,
             None => Vec::new(),

@@ -1,7 +1,8 @@
 //! Admits and removes nodes, records their health, and places the lease tables.
 //!
-//! Invariants: no shard ever has two replicas on replaced nodes, so an admission never takes a group's majority away.
-//! Every zone keeps a node, and only an empty node is removed. Must not know how a replica is moved.
+//! Invariants: no shard ever has two replicas on replaced nodes, so an admission never takes a
+//! group's majority away. Every zone keeps a node, and only an empty node is removed. Must not know
+//! how a replica is moved.
 
 use std::sync::Arc;
 
@@ -102,7 +103,8 @@ pub(super) fn set_leaving(view: &View, node: NodeId, is_leaving: bool) -> Applie
         layout.nodes.entry(node).and_modify(|row| row.is_leaving = is_leaving);
     };
     let Some(after) = with_layout(view, set) else { return Ok(None) };
-    let (held, limit) = (after.shards_held(), after.shards_max());
+    let held = after.shards_held();
+    let limit = after.shards_max();
     match after.layout.nodes_per_zone() {
         0 => Err(last_of_zone()),
         _ if is_leaving && held > limit => Err(invalid(format!(

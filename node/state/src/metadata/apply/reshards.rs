@@ -1,8 +1,9 @@
-//! Splits and merges: begins them, publishes their children in the shard map, and removes closed shards that have
-//! expired.
+//! Splits and merges: begins them, publishes their children in the shard map, and removes closed
+//! shards that have expired.
 //!
-//! Invariant: a shard has at most one reshard, a child's creation second lies above those of its parents, and no shard
-//! index or group id is used twice. Must not know how the groups carry out a reshard.
+//! Invariant: a shard has at most one reshard, a child's creation second lies above those of its
+//! parents, and no shard index or group id is used twice. Must not know how the groups carry out a
+//! reshard.
 
 use tristream_base::planted;
 use tristream_proto::domain::{
@@ -61,8 +62,10 @@ pub(super) fn merge(
     while_updating: bool,
 ) -> Applied {
     check_changeable(view, stream, while_updating)?;
-    let (lower, upper) = (existing(stream, shard)?, existing(stream, adjacent)?);
-    let (lower, upper) = (free(stream, lower)?, free(stream, upper)?);
+    let lower = existing(stream, shard)?;
+    let upper = existing(stream, adjacent)?;
+    let lower = free(stream, lower)?;
+    let upper = free(stream, upper)?;
     let is_adjacent = lower.range.meets(upper.range)
         || planted!(MergeNotAdjacent) && lower.range.last < upper.range.first;
     if !is_adjacent {
@@ -96,11 +99,10 @@ fn existing(stream: &Stream, shard: ShardId) -> Result<&Shard, Outcome> {
 }
 
 fn free<'a>(stream: &Stream, shard: &'a Shard) -> Result<&'a Shard, Outcome> {
-    match shard.is_open()
-        && (stream.reshard_of(shard.id).is_none() || planted!(ParentInTwoReshards))
-    {
-        true => Ok(shard),
-        false => Err(Outcome::NotEligible { shard: shard.id }),
+    if shard.is_open() && (stream.reshard_of(shard.id).is_none() || planted!(ParentInTwoReshards)) {
+        Ok(shard)
+    } else {
+        Err(Outcome::NotEligible { shard: shard.id })
     }
 }
 
@@ -119,8 +121,8 @@ fn begin(
     let ids: Vec<ShardId> = parents.iter().map(|parent| parent.id).collect();
     let mut placer = Placer::new(view, parents);
     let child = |(index, (group, &range)): (u32, (u64, &HashKeyRange))| {
-        // Sorted first, because the parent's replicas are rotated already. Rotated twice, the children of many splits
-        // would all prefer the same leader.
+        // Sorted first, because the parent's replicas are rotated already. Rotated twice, the
+        // children of many splits would all prefer the same leader.
         let replicas = parents.first().into_iter().flat_map(|parent| &parent.replicas);
         let mut replicas: Vec<_> = replicas.map(|node| view.in_place_of(*node)).collect();
         replicas.sort();
@@ -167,8 +169,8 @@ pub(super) fn finish(
     Ok(Some(with(after, stream)))
 }
 
-/// Removes those of `shards` that are closed. A parent is closed only when its reshard is published, so the reshard
-/// does not need it any more.
+/// Removes those of `shards` that are closed. A parent is closed only when its reshard is
+/// published, so the reshard does not need it any more.
 pub(super) fn expire(view: &View, stream: &Stream, shards: &[ShardId]) -> Applied {
     let map = stream.map.without(shards);
     let serves = matches!(stream.status, StreamStatus::Active | StreamStatus::Updating);

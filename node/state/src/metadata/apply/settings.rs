@@ -195,7 +195,8 @@ fn register(
         return Err(Outcome::AlreadyExists);
     }
     check_readers(view, stream, now, "registered consumers")?;
-    let (consumers, tags) = (&mut stream.settings.consumers, tags.clone());
+    let consumers = &mut stream.settings.consumers;
+    let tags = tags.clone();
     consumers.push(Consumer { name: name.to_owned(), id, created: now, tags, policy: None });
     consumers.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(())
@@ -209,9 +210,10 @@ pub(super) fn check_readers(
     what: &str,
 ) -> Result<(), Outcome> {
     let commitment = view.commitments.get(account_of(&stream.name));
-    let limit = match commitment.is_some_and(|commitment| commitment.holds(now)) {
-        true => COMMITTED_CONSUMERS_MAX,
-        false => CONSUMERS_MAX,
+    let limit = if commitment.is_some_and(|commitment| commitment.holds(now)) {
+        COMMITTED_CONSUMERS_MAX
+    } else {
+        CONSUMERS_MAX
     };
     if stream.settings.consumers.len() + view.queues_of(&stream.name).count() >= limit {
         return Err(Outcome::ChangeLimit {

@@ -86,12 +86,14 @@ fn check(new: &NewStream<'_>) -> Result<(), &'static str> {
 }
 
 fn shards(view: &View, new: &NewStream<'_>) -> Vec<Shard> {
-    let (first_group, mut placer) = (view.next_group, Placer::new(view, &[]));
+    let first_group = view.next_group;
+    let mut placer = Placer::new(view, &[]);
     let creation_second = new.now.before(CREATION_LEAD).seconds();
     let shard = |(i, range): (u32, HashKeyRange)| {
         let group = first_group + u64::from(i);
         let mut replicas = new.nodes.to_vec();
-        // Rotated by group, not by shard: otherwise the first shards of all streams would prefer the same leader.
+        // Rotated by group, not by shard: otherwise the first shards of all streams would prefer
+        // the same leader.
         replicas.rotate_left((group % new.nodes.len() as u64) as usize);
         Shard {
             id: ShardId::from(i),
@@ -138,9 +140,10 @@ pub(super) fn delete_unused(view: &View, stream: &Stream, with_consumers: bool) 
 /// A channel needs an on-demand stream. A delivery can use its own stream in either mode.
 pub(super) fn admit_job(stream: &Stream) -> Applied {
     let suits = stream.mode == StreamMode::OnDemand || stream.is_of_delivery();
-    match suits && stream.status != StreamStatus::Deleting {
-        true => Ok(None),
-        false => Err(Outcome::NotActive),
+    if suits && stream.status != StreamStatus::Deleting {
+        Ok(None)
+    } else {
+        Err(Outcome::NotActive)
     }
 }
 

@@ -70,7 +70,8 @@ fn carry_out(map: &ShardMap, target: u32, mut dice: u64) -> Stream {
 
 /// Open shards, and all shards, that a change leaves when every shard can be split.
 fn totals(open: usize, target: usize) -> (usize, usize) {
-    let (mut pieces, mut all) = (open, open);
+    let mut pieces = open;
+    let mut all = open;
     while pieces < target {
         pieces *= 2;
         all += pieces;
@@ -121,7 +122,8 @@ fn no_range_is_far_from_uniform() {
             let widths = found.iter().zip(ends).map(|(first, end)| end - first.0);
             let ideal = u128::MAX / u128::from(target);
             for width in widths {
-                assert!(width > ideal / 4 && width / 2 <= ideal, "{open} -> {target}");
+                assert!(width > ideal / 4, "{open} -> {target}");
+                assert!(width / 2 <= ideal, "{open} -> {target}");
             }
         }
     }

@@ -1,8 +1,8 @@
-//! The queue of a shard's *steps*: requests to seal it or to give it what it inherits from its parents, both during a
-//! reshard (a split or merge), and requests to propose a fence (see `keys`).
+//! The queue of a shard's *steps*: requests to seal it or to give it what it inherits from its
+//! parents, both during a reshard (a split or merge), and requests to propose a fence (see `keys`).
 //!
-//! Pure. Invariant: a step leaves the queue once, either into an entry or with an answer that it had no effect. Must
-//! not know Raft.
+//! Pure. Invariant: a step leaves the queue once, either into an entry or with an answer that it
+//! had no effect. Must not know Raft.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use crate::shard::AppendError;
 use crate::shard::machine::Outcome;
 
-/// How many steps may wait at one shard: a shard has one reshard at a time, which may repeat its steps.
+/// How many steps may wait at one shard: a shard has one reshard at a time, which may repeat its
+/// steps.
 const WAITING_STEPS_MAX: usize = 16;
 
 pub(super) type StepReply = oneshot::Sender<Result<Outcome, AppendError>>;
@@ -25,8 +26,8 @@ pub(super) enum Step {
     Seal,
     /// Propose this inherit command.
     Inherit(Bytes),
-    /// Propose this fence (see `keys`). It goes through the appender so that it follows, in the log, every batch that
-    /// was encrypted with an older key.
+    /// Propose this fence (see `keys`). It goes through the appender so that it follows, in the
+    /// log, every batch that was encrypted with an older key.
     Fence(Bytes),
 }
 

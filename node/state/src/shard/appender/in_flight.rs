@@ -1,7 +1,8 @@
-//! The entries that were proposed and have no outcome yet, and the puts and records that they contain.
+//! The entries that were proposed and have no outcome yet, and the puts and records that they
+//! contain.
 //!
-//! Invariant: an entry never contains a record twice, nor one that an earlier entry of the term contains. Must not know
-//! Raft or time.
+//! Invariant: an entry never contains a record twice, nor one that an earlier entry of the term
+//! contains. Must not know Raft or time.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -17,7 +18,8 @@ use crate::shard::keys::Cipher;
 use crate::shard::queue::Put;
 use crate::shard::{AppendError, command};
 
-/// For each record of a put, its sequence number if it was stored before. `None` if none was, as in most puts.
+/// For each record of a put, its sequence number if it was stored before. `None` if none was, as in
+/// most puts.
 pub(super) type Known = Option<Vec<Option<SequenceNumber>>>;
 
 /// An entry that was proposed and has no outcome yet.
@@ -52,8 +54,8 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Answers its puts, in order, unless they were answered before. `first` is the sequence number of the entry's
-    /// first record, or the error with which the entry failed.
+    /// Answers its puts, in order, unless they were answered before. `first` is the sequence number
+    /// of the entry's first record, or the error with which the entry failed.
     pub(super) fn answer(&mut self, first: &Result<SequenceNumber, AppendError>) {
         for put in self.unanswered.drain(..) {
             self.repeated += put.settle(first.clone());
@@ -67,13 +69,14 @@ struct PutInEntry {
     /// For each record its position in the entry; meaningless for records that were stored before.
     positions: Vec<u32>,
     known: Known,
-    /// How many records this put does not store: they were stored before, or repeat another record of the put.
+    /// How many records this put does not store: they were stored before, or repeat another record
+    /// of the put.
     repeated: usize,
 }
 
 impl PutInEntry {
-    /// Answers the producer. `outcome` is the sequence number of the entry's first record, or why the entry was not
-    /// stored. Returns how many records were answered without being stored again.
+    /// Answers the producer. `outcome` is the sequence number of the entry's first record, or why
+    /// the entry was not stored. Returns how many records were answered without being stored again.
     fn settle(self, outcome: Result<SequenceNumber, AppendError>) -> usize {
         let repeated = if outcome.is_ok() { self.repeated } else { 0 };
         let numbers: Answer = outcome.map(|first| {
@@ -89,8 +92,8 @@ impl PutInEntry {
     }
 }
 
-/// Maps each record in flight in this term, by its origin (its call ID and its ordinal, which is its index within the
-/// call), to its entry and position.
+/// Maps each record in flight in this term, by its origin (its call ID and its ordinal, which is
+/// its index within the call), to its entry and position.
 #[derive(Debug, Default)]
 pub(super) struct RecordsInFlight {
     /// Each list is sorted by ordinal.
@@ -109,16 +112,19 @@ struct Claim {
     position: u32,
 }
 
-/// A binary search for `ordinal`. It checks the end of the list first, because records usually arrive in order.
+/// A binary search for `ordinal`. It checks the end of the list first, because records usually
+/// arrive in order.
 fn search(claims: &[Claim], ordinal: u16) -> Result<usize, usize> {
-    match claims.last().is_none_or(|last| last.ordinal < ordinal) {
-        true => Err(claims.len()),
-        false => claims.binary_search_by_key(&ordinal, |claim| claim.ordinal),
+    if claims.last().is_none_or(|last| last.ordinal < ordinal) {
+        Err(claims.len())
+    } else {
+        claims.binary_search_by_key(&ordinal, |claim| claim.ordinal)
     }
 }
 
 impl RecordsInFlight {
-    /// Finds an entry in flight that contains one of these records, ignoring those that are already stored.
+    /// Finds an entry in flight that contains one of these records, ignoring those that are already
+    /// stored.
     pub(super) fn find(&self, records: &[Record], known: &Known) -> Option<u64> {
         if !calls(records).any(|call| self.calls.contains_key(&call)) {
             return None;
@@ -153,8 +159,8 @@ impl RecordsInFlight {
         self.lost.insert(entry_id);
     }
 
-    /// Notes that the entry contains records of `call`, and returns the call's list of claims. A new list is allocated
-    /// with capacity for `count` claims.
+    /// Notes that the entry contains records of `call`, and returns the call's list of claims. A
+    /// new list is allocated with capacity for `count` claims.
     fn claims(&mut self, call: CallId, entry_id: u64, count: usize) -> &mut Vec<Claim> {
         self.by_entry.entry(entry_id).or_default().push(call);
         self.calls.entry(call).or_insert_with(|| Vec::with_capacity(count))
@@ -189,8 +195,8 @@ impl EntryBuilder<'_> {
         EntryBuilder { entry_id, batch, entry, in_flight }
     }
 
-    /// Finds an entry in flight, or the one being built, that contains a record of the put. The put must wait for that
-    /// entry's outcome to know which of its records are new.
+    /// Finds an entry in flight, or the one being built, that contains a record of the put. The put
+    /// must wait for that entry's outcome to know which of its records are new.
     pub(super) fn find_in_flight(&self, put: &Put<Reply>, known: &Known) -> Option<u64> {
         self.in_flight.find(&put.records, known)
     }
@@ -204,8 +210,10 @@ impl EntryBuilder<'_> {
     pub(super) fn add(&mut self, mut put: Put<Reply>, known: Known) {
         self.in_flight.pending.entry(self.entry_id).or_default().extend(put.reply.pending.take());
         self.entry.cost_bytes += put.cost_bytes();
-        let (entry_id, start) = (self.entry_id, self.batch.records.len());
-        let (mut positions, mut repeated) = (Vec::with_capacity(put.records.len()), Vec::new());
+        let entry_id = self.entry_id;
+        let start = self.batch.records.len();
+        let mut positions = Vec::with_capacity(put.records.len());
+        let mut repeated = Vec::new();
         for (call, run) in runs(&put.records) {
             let mut claims = call.map(|call| self.in_flight.claims(call, entry_id, run.len()));
             for record in run {

@@ -1,16 +1,17 @@
 //! Limits the entries that all shards of this node have in flight, while its cores are busy.
 //!
-//! Busy cores make puts wait in any case. The limit makes them wait in their shard's queue, where they share the next
-//! entry and delay nobody else. In the queues of the runtime, the network and the log, they would also delay other
-//! streams, the lease tables and the metadata.
+//! Busy cores make puts wait in any case. The limit makes them wait in their shard's queue, where
+//! they share the next entry and delay nobody else. In the queues of the runtime, the network and
+//! the log, they would also delay other streams, the lease tables and the metadata.
 //!
-//! A shard needs a *turn* to propose puts. A turn takes one *slot* for every [`SLOT_BYTES`] of its entry, first in its
-//! stream's limit and then in the node's, which is higher. So a single busy stream makes no other one wait for a turn,
-//! and among several, a stream's turn does not depend on how many shards they have. A cluster's only stream delays no
-//! other one, so each of its entries takes one slot, whatever its size.
+//! A shard needs a *turn* to propose puts. A turn takes one *slot* for every [`SLOT_BYTES`] of its
+//! entry, first in its stream's limit and then in the node's, which is higher. So a single busy
+//! stream makes no other one wait for a turn, and among several, a stream's turn does not depend on
+//! how many shards they have. A cluster's only stream delays no other one, so each of its entries
+//! takes one slot, whatever its size.
 //!
-//! Invariant: the limits only delay a proposal, by at most [`WAIT_MAX`], and only for as long as the cores stay busy.
-//! Must not know what an entry holds.
+//! Invariant: the limits only delay a proposal, by at most [`WAIT_MAX`], and only for as long as
+//! the cores stay busy. Must not know what an entry holds.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -25,11 +26,13 @@ use tokio::time::{Instant, timeout};
 use tristream_base::clock::Clock;
 use tristream_proto::domain::Incarnation;
 
-/// A stream's limit, for each thread of the runtime. A lower one leaves cores idle, and a higher one batches less.
+/// A stream's limit, for each thread of the runtime. A lower one leaves cores idle, and a higher
+/// one batches less.
 pub(super) const SLOTS_PER_THREAD: usize = 4;
 /// A lower value shortens the waits of other streams, and costs a busy stream more throughput.
 pub(super) const SLOT_BYTES: usize = 40 << 10;
-/// The longest time for which an entry counts toward the limit. A waiting shard checks the cores this often.
+/// The longest time for which an entry counts toward the limit. A waiting shard checks the cores
+/// this often.
 pub(super) const COUNTS_FOR: Duration = Duration::from_millis(100);
 /// The longest wait for a turn.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -45,8 +48,8 @@ impl Turn {
         slots.map_or(usize::MAX, |[own, _]| own.num_permits() * SLOT_BYTES)
     }
 
-    /// Waits for the entry's outcome. The turn ends earlier if that takes long, so that a shard without a quorum does not
-    /// delay the others.
+    /// Waits for the entry's outcome. The turn ends earlier if that takes long, so that a shard
+    /// without a quorum does not delay the others.
     pub(super) async fn until<T>(self, outcome: impl Future<Output = T>) -> T {
         let mut outcome = pin!(outcome);
         if let Some(_permit) = self.0
@@ -69,7 +72,8 @@ pub(super) struct Pacer {
 #[derive(Clone)]
 pub(super) struct Limits {
     slots: [Arc<Semaphore>; 2],
-    /// One entry takes at most half of its stream's slots, so that the next one can overlap with it.
+    /// One entry takes at most half of its stream's slots, so that the next one can overlap with
+    /// it.
     per_entry: usize,
 }
 
@@ -96,8 +100,8 @@ impl Pacer {
 }
 
 impl Limits {
-    /// Returns a turn for an entry of so many bytes, or else a future that waits for one. Each limit serves its waiting
-    /// shards in order.
+    /// Returns a turn for an entry of so many bytes, or else a future that waits for one. Each
+    /// limit serves its waiting shards in order.
     pub(super) fn turn(
         &self,
         bytes: usize,
@@ -109,7 +113,8 @@ impl Limits {
         if slots.is_some() || !clock.are_cores_busy() {
             return Ok(Turn(slots));
         }
-        let ([own, node], clock) = (self.slots.clone(), clock.clone());
+        let [own, node] = self.slots.clone();
+        let clock = clock.clone();
         let until = Instant::now() + WAIT_MAX;
         Err(Box::pin(async move {
             let mut waiting = pin!(async {

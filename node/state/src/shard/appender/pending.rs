@@ -1,7 +1,9 @@
-//! The calls that a shard's leader has admitted, and that its deduplication window may not have yet.
+//! The calls that a shard's leader has admitted, and that its deduplication window may not have
+//! yet.
 //!
-//! Invariant: a call is pending from its admission until it is refused or its entry is applied. So checking here first,
-//! and then the window, finds every earlier attempt. Must not know where a put waits.
+//! Invariant: a call is pending from its admission until it is refused or its entry is applied. So
+//! checking here first, and then the window, finds every earlier attempt. Must not know where a put
+//! waits.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -49,8 +51,8 @@ impl Drop for PendingPut {
     }
 }
 
-/// Yields each run of consecutive records that belong to the same call, with the call's ID. A put that another node has
-/// forwarded can combine several calls.
+/// Yields each run of consecutive records that belong to the same call, with the call's ID. A put
+/// that another node has forwarded can combine several calls.
 pub(super) fn runs(records: &[Record]) -> impl Iterator<Item = (Option<CallId>, &[Record])> {
     let call = |record: &Record| record.origin.map(|origin| origin.call);
     records.chunk_by(move |a, b| call(a) == call(b)).map(move |run| (call(&run[0]), run))

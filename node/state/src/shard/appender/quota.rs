@@ -1,7 +1,8 @@
 //! Decides how many records of a put the shard's write quota admits.
 //!
-//! Invariant: the admitted records are a prefix of the put, so the records of each partition key stay in order when the
-//! caller resends the rest. Records that were stored before cost nothing. Must not know the size of the quota.
+//! Invariant: the admitted records are a prefix of the put, so the records of each partition key
+//! stay in order when the caller resends the rest. Records that were stored before cost nothing.
+//! Must not know the size of the quota.
 
 use tokio::time::Instant;
 use tristream_base::quotas::Writes;
@@ -20,7 +21,8 @@ pub(super) enum Admitted {
     None(Put<Reply>),
 }
 
-/// Charges a put's new records to the quota while it has room. Without `takes_part`, it admits all or none.
+/// Charges a put's new records to the quota while it has room. Without `takes_part`, it admits all
+/// or none.
 pub(super) fn admit(
     quota: Option<&mut Writes>,
     mut put: Put<Reply>,
@@ -33,13 +35,14 @@ pub(super) fn admit(
     if !put.reply.takes_part {
         let fresh = (0..count).filter(|at| !is_known(*at));
         let bytes = fresh.clone().map(|at| put.records[at].bytes()).sum();
-        return match quota.admit(fresh.count(), bytes, now) {
-            true => Admitted::New(put, known),
-            false => Admitted::None(put),
+        return if quota.admit(fresh.count(), bytes, now) {
+            Admitted::New(put, known)
+        } else {
+            Admitted::None(put)
         };
     }
-    // The response must cover a prefix of the put. So all records up to the last one that was stored before are
-    // admitted, even if they exceed the quota.
+    // The response must cover a prefix of the put. So all records up to the last one that was
+    // stored before are admitted, even if they exceed the quota.
     let certain = (0..count).rev().find(|at| is_known(*at)).map_or(0, |last| last + 1);
     let mut news = 0;
     let mut end = 0;

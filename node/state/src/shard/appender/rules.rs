@@ -1,5 +1,5 @@
-//! The decisions of a shard's leader, as pure functions. Both the appender's task and the model that checks resharding
-//! (docs/internals/model.md) call them.
+//! The decisions of a shard's leader, as pure functions. Both the appender's task and the model
+//! that checks resharding (docs/internals/model.md) call them.
 
 use tristream_base::planted;
 use tristream_proto::domain::SequenceNumber;
@@ -19,19 +19,20 @@ pub enum Choice<E> {
     Append,
 }
 
-/// Whether a new leader must wait. Until it has applied all entries of earlier terms, it knows neither the last
-/// timestamp nor which calls were stored.
+/// Whether a new leader must wait. Until it has applied all entries of earlier terms, it knows
+/// neither the last timestamp nor which calls were stored.
 pub fn awaits_earlier_terms(has_applied_them: bool) -> bool {
     !has_applied_them && !planted!(LeaderNotReady)
 }
 
-/// Whether a leader must stop proposing, because it has proposed a seal whose outcome is not known yet.
+/// Whether a leader must stop proposing, because it has proposed a seal whose outcome is not known
+/// yet.
 pub fn awaits_seal(is_in_flight: bool) -> bool {
     is_in_flight && !planted!(ProposesAfterSeal)
 }
 
-/// Decides what to do with a put. `known` has the sequence number of each record that was stored before, if any was.
-/// `in_flight` finds an entry of this term that has one of the other records.
+/// Decides what to do with a put. `known` has the sequence number of each record that was stored
+/// before, if any was. `in_flight` finds an entry of this term that has one of the other records.
 pub fn choose<E>(
     closed: Option<Closed>,
     known: Option<&[Option<SequenceNumber>]>,

@@ -1,8 +1,8 @@
-//! Batching: the task that gathers a shard's waiting puts into entries while this node leads the shard, proposes the
-//! entries, and answers the producers.
+//! Batching: the task that gathers a shard's waiting puts into entries while this node leads the
+//! shard, proposes the entries, and answers the producers.
 //!
-//! Invariant: see `appender`. A put waits for at most one entry in flight at a time, and is examined again when Raft
-//! reports that entry's outcome. Must not know readers or streams.
+//! Invariant: see `appender`. A put waits for at most one entry in flight at a time, and is
+//! examined again when Raft reports that entry's outcome. Must not know readers or streams.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +30,12 @@ use crate::shard::machine::{self, Appended, Closed, Outcome};
 use crate::shard::queue::{Put, Queue};
 use crate::shard::{AppendError, checked, command};
 
-/// How many entries of one shard may be in flight: while one is being synced to disk, the next one is already being
-/// sent. A higher limit would make entries smaller, and each entry has an overhead equal to the cost of twenty records.
+/// How many entries of one shard may be in flight: while one is being synced to disk, the next one
+/// is already being sent. A higher limit would make entries smaller, and each entry has an overhead
+/// equal to the cost of twenty records.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 2;
-// The dedupe window must have room for all entries in flight, because a retried put that waits for one of these entries
-// then looks up its sequence numbers in the window.
+// The dedupe window must have room for all entries in flight, because a retried put that waits for
+// one of these entries then looks up its sequence numbers in the window.
 const _: () = assert!(
     ENTRIES_IN_FLIGHT_MAX * tristream_proto::domain::limits::BATCH_RECORDS_MAX
         < crate::shard::dedupe_window::ROWS_MAX
@@ -90,15 +91,18 @@ pub(super) struct Task {
     keys: ShardKeys,
     term: Option<Term>,
     next_entry_id: u64,
-    /// The pacer's limits on entries in flight, for this shard's stream and for the node. Set at the first put.
+    /// The pacer's limits on entries in flight, for this shard's stream and for the node. Set at
+    /// the first put.
     limits: Option<Limits>,
-    /// Set while this shard waits for a `Turn`, which is the pacer's permission to propose one entry of puts.
+    /// Set while this shard waits for a `Turn`, which is the pacer's permission to propose one
+    /// entry of puts.
     pacing: Option<BoxFuture<'static, Turn>>,
     /// The bytes that were waiting at the last turn. About as many will gather before the next one.
     backlog_bytes: usize,
     proposing: Option<Pending<Placement>>,
     in_flight: FuturesUnordered<Pending<Applied>>,
-    /// Puts that wait for an entry in flight, by the entry's id. They are examined again when Raft reports its outcome.
+    /// Puts that wait for an entry in flight, by the entry's id. They are examined again when Raft
+    /// reports its outcome.
     parked: BTreeMap<u64, Vec<Put<Reply>>>,
 }
 
@@ -185,8 +189,9 @@ impl Task {
         }
     }
 
-    /// Proposes the next entry, if this node leads and not too many entries are in flight. `turn` is the pacer's
-    /// permission to propose one entry of puts. If it is not used, it is dropped, so that another shard can get it.
+    /// Proposes the next entry, if this node leads and not too many entries are in flight. `turn`
+    /// is the pacer's permission to propose one entry of puts. If it is not used, it is dropped, so
+    /// that another shard can get it.
     fn propose_next(&mut self, turn: Option<Turn>) {
         let leadership = *self.leader.borrow_and_update();
         if leadership.leader != Some(self.me) {
@@ -236,15 +241,16 @@ impl Task {
         }
     }
 
-    /// Begins a term, if it is a new one. By now every entry of earlier terms is applied here, or never will be.
+    /// Begins a term, if it is a new one. By now every entry of earlier terms is applied here, or
+    /// never will be.
     fn begin_term(&mut self, number: u64) {
         if self.term.as_ref().is_some_and(|term| term.number == number) {
             return;
         }
 
-        // Assume that the write quota was used up when the shard's newest record arrived, and refill it for the time
-        // since then. This leader then never grants quota that the previous one has used, but has some for the puts
-        // that waited during the election.
+        // Assume that the write quota was used up when the shard's newest record arrived, and
+        // refill it for the time since then. This leader then never grants quota that the previous
+        // one has used, but has some for the puts that waited during the election.
         let idle = self.clock.now().since(self.target.last_arrival());
         let quota =
             self.figures.as_ref().map(|figures| Writes::after(idle, figures, Instant::now()));
@@ -262,7 +268,8 @@ impl Task {
         }
     }
 
-    /// Proposes the next queued step (a seal, an inherit command or a fence). Returns whether it proposed one.
+    /// Proposes the next queued step (a seal, an inherit command or a fence). Returns whether it
+    /// proposed one.
     fn propose_step(&mut self) -> bool {
         let Some(term) = &mut self.term else { return false };
 
@@ -294,8 +301,9 @@ impl Task {
         true
     }
 
-    /// Asks the node's pacer for a `Turn`, which is the permission to propose one entry of puts. Returns `None` if no
-    /// put is queued, or if the shard must wait, in which case the permission arrives later as `Event::Turn`.
+    /// Asks the node's pacer for a `Turn`, which is the permission to propose one entry of puts.
+    /// Returns `None` if no put is queued, or if the shard must wait, in which case the permission
+    /// arrives later as `Event::Turn`.
     fn ask_for_turn(&mut self) -> Option<Turn> {
         let has_asked = self.pacing.is_some();
         if has_asked || !self.inbox.queue.lock().is_waiting() {
@@ -340,10 +348,11 @@ impl Task {
         }
     }
 
-    /// Builds an entry from the new records of these puts. Returns `None` if there are none, a replica's disk is nearly
-    /// full, or the encryption key is missing. Puts that were stored before are answered, and a put that shares a
-    /// record with an entry in flight waits for that entry. Only the remaining puts are charged to the write quota, so
-    /// no record is charged twice and no stored record is refused.
+    /// Builds an entry from the new records of these puts. Returns `None` if there are none, a
+    /// replica's disk is nearly full, or the encryption key is missing. Puts that were stored
+    /// before are answered, and a put that shares a record with an entry in flight waits for that
+    /// entry. Only the remaining puts are charged to the write quota, so no record is charged twice
+    /// and no stored record is refused.
     fn build_entry(&mut self, puts: Vec<Put<Reply>>) -> Option<(Entry, bytes::Bytes)> {
         let term = self.term.as_mut()?;
         let timestamp = term.next_timestamp(self.target.last_arrival(), self.clock.now());
@@ -405,8 +414,8 @@ impl Task {
             ));
     }
 
-    /// Answers waiting puts that were stored before the seal, and refuses the others, which must be sent to the child
-    /// shards.
+    /// Answers waiting puts that were stored before the seal, and refuses the others, which must be
+    /// sent to the child shards.
     fn answer_after_seal(&mut self) {
         loop {
             let gathered = self.inbox.with(|queue| queue.gather(Instant::now()));
@@ -483,8 +492,8 @@ impl Task {
     fn settle(&self, mut entry: Entry, stored: &Result<Appended, AppendError>) {
         self.inbox.with(|queue| queue.settle(entry.put_count, entry.cost_bytes));
 
-        // Also count an entry whose outcome is unknown. It usually commits, and the retries of its puts are then
-        // deduplicated and not counted.
+        // Also count an entry whose outcome is unknown. It usually commits, and the retries of its
+        // puts are then deduplicated and not counted.
         if let Ok(_) | Err(AppendError::Unknown(_)) = stored {
             let (records, bytes) = entry.incoming;
             let samples = [
@@ -500,9 +509,9 @@ impl Task {
         self.inbox.depth.metrics.observe_deduplicated(entry.repeated);
     }
 
-    /// Handles the puts that waited for an entry, once Raft has reported its outcome. If that outcome is unknown, so is
-    /// theirs. Otherwise, a put whose records are now all stored gets their sequence numbers, and any other put returns
-    /// to the queue.
+    /// Handles the puts that waited for an entry, once Raft has reported its outcome. If that
+    /// outcome is unknown, so is theirs. Otherwise, a put whose records are now all stored gets
+    /// their sequence numbers, and any other put returns to the queue.
     fn unpark(&mut self, entry_id: u64, stored: &Result<Appended, AppendError>) {
         for put in self.parked.remove(&entry_id).unwrap_or_default() {
             if let Err(AppendError::Unknown(why)) = stored {
@@ -511,9 +520,10 @@ impl Task {
             }
 
             let known = self.target.known(&put.records);
-            match rules::is_whole(known.as_deref()) {
-                true => self.inbox.answer_known(put, known),
-                false => self.inbox.put_back(put),
+            if rules::is_whole(known.as_deref()) {
+                self.inbox.answer_known(put, known)
+            } else {
+                self.inbox.put_back(put)
             }
         }
     }
@@ -521,8 +531,8 @@ impl Task {
 
 impl Drop for Task {
     fn drop(&mut self) {
-        // Puts in flight fail with an unknown outcome, because their reply channels are dropped. Queued puts had no
-        // effect, so they are refused.
+        // Puts in flight fail with an unknown outcome, because their reply channels are dropped.
+        // Queued puts had no effect, so they are refused.
         let closing = AppendError::Unavailable("the shard is closing".to_owned());
         super::answer(self.inbox.with(Queue::close), &closing);
         for waiting in self.inbox.steps.lock().close() {

@@ -36,7 +36,8 @@ struct Script {
     no_room: bool,
     /// A real machine, so deduplication and seals are real.
     machine: ShardMachine,
-    /// The errors with which the next proposals are refused. If there are none, proposals are accepted.
+    /// The errors with which the next proposals are refused. If there are none, proposals are
+    /// accepted.
     refusals: VecDeque<ProposeError>,
     proposed: VecDeque<Proposed>,
 }
@@ -275,7 +276,8 @@ async fn puts_that_wait_share_an_entry_and_get_consecutive_numbers() {
         until(|| bench.group.script.lock().proposed.len() == first.len()).await;
     }
     // The limit of entries in flight is reached, so the next two puts wait together.
-    let (fifth, sixth) = (bench.put(&["e", "f"]).await, bench.put(&["g"]).await);
+    let fifth = bench.put(&["e", "f"]).await;
+    let sixth = bench.put(&["g"]).await;
     bench.settle().await;
     assert_eq!(bench.group.script.lock().proposed.len(), ENTRIES_IN_FLIGHT_MAX);
     bench.proposed().await.land(10);
@@ -440,8 +442,8 @@ async fn when_the_owner_ends_waiting_puts_had_no_effect_and_others_are_unknown()
     assert!(matches!(late, Err(AppendError::Unavailable(_))), "{late:?}");
 }
 
-/// A leader is cut off from its peers, but not from its clients. New puts must not wait behind entries that never
-/// have an outcome.
+/// A leader is cut off from its peers, but not from its clients. New puts must not wait behind
+/// entries that never have an outcome.
 #[tokio::test(start_paused = true)]
 async fn without_a_majority_nobody_waits_behind_what_is_on_its_way() {
     let bench = bench(leading(3, true));

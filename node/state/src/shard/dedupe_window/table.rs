@@ -1,7 +1,7 @@
 //! The rows of a window in the order of their age, and an index that finds those of a call.
 //!
-//! Invariant: each place has one row at most, and the index, the bytes and the span always match the rows. Must not
-//! know when a row is too old.
+//! Invariant: each place has one row at most, and the index, the bytes and the span always match
+//! the rows. Must not know when a row is too old.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -16,12 +16,13 @@ use super::{Place, Row, pause};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Table {
     rows: VecDeque<(Place, Row)>,
-    /// The serial number of the oldest row. The other rows are numbered consecutively from it, wrapping around on
-    /// overflow.
+    /// The serial number of the oldest row. The other rows are numbered consecutively from it,
+    /// wrapping around on overflow.
     first: u32,
     /// Serial numbers, by the hash of the row's call.
     by_call: HashTable<u32>,
-    /// The hash has a random key, because clients choose their call IDs and could otherwise force collisions.
+    /// The hash has a random key, because clients choose their call IDs and could otherwise force
+    /// collisions.
     hasher: RandomState,
     bytes: usize,
     span: Duration,
@@ -62,19 +63,21 @@ impl Table {
         rows.filter(move |(_, row)| row.call == call)
     }
 
-    /// Adds rows, and replaces any row with the same place, because parts of a parent's window may overlap. The cost
-    /// grows with the number of existing rows that are newer than these, and there are any only after a merge of two
-    /// shards.
+    /// Adds rows, and replaces any row with the same place, because parts of a parent's window may
+    /// overlap. The cost grows with the number of existing rows that are newer than these, and
+    /// there are any only after a merge of two shards.
     pub(super) fn insert(&mut self, mut rows: Vec<(Place, Row)>) {
         let Some(oldest) = rows.iter().map(|(place, _)| *place).min() else { return };
         while self.rows.back().is_some_and(|(place, _)| *place >= oldest) {
             rows.extend(self.pop_newest());
         }
-        // The sort is stable, so a new row precedes an old one with the same place, and is the one that is kept.
+        // The sort is stable, so a new row precedes an old one with the same place, and is the one
+        // that is kept.
         rows.sort_by_key(|(place, _)| *place);
         rows.dedup_by_key(|(place, _)| *place);
         if self.len() + rows.len() > self.rows.capacity() {
-            // Grow by an eighth instead of doubling, because a ring buffer eventually touches all of its memory.
+            // Grow by an eighth instead of doubling, because a ring buffer eventually touches all
+            // of its memory.
             self.rows.reserve_exact(rows.len() + self.len() / 8);
         }
         rows.into_iter().for_each(|(place, row)| self.push(place, row));
@@ -107,7 +110,8 @@ impl Table {
             self.span += pause(before.arrival, place.arrival);
         }
         self.bytes += row.cost_bytes();
-        let (hash, serial) = (self.hasher.hash_one(row.call), self.next_serial());
+        let hash = self.hasher.hash_one(row.call);
+        let serial = self.next_serial();
         self.rows.push_back((place, row));
         self.by_call.insert_unique(hash, serial, rehash(&self.rows, self.first, &self.hasher));
     }

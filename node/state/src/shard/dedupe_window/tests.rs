@@ -115,7 +115,8 @@ fn remember(shard: u32, steps: &[Step]) -> (DedupeWindow, Naive) {
     let mut now = 1_000;
     for (index, (later, calls)) in (1..).zip(steps) {
         now += later;
-        let (arrival, runs) = (Timestamp(now), runs_of(calls));
+        let arrival = Timestamp(now);
+        let runs = runs_of(calls);
         let first = first_of(shard, index, arrival);
         naive.store(first, arrival, &runs);
         window.store(first, arrival, runs);
@@ -209,7 +210,8 @@ proptest! {
         let mut now = 1_000;
         for (index, (later, calls)) in (1..).zip(&steps) {
             now += later;
-            let (arrival, runs) = (Timestamp(now), runs_of(calls));
+            let arrival = Timestamp(now);
+            let runs = runs_of(calls);
             let first = first_of(3, index, arrival);
             naive.store(first, arrival, &runs);
             window.store(first, arrival, runs);
@@ -274,7 +276,8 @@ proptest! {
         let (left, mut naive) = remember(3, &left);
         let (right, other) = remember(4, &right);
         naive.rows.extend(other.rows);
-        let (left, right) = (parts(&left, bytes_target), parts(&right, bytes_target));
+        let left = parts(&left, bytes_target);
+        let right = parts(&right, bytes_target);
         let bounds = Bounds { rows: rows_max, bytes: usize::MAX, age: Duration::from_secs(60) };
         let newest = naive.rows.iter().map(|row| row.1[0].arrival).max().unwrap_or_default();
         naive.evict(newest, bounds);
@@ -317,13 +320,15 @@ proptest! {
     }
 }
 
-/// A long gap between records means a jump of the clock or an idle shard. Neither may empty the window.
+/// A long gap between records means a jump of the clock or an idle shard. Neither may empty the
+/// window.
 #[test]
 fn a_pause_counts_for_a_minute_whatever_its_length_and_busy_minutes_count_in_full() {
     let minute = 60_000;
     let mut window = DedupeWindow::default();
     let mut put = |now: u64, id: u8| {
-        let (arrival, runs) = (Timestamp(now), runs_of(&[(id, vec![0])]));
+        let arrival = Timestamp(now);
+        let runs = runs_of(&[(id, vec![0])]);
         window.store(first_of(0, u64::from(id), arrival), arrival, runs);
         window.evict(arrival);
         let is_known = |id| window.find(Origin { call: call(id), ordinal: 0 }).is_some();

@@ -1,8 +1,9 @@
-//! The leader's work on the archive of one shard: it uploads records, and evicts them from the replicas.
+//! The leader's work on the archive of one shard: it uploads records, and evicts them from the
+//! replicas.
 //!
-//! Invariant: the shard's state lists an object only after the object store has it, and the object has exactly the same
-//! records as the log. Committed entries are the same on all replicas, so an object that a deposed leader uploaded is
-//! still valid. Must not know when work is due.
+//! Invariant: the shard's state lists an object only after the object store has it, and the object
+//! has exactly the same records as the log. Committed entries are the same on all replicas, so an
+//! object that a deposed leader uploaded is still valid. Must not know when work is due.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -28,7 +29,8 @@ impl Handle {
         ArchivedShard::clone(&self.inner.group.inspect(ShardMachine::archived))
     }
 
-    /// The last entry that replicas need not keep, because its records have expired or are only kept in the archive.
+    /// The last entry that replicas need not keep, because its records have expired or are only
+    /// kept in the archive.
     pub fn dispensable(&self) -> Option<u64> {
         self.inner.group.inspect(ShardMachine::dispensable)
     }
@@ -56,7 +58,8 @@ impl Handle {
     /// Looks for the oldest record that the archive lacks. It reads the log once after each upload.
     #[boxed]
     pub async fn measure_backlog(&self) {
-        let (waiting, known) = (self.unarchived(), *self.inner.backlog.lock());
+        let waiting = self.unarchived();
+        let known = *self.inner.backlog.lock();
         if waiting.is_empty() {
             self.inner.backlog.lock().take();
         } else if known.is_none_or(|(index, _)| index != waiting.start)
@@ -67,8 +70,8 @@ impl Handle {
         }
     }
 
-    /// Uploads the next object, if records are waiting. `former` is the prefix of object keys that the cluster used
-    /// before a restore or a recovery.
+    /// Uploads the next object, if records are waiting. `former` is the prefix of object keys that
+    /// the cluster used before a restore or a recovery.
     #[boxed]
     pub async fn upload(
         &self,
@@ -78,8 +81,9 @@ impl Handle {
     ) -> anyhow::Result<()> {
         let _memory = archive.reserve_upload(self.unarchived_bytes()).await;
         let (local_from, purged) = self.purge_point().await?;
-        let (mut archived, mut waiting, group) =
-            (self.archived(), self.unarchived(), self.shard().group);
+        let mut archived = self.archived();
+        let mut waiting = self.unarchived();
+        let group = self.shard().group;
         if waiting.is_empty() {
             return Ok(());
         }
@@ -87,7 +91,8 @@ impl Handle {
             return self.find_purged(archive, archived, former, newest).await;
         }
         waiting.start = waiting.start.max(local_from);
-        let (span, begin) = (last_span(&mut archived, prefix), waiting.start);
+        let span = last_span(&mut archived, prefix);
+        let begin = waiting.start;
         let key = object::key(prefix, group, span.next);
         let mut builder = Builder::new(span, group, archive.settings().object_bytes);
         while !waiting.is_empty() && builder.add(self.appends(&mut waiting).await?).await? {}
@@ -109,7 +114,8 @@ impl Handle {
         self.commit(archived).await
     }
 
-    /// Reads some entries from the start of `range`, advances it past them, and returns those with records.
+    /// Reads some entries from the start of `range`, advances it past them, and returns those with
+    /// records.
     async fn appends(&self, range: &mut Range<u64>) -> anyhow::Result<Vec<LogEntry>> {
         let mut entries = self.export_entries(range.start, false).await?;
         let is_whole =
@@ -137,7 +143,8 @@ impl Handle {
         }
         let mut range = begin.max(self.kept_from())..0;
         for at in 0..header.blocks() {
-            let (mut theirs, mut own) = (archive.block(header, at).await?, Vec::new());
+            let mut theirs = archive.block(header, at).await?;
+            let mut own = Vec::new();
             theirs.retain(|entry| object::index(entry) >= range.start);
             range.end = theirs.last().map_or(0, |last| object::index(last) + 1);
             while !range.is_empty() && own.len() <= theirs.len() {
@@ -150,8 +157,9 @@ impl Handle {
         Ok(true)
     }
 
-    /// Handles records up to `newest` that are purged, although no entry says that they were archived or trimmed. That
-    /// can follow a restore or a recovery. They are either found under the `former` prefix, or count as expired.
+    /// Handles records up to `newest` that are purged, although no entry says that they were
+    /// archived or trimmed. That can follow a restore or a recovery. They are either found under
+    /// the `former` prefix, or count as expired.
     async fn find_purged(
         &self,
         archive: &Archive,
@@ -174,7 +182,8 @@ impl Handle {
         Ok(self.trim(newest, RAFT_TIME).await.map(drop)?)
     }
 
-    /// Lets the replicas purge the archived records that arrived before `time`, unless the archive has lost them.
+    /// Lets the replicas purge the archived records that arrived before `time`, unless the archive
+    /// has lost them.
     #[boxed]
     pub async fn evict(
         &self,
@@ -182,7 +191,8 @@ impl Handle {
         prefix: &str,
         time: Timestamp,
     ) -> anyhow::Result<()> {
-        let (archived, records_end) = (self.archived(), self.unarchived().end);
+        let archived = self.archived();
+        let records_end = self.unarchived().end;
         let end = if planted!(PurgePastArchive) { records_end } else { archived_end(&archived) };
         let local_from =
             self.inner.group.find_stamp(time.0).await?.map_or(end, |young| young.min(end));
@@ -202,7 +212,8 @@ impl Handle {
         self.commit(ArchivedShard { local_from, ..archived }).await
     }
 
-    /// Removes the objects whose records have all expired from the shard's state, so that they can be deleted.
+    /// Removes the objects whose records have all expired from the shard's state, so that they can
+    /// be deleted.
     #[boxed]
     pub async fn release_expired(&self, archive: &Archive) -> anyhow::Result<()> {
         let archived = self.archived();
@@ -213,7 +224,8 @@ impl Handle {
     /// Commits a new revision of the shard's archive state. Fails if another change came first.
     async fn commit(&self, mut archived: ArchivedShard) -> anyhow::Result<()> {
         archived.revision += 1;
-        let (command, term) = (command::archived(&archived), self.leadership().term);
+        let command = command::archived(&archived);
+        let term = self.leadership().term;
         let propose = async { self.inner.group.propose(command, Some(term)).await?.await };
         match timeout(RAFT_TIME, propose).await.context("no quorum responded in time")??.1.outcome {
             Outcome::Archived(true) => Ok(()),
@@ -227,14 +239,16 @@ impl Handle {
         Ok(())
     }
 
-    /// The shard's state for a restore point, with every record that was acknowledged before this call. It waits until
-    /// these records are uploaded. Only for the leader, or for any replica of a closed shard.
+    /// The shard's state for a restore point, with every record that was acknowledged before this
+    /// call. It waits until these records are uploaded. Only for the leader, or for any replica of
+    /// a closed shard.
     #[boxed]
     pub async fn cut(&self, archive: &Archive) -> anyhow::Result<ShardCut> {
         if !self.is_retired() {
             self.catch_up().await?;
         }
-        let (group, mut applied) = (self.shard().group, self.watch_applied());
+        let group = self.shard().group;
+        let mut applied = self.watch_applied();
         let state = self.inner.group.inspect(ShardMachine::without_window);
         if let Some((newest, _)) =
             state.newest().filter(|(newest, _)| *newest >= state.unarchived_from())
@@ -254,11 +268,12 @@ impl Handle {
     }
 }
 
-/// Resets the state so that only the entries `evicted` count as archived, and starts a new span for later ones. A span
-/// is a series of consecutively numbered objects. The new one skips some numbers, so that it cannot collide with a late
-/// upload or seem to continue the old span.
+/// Resets the state so that only the entries `evicted` count as archived, and starts a new span for
+/// later ones. A span is a series of consecutively numbered objects. The new one skips some
+/// numbers, so that it cannot collide with a late upload or seem to continue the old span.
 fn rewound(mut archived: ArchivedShard, prefix: &str, evicted: Range<u64>) -> ArchivedShard {
-    let (next, mut before) = (last_span(&mut archived, prefix).next + 2, evicted.start);
+    let next = last_span(&mut archived, prefix).next + 2;
+    let mut before = evicted.start;
     archived.spans.retain_mut(|span| {
         span.end = span.end.min(evicted.end);
         let is_needed = span.end > before;

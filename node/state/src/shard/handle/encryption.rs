@@ -11,14 +11,15 @@ use super::Handle;
 use crate::shard::{AppendError, command};
 
 impl Handle {
-    /// Makes every later leader wait for the key of `epoch`, which this node must know. Encryption was last turned on
-    /// with the epoch `since`, or is off if that is 0. Leader only.
+    /// Makes every later leader wait for the key of `epoch`, which this node must know. Encryption
+    /// was last turned on with the epoch `since`, or is off if that is 0. Leader only.
     #[boxed]
     pub async fn fence(&self, epoch: u32, since: u32, time: Duration) -> Result<(), AppendError> {
         self.inner.appender.fence(command::fence(epoch, since), Instant::now() + time).await
     }
 
-    /// Loads the encryption key before a put is queued, because the appender's task cannot wait for a key to load.
+    /// Loads the encryption key before a put is queued, because the appender's task cannot wait for
+    /// a key to load.
     pub(super) async fn load_key(&self, until: Instant) -> Result<(), AppendError> {
         let Some(epoch) = self.inner.keys.current() else { return Ok(()) };
         self.inner.appender.check_leads()?;

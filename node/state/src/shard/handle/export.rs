@@ -1,4 +1,5 @@
-//! Exports a shard's log for a backup, within the node's limit on concurrent disk reads. Must not know who asks.
+//! Exports a shard's log for a backup, within the node's limit on concurrent disk reads. Must not
+//! know who asks.
 
 use std::io;
 

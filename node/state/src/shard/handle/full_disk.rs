@@ -3,12 +3,14 @@
 use super::Handle;
 
 impl Handle {
-    /// Lets this replica purge up to `index`, because another replica has applied a trim up to there.
+    /// Lets this replica purge up to `index`, because another replica has applied a trim up to
+    /// there.
     pub fn trimmed_elsewhere(&self, index: u64) {
         self.inner.group.trimmed_elsewhere(index);
     }
 
-    /// Whether readers should ask another replica, because this one has had no disk space for the newest records.
+    /// Whether readers should ask another replica, because this one has had no disk space for the
+    /// newest records.
     pub fn is_left_behind(&self) -> bool {
         self.inner.group.is_left_behind()
     }

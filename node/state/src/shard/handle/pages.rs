@@ -1,7 +1,7 @@
 //! Reads pages of records within the node's memory budget for responses.
 //!
-//! Invariant: a page counts against the budget for as long as its first record is in memory, and its cost includes the
-//! encoded response. Must not know who gets the page.
+//! Invariant: a page counts against the budget for as long as its first record is in memory, and
+//! its cost includes the encoded response. Must not know who gets the page.
 
 use std::pin::pin;
 use std::task::Poll;
@@ -23,19 +23,21 @@ use crate::shard::machine::ShardMachine;
 use crate::shard::reader::{self, Extent};
 use crate::shard::{Page, ReadError};
 
-/// How long a read waits for a disk read permit (the node limits concurrent disk reads) and for room in the memory
-/// budget.
+/// How long a read waits for a disk read permit (the node limits concurrent disk reads) and for
+/// room in the memory budget.
 const ROOM_WAIT: Duration = Duration::from_secs(10);
-/// A read that takes longer than this, for example because a damaged entry is being repaired, releases its turn and its disk
-/// read permit, and continues without them.
+/// A read that takes longer than this, for example because a damaged entry is being repaired,
+/// releases its turn and its disk read permit, and continues without them.
 const DISK_TURN: Duration = Duration::from_secs(1);
-/// A page within either bound needs no turn, because waiting a whole round for so little would starve its reader.
+/// A page within either bound needs no turn, because waiting a whole round for so little would
+/// starve its reader.
 const SMALL_BYTES_MAX: usize = 256 << 10;
 const SMALL_RECORDS_MAX: usize = 256;
-/// The memory that a record takes besides its key and data, in the page and in the encoded response.
+/// The memory that a record takes besides its key and data, in the page and in the encoded
+/// response.
 const RECORD_COST_BYTES: usize = 512;
-/// The records of a page smaller than this are copied if they were read from the disk or decrypted, so that they do not
-/// keep the buffers of whole entries in memory.
+/// The records of a page smaller than this are copied if they were read from the disk or decrypted,
+/// so that they do not keep the buffers of whole entries in memory.
 const COPY_BYTES_MAX: usize = 4 << 20;
 
 /// The bounds of a page.
@@ -45,7 +47,8 @@ pub struct Size {
     pub count_max: usize,
     /// The approximate maximum number of bytes.
     pub bytes_max: usize,
-    /// Whether the page may be smaller while memory is short, or other readers wait for their turns.
+    /// Whether the page may be smaller while memory is short, or other readers wait for their
+    /// turns.
     pub may_shrink: bool,
 }
 
@@ -66,8 +69,9 @@ fn cost(records: usize, bytes: usize) -> usize {
 }
 
 impl Handle {
-    /// Committed records from `from` on, as far as this replica knows them: at most `count_max` records and about
-    /// `bytes_max` bytes, and fewer while memory is short. The first record is returned even if it exceeds the limit.
+    /// Committed records from `from` on, as far as this replica knows them: at most `count_max`
+    /// records and about `bytes_max` bytes, and fewer while memory is short. The first record is
+    /// returned even if it exceeds the limit.
     ///
     /// # Errors
     /// `Busy` if the budget for responses has no room in time.
@@ -81,7 +85,8 @@ impl Handle {
         self.read_instead(Page::default(), from, count_max, bytes_max).await
     }
 
-    /// Like [`Handle::read`], in place of a `shorter` page from the same position, which the metrics have counted.
+    /// Like [`Handle::read`], in place of a `shorter` page from the same position, which the
+    /// metrics have counted.
     #[doc(hidden)]
     #[boxed]
     pub async fn read_instead(
@@ -95,8 +100,8 @@ impl Handle {
         // A page must not be kept while another one waits for memory.
         drop(shorter);
         // No page is larger than one GetRecords response may be.
-        let (count_max, bytes_max) =
-            (count_max.min(GET_RECORDS_COUNT_MAX), bytes_max.min(GET_RECORDS_BYTES_MAX));
+        let count_max = count_max.min(GET_RECORDS_COUNT_MAX);
+        let bytes_max = bytes_max.min(GET_RECORDS_BYTES_MAX);
         let mut page =
             self.page(from, u64::MAX, Size { count_max, bytes_max, may_shrink: true }).await?;
         page.newest_arrival = self.inner.group.inspect(ShardMachine::newest_arrival);
@@ -107,8 +112,8 @@ impl Handle {
         Ok(page)
     }
 
-    /// Like [`Handle::read`], but reads no further than the entry `last`. It is for inspecting a shard, so it counts in
-    /// no metric, and waits for memory instead of returning a smaller page.
+    /// Like [`Handle::read`], but reads no further than the entry `last`. It is for inspecting a
+    /// shard, so it counts in no metric, and waits for memory instead of returning a smaller page.
     #[boxed]
     pub async fn peek(
         &self,
@@ -126,10 +131,12 @@ impl Handle {
         last.is_some_and(|last| last >= from && last.index >= self.kept_from())
     }
 
-    /// The arrival time of the first retained record at or after `from`. It usually reads two entries at most.
+    /// The arrival time of the first retained record at or after `from`. It usually reads two
+    /// entries at most.
     #[boxed]
     pub async fn arrival_from(&self, from: RecordPosition) -> Result<Option<Timestamp>, ReadError> {
-        let (log, from) = (&self.tiers(), self.resumed(from).await);
+        let log = &self.tiers();
+        let from = self.resumed(from).await;
         let look = |extent: Extent| async move { reader::arrival_from(log, &extent, from).await };
         self.within_horizon(look).await
     }
@@ -149,8 +156,8 @@ impl Handle {
         unattended(&self.inner.tasks, async move { handle.fill(from, last, size).await }).await?
     }
 
-    /// Fetches the first block from the archive in advance, so that the read holds neither a disk read permit nor
-    /// reserved memory while it waits for the archive.
+    /// Fetches the first block from the archive in advance, so that the read holds neither a disk
+    /// read permit nor reserved memory while it waits for the archive.
     #[boxed]
     async fn fetch_first_block(&self, from: RecordPosition, wait: Wait) -> Result<(), ReadError> {
         self.within_horizon(|extent: Extent| async move {
@@ -163,7 +170,8 @@ impl Handle {
         .await
     }
 
-    /// Whether a page from the disk is large enough to wait for a turn. This loads its key, so that no turn waits for a KMS.
+    /// Whether a page from the disk is large enough to wait for a turn. This loads its key, so that
+    /// no turn waits for a KMS.
     async fn needs_turn(&self, from: RecordPosition, size: Size) -> bool {
         let group = &self.inner.group;
         let is_large = size.count_max > SMALL_RECORDS_MAX
@@ -187,7 +195,8 @@ impl Handle {
         last: u64,
         size: Size,
     ) -> Result<Page, ReadError> {
-        let (group, budget) = (&self.inner.group, &self.inner.responses);
+        let group = &self.inner.group;
+        let budget = &self.inner.responses;
         let archive = self.archive_of(from.index.max(self.kept_from()));
         let is_archived = archive.is_some();
         if is_archived {
@@ -247,9 +256,9 @@ impl Handle {
     }
 }
 
-/// Gets a page from another node within this node's budget. `read` is given the page's bounds, and is called again if
-/// the page turns out larger than the budget allows. If the read `waits` for new records, no memory is reserved for its
-/// first attempt.
+/// Gets a page from another node within this node's budget. `read` is given the page's bounds, and
+/// is called again if the page turns out larger than the budget allows. If the read `waits` for new
+/// records, no memory is reserved for its first attempt.
 pub(in crate::shard) async fn fetch<
     T,
     E: From<ReadError>,
@@ -274,8 +283,9 @@ pub(in crate::shard) async fn fetch<
     }
 }
 
-/// Finishes a read in a task of its own if it has to wait. The caller's future is not polled while its client is
-/// stalled, so a read inside it would block the reads that are queued behind it for the disk or for memory.
+/// Finishes a read in a task of its own if it has to wait. The caller's future is not polled while
+/// its client is stalled, so a read inside it would block the reads that are queued behind it for
+/// the disk or for memory.
 pub(in crate::shard) async fn unattended<T: Send + 'static>(
     tasks: &Tasks,
     read: impl Future<Output = T> + Send + 'static,
@@ -304,7 +314,8 @@ fn key_and_data_bytes(record: &StoredRecord) -> usize {
     record.partition_key.as_str().len() + record.data.len()
 }
 
-/// Copies a record's key and data, so that it does not keep the buffer of its whole entry in memory.
+/// Copies a record's key and data, so that it does not keep the buffer of its whole entry in
+/// memory.
 fn detach(record: &mut StoredRecord) {
     record.data = Bytes::copy_from_slice(&record.data);
     if let Some(key) = PartitionKey::or_absent(record.partition_key.as_str()) {

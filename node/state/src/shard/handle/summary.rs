@@ -1,7 +1,7 @@
 //! What a replica reports of its shard, to this node and to nodes that have no replica.
 //!
-//! Invariant: what a summary says about encryption holds for the whole shard even if the replica lags, because the
-//! epoch of a shard's fence (see `keys`) never decreases. Must not know who asks.
+//! Invariant: what a summary says about encryption holds for the whole shard even if the replica
+//! lags, because the epoch of a shard's fence (see `keys`) never decreases. Must not know who asks.
 
 use tristream_proto::domain::{GroupId, RecordPosition, SequenceNumber};
 use tristream_proto::wire;
@@ -16,7 +16,8 @@ impl Handle {
     /// This replica's summary, without its size and without `is_expired`.
     pub fn summary(&self) -> Summary {
         let kept_from = self.kept_from();
-        let (archived, unarchived_since) = (self.archived(), self.unarchived_since());
+        let archived = self.archived();
+        let unarchived_since = self.unarchived_since();
         Summary(self.inner.group.inspect(|machine| wire::ReplicaSummary {
             group: self.inner.shard.group.0,
             records: machine.records(),
@@ -64,7 +65,8 @@ impl Summary {
         last.is_some_and(|last| last >= from && last.index >= self.0.kept_from)
     }
 
-    /// Whether no further record will be stored by a leader that does not know the encryption key of `epoch`.
+    /// Whether no further record will be stored by a leader that does not know the encryption key
+    /// of `epoch`.
     pub fn is_fenced(&self, epoch: u32) -> bool {
         self.0.fence >= epoch || self.0.is_sealed
     }

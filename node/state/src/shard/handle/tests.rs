@@ -116,10 +116,13 @@ async fn merge(bench: &Bench) -> [Handle; 3] {
         let inherited = merged.inherit(inheritance, LONG).await.expect("inherits");
         assert!(!inherited.opened);
     }
-    // A call that is stored after the copy reaches the child in the window part that the seal returns.
+    // A call that is stored after the copy reaches the child in the window part that the seal
+    // returns.
     put(&parents[0], sent(9, &[0])).await;
     let mut inheritance = Inheritance::default();
-    let (mut closed, mut last_arrival, mut ends) = (0, Timestamp(0), vec![]);
+    let mut closed = 0;
+    let mut last_arrival = Timestamp(0);
+    let mut ends = vec![];
     for (parent, upto) in parents.iter().zip(copied) {
         let (sealed, part) = parent.seal(upto, LONG).await.expect("seals");
         let (again, _) = parent.seal(upto, LONG).await.expect("seals");
@@ -148,13 +151,15 @@ async fn check(handles: &[Handle; 3]) {
     for (parent, expected) in [(left, vec!["7.0", "7.1", "9.0"]), (right, vec!["8.0"])] {
         let (found, page) = keys(parent).await;
         assert_eq!(found, expected);
-        assert!(page.at_end && page.at_tip);
+        assert!(page.at_end);
+        assert!(page.at_tip);
         assert_eq!(parent.records(), expected.len() as u64);
         let newest = page.records.last().map(|record| record.sequence_number);
         assert_eq!(parent.last_sequence_number(), newest);
         let latest = parent.seek(ReadFrom::Latest).await.expect("a position");
         let page = parent.read(latest, 10, 100).await.expect("readable");
-        assert!(page.records.is_empty() && page.at_end);
+        assert!(page.records.is_empty());
+        assert!(page.at_end);
         let refused = parent.append(records(&["late"]), LONG).await;
         assert_eq!(refused, Err(AppendError::Sealed));
     }
@@ -205,7 +210,8 @@ async fn the_barrier_of_a_retired_shard_covers_a_seal_that_is_not_published_yet(
     let at = log::EntryId { term: 1, node: NodeId(1), index };
     let seal = crate::shard::command::seal(Timestamp(NOW));
     handle.inner.group.amend(|it| tristream_raft::Machine::apply(it, at, &seal)).unwrap();
-    assert!(handle.retire() && *handle.watch_applied().borrow() < Some(index));
+    assert!(handle.retire());
+    assert!(*handle.watch_applied().borrow() < Some(index));
     assert_eq!(handle.last_barrier(), Some(index));
 }
 

@@ -1,8 +1,9 @@
 //! Presents the local log and the archive as one log to readers.
 //!
-//! Invariant: a purged entry is presented as blank (without records) only if the archive, or the checkpoint at the
-//! purge point (the last purged entry), proves that it held no retained record. A read after the last purged record
-//! never asks the archive. A replica that was started from a snapshot may not know yet why its log is purged.
+//! Invariant: a purged entry is presented as blank (without records) only if the archive, or the
+//! checkpoint at the purge point (the last purged entry), proves that it held no retained record. A
+//! read after the last purged record never asks the archive. A replica that was started from a
+//! snapshot may not know yet why its log is purged.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,14 +20,15 @@ use crate::shard::ReadError;
 use crate::shard::machine::ShardMachine;
 use crate::shard::reader::Entries;
 
-/// The archive omits entries without records. A read fills such a gap with at most this many blank entries.
+/// The archive omits entries without records. A read fills such a gap with at most this many blank
+/// entries.
 const BLANKS_MAX: u64 = 4_096;
 
 /// The log of a shard across both storage tiers: the local disk and the archive.
 pub(super) struct Tiers<'a> {
     shard: &'a Handle,
-    /// Set only when reading a page of records. It becomes true with the page's first read. Later reads do not wait for
-    /// the archive, so the page ends early instead.
+    /// Set only when reading a page of records. It becomes true with the page's first read. Later
+    /// reads do not wait for the archive, so the page ends early instead.
     has_begun: Option<AtomicBool>,
 }
 
@@ -56,29 +58,34 @@ impl Handle {
         self.inner.archive.as_ref().filter(|_| self.inner.group.purged() >= Some(index))
     }
 
-    /// The first entry of the local log, and the entry and arrival time of the newest record before it.
+    /// The first entry of the local log, and the entry and arrival time of the newest record before
+    /// it.
     pub(super) async fn purge_point(&self) -> io::Result<super::PurgePoint> {
         Ok(self.purged_state().await?.0)
     }
 
-    /// Returns the first local entry if `from` is in the purged part of the log, but after its last record.
+    /// Returns the first local entry if `from` is in the purged part of the log, but after its last
+    /// record.
     async fn local_after(&self, from: RecordPosition) -> Option<u64> {
         self.archive_of(from.index)?;
         let ((local_from, _), records_end) = self.purged_state().await.ok()?;
         (records_end <= from && from.index < local_from).then_some(local_from)
     }
 
-    /// If `from` is just after the last purged record, moves it to the next entry, to avoid reading the archive.
+    /// If `from` is just after the last purged record, moves it to the next entry, to avoid reading
+    /// the archive.
     #[boxed]
     pub(super) async fn resumed(&self, from: RecordPosition) -> RecordPosition {
-        match from.position > 0 && self.local_after(from).await.is_some() {
-            true => RecordPosition { index: from.index + 1, position: 0 },
-            false => from,
+        if from.position > 0 && self.local_after(from).await.is_some() {
+            RecordPosition { index: from.index + 1, position: 0 }
+        } else {
+            from
         }
     }
 
     async fn purged_state(&self) -> io::Result<(super::PurgePoint, RecordPosition)> {
-        let (group, known) = (&self.inner.group, *self.inner.purge_point.lock());
+        let group = &self.inner.group;
+        let known = *self.inner.purge_point.lock();
         if group.purged().map_or(0, |purged| purged + 1) == known.0.0 {
             return Ok(known);
         }
@@ -96,7 +103,8 @@ impl Handle {
         Ok(found)
     }
 
-    /// Reads consecutive entries from the archive. They have real indexes and payloads, but no terms or timestamps.
+    /// Reads consecutive entries from the archive. They have real indexes and payloads, but no
+    /// terms or timestamps.
     #[boxed]
     pub(super) async fn read_archived(
         &self,
@@ -114,9 +122,10 @@ impl Handle {
         }
         if from >= archived_end(&archived) {
             let (local_from, newest) = self.purge_point().await?;
-            return match newest.is_some_and(|(newest, _)| newest >= from) {
-                true => Err(unavailable(UNKNOWN_PLACE)),
-                false => Ok(blanks(from, local_from).collect()),
+            return if newest.is_some_and(|(newest, _)| newest >= from) {
+                Err(unavailable(UNKNOWN_PLACE))
+            } else {
+                Ok(blanks(from, local_from).collect())
             };
         }
         let objects = archive.objects(self.shard().group, &archived, wait);
@@ -137,9 +146,11 @@ impl Handle {
 
     #[boxed]
     async fn find_in_tiers(&self, archive: &Archive, time: Timestamp) -> io::Result<Option<u64>> {
-        // Search the local log before reading the purge point, so that a purge in between is noticed.
+        // Search the local log before reading the purge point, so that a purge in between is
+        // noticed.
         let local = self.inner.group.find_stamp(time.0).await?;
-        let ((_, newest), kept_from) = (self.purge_point().await?, self.kept_from());
+        let (_, newest) = self.purge_point().await?;
+        let kept_from = self.kept_from();
         if newest.is_none_or(|(index, arrival)| index < kept_from || arrival < time) {
             return Ok(local);
         }
@@ -154,11 +165,13 @@ const UNKNOWN_PLACE: &str = "this replica has not learned yet where the archive 
 
 impl Entries for Tiers<'_> {
     async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let (shard, group) = (self.shard, &self.shard.inner.group);
+        let shard = self.shard;
+        let group = &self.shard.inner.group;
         let has_begun = self.has_begun.as_ref().is_some_and(|it| it.swap(true, Ordering::Relaxed));
         let archive = match shard.archive_of(from) {
             Some(archive) => archive,
-            // Fall back to the archive, because the entry may just have been purged, or be damaged on all replicas.
+            // Fall back to the archive, because the entry may just have been purged, or be damaged
+            // on all replicas.
             None => match (group.read(from, bytes_max).await, &shard.inner.archive) {
                 (Err(_), Some(archive))
                     if from < archived_end(&group.inspect(ShardMachine::archived)) =>

@@ -1,8 +1,8 @@
-//! Retention of one shard: the leader trims the expired records by an entry in the shard's log, then each replica
-//! purges its own log up to there.
+//! Retention of one shard: the leader trims the expired records by an entry in the shard's log,
+//! then each replica purges its own log up to there.
 //!
-//! Invariant: a replica purges only what an applied entry has trimmed or evicted (marked as kept only in the archive).
-//! Must not know how long records are kept, or what time it is.
+//! Invariant: a replica purges only what an applied entry has trimmed or evicted (marked as kept
+//! only in the archive). Must not know how long records are kept, or what time it is.
 
 use std::io;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::shard::machine::{Outcome, ShardMachine};
 use crate::shard::reader::Extent;
 use crate::shard::{AppendError, ReadError, command, reader};
 
-/// How long a trim searches the log for the last record that it removes. After that it proceeds without the result,
-/// because a damaged entry must not keep records from expiring.
+/// How long a trim searches the log for the last record that it removes. After that it proceeds
+/// without the result, because a damaged entry must not keep records from expiring.
 const LOOK_TIME: Duration = Duration::from_secs(1);
 
 /// What a replica keeps of its shard, according to the entries that it has applied.
@@ -44,8 +44,8 @@ impl Retained {
         self.newest.is_none_or(|(newest, _)| self.trimmed.is_some_and(|upto| newest <= upto))
     }
 
-    /// The index of the newest entry whose age retention must track: the seal if the shard is sealed, and otherwise the
-    /// entry with the newest record.
+    /// The index of the newest entry whose age retention must track: the seal if the shard is
+    /// sealed, and otherwise the entry with the newest record.
     pub fn last(&self) -> Option<u64> {
         self.sealed.or(self.newest.map(|(newest, _)| newest))
     }
@@ -55,7 +55,8 @@ impl Handle {
     /// What this replica keeps.
     pub fn retained(&self) -> Retained {
         let group = &self.inner.group;
-        let (checkpointed, purged) = (group.checkpointed(), group.purged());
+        let checkpointed = group.checkpointed();
+        let purged = group.purged();
         group.inspect(|machine| Retained {
             trimmed: machine.trimmed(),
             newest: machine.newest(),
@@ -66,8 +67,8 @@ impl Handle {
         })
     }
 
-    /// Trims the records up to the entry `upto`. Returns the entry up to which the shard is then trimmed. May be
-    /// repeated. Leader only.
+    /// Trims the records up to the entry `upto`. Returns the entry up to which the shard is then
+    /// trimmed. May be repeated. Leader only.
     #[boxed]
     pub async fn trim(&self, upto: u64, deadline: Duration) -> Result<u64, AppendError> {
         self.expire(upto, cluster_version::FIRST, deadline).await
@@ -78,7 +79,8 @@ impl Handle {
         self.inner.group.inspect(ShardMachine::last_expired)
     }
 
-    /// Like [`Handle::trim`]. If the cluster's `version` allows, the shard remembers the last record that expires.
+    /// Like [`Handle::trim`]. If the cluster's `version` allows, the shard remembers the last
+    /// record that expires.
     #[boxed]
     pub async fn expire(
         &self,
@@ -100,7 +102,8 @@ impl Handle {
                 _ if version < cluster_version::AGREEMENT => None,
                 Some(last) if last.position().index <= upto => Some(last),
                 _ => {
-                    let (extent, log) = (self.extent(), self.tiers());
+                    let extent = self.extent();
+                    let log = self.tiers();
                     let look = reader::last_upto(&log, &extent, upto);
                     timeout(LOOK_TIME, look).await.ok().and_then(Result::ok).flatten()
                 }
@@ -119,15 +122,16 @@ impl Handle {
         timeout(deadline, trim).await.unwrap_or_else(late)
     }
 
-    /// The log index and timestamp of the oldest record that readers see; `None` when there is none.
+    /// The log index and timestamp of the oldest record that readers see; `None` when there is
+    /// none.
     pub(super) async fn oldest(&self) -> Result<Option<(u64, Timestamp)>, ReadError> {
         let log = &self.tiers();
         let look = |extent: Extent| async move { reader::oldest(log, &extent).await };
         self.within_horizon(look).await
     }
 
-    /// Returns the entry up to which a trim would remove exactly the records that arrived before `time`, or `None` if
-    /// no retained record is that old.
+    /// Returns the entry up to which a trim would remove exactly the records that arrived before
+    /// `time`, or `None` if no retained record is that old.
     #[boxed]
     pub async fn last_before(&self, time: Timestamp) -> Result<Option<u64>, ReadError> {
         let retained = self.retained();
@@ -154,8 +158,8 @@ impl Handle {
         self.inner.group.checkpoint().await
     }
 
-    /// Purges this replica's log up to the newest checkpoint at or before the trim point. Returns the last purged
-    /// entry; `None` when there is nothing to purge.
+    /// Purges this replica's log up to the newest checkpoint at or before the trim point. Returns
+    /// the last purged entry; `None` when there is nothing to purge.
     #[boxed]
     pub async fn purge_trimmed(&self, deadline: Duration) -> io::Result<Option<u64>> {
         self.inner.group.purge_trimmed(deadline).await

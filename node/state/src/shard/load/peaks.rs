@@ -1,14 +1,15 @@
 //! Tracks the highest rate within a window, as a moving average over five seconds.
 //!
-//! It is averaged because puts that are stopped for a moment (by a split of this or another shard, an election, a slow
-//! disk) all come at once afterwards. Without averaging, each split would cause a peak that triggers another split.
+//! It is averaged because puts that are stopped for a moment (by a split of this or another shard,
+//! an election, a slow disk) all come at once afterwards. Without averaging, each split would cause
+//! a peak that triggers another split.
 //!
 //! Pure. Seconds are counted from the beginning of the observation. Must not know records.
 
 use std::time::Duration;
 
-/// How many recent seconds have a counter. A put is counted once it is stored, but in the second in which it arrived,
-/// so past seconds can still change.
+/// How many recent seconds have a counter. A put is counted once it is stored, but in the second in
+/// which it arrived, so past seconds can still change.
 const RECENT_SECONDS: usize = 16;
 /// A rate is the mean of this many seconds.
 const MEAN_SECONDS: u64 = 5;
@@ -46,7 +47,8 @@ impl Peaks {
         }
     }
 
-    /// Adds a put to the counter of `second`. Ignores it if that counter was already reused for a later second.
+    /// Adds a put to the counter of `second`. Ignores it if that counter was already reused for a
+    /// later second.
     pub(super) fn add(&mut self, second: u64, bytes: u64, records: u64) {
         let Some(tally) = at(&mut self.recent, second) else { return };
         tally.bytes += bytes;
@@ -54,9 +56,10 @@ impl Peaks {
         let averaged = (second + 1).saturating_sub(MEAN_SECONDS)..=second;
         let (bytes, records) = averaged.fold((0, 0), |(bytes, records), second| {
             let tally = &self.recent[place(self.recent.len(), second)];
-            match tally.number == second {
-                true => (bytes + tally.bytes, records + tally.records),
-                false => (bytes, records),
+            if tally.number == second {
+                (bytes + tally.bytes, records + tally.records)
+            } else {
+                (bytes, records)
             }
         });
         if let Some(part) = at(&mut self.parts, second / self.part_seconds) {
@@ -77,7 +80,8 @@ impl Peaks {
     }
 }
 
-/// Returns the ring's slot for `number`, cleared if it held an older number, or `None` if it holds a newer one.
+/// Returns the ring's slot for `number`, cleared if it held an older number, or `None` if it holds
+/// a newer one.
 fn at(ring: &mut [Tally], number: u64) -> Option<&mut Tally> {
     let place = place(ring.len(), number);
     let tally = &mut ring[place];

@@ -1,11 +1,12 @@
 //! A weighted random sample of the keys that arrived within a sliding window.
 //!
-//! Every item draws a rank from an exponential distribution of rate `weight`; the sample are the items of the
-//! `SAMPLE_MAX` lowest ranks (Efraimidis and Spirakis, "Weighted random sampling with a reservoir"). The window is cut
-//! into slices, each of which keeps its own lowest ranks: the lowest of all slices together are then the sample of the
-//! window, and a slice that grows old is dropped as a whole. Once a slice is full, most items are passed over with one
-//! subtraction: the total weight to skip before the next item with a low enough rank is also exponentially distributed,
-//! so it is drawn in advance.
+//! Every item draws a rank from an exponential distribution of rate `weight`; the sample are the
+//! items of the `SAMPLE_MAX` lowest ranks (Efraimidis and Spirakis, "Weighted random sampling with
+//! a reservoir"). The window is cut into slices, each of which keeps its own lowest ranks: the
+//! lowest of all slices together are then the sample of the window, and a slice that grows old is
+//! dropped as a whole. Once a slice is full, most items are passed over with one subtraction: the
+//! total weight to skip before the next item with a low enough rank is also exponentially
+//! distributed, so it is drawn in advance.
 //!
 //! Pure and deterministic. Must not know what the keys stand for.
 
@@ -14,8 +15,8 @@ use std::time::Duration;
 
 use tristream_proto::domain::HashKey;
 
-/// Size of the sample. The rank of the median of 1,024 keys differs by more than 5 % from that of the true median
-/// only once in 700 times (standard error 1.6 %).
+/// Size of the sample. The rank of the median of 1,024 keys differs by more than 5 % from that of
+/// the true median only once in 700 times (standard error 1.6 %).
 const SAMPLE_MAX: usize = 1024;
 /// The window is divided into this many slices.
 const SLICES: u32 = 8;
@@ -54,7 +55,8 @@ impl Sample {
         Sample { slice, slices, below: None, pass: 0.0, random: seed }
     }
 
-    /// Moves on to `elapsed` since the beginning, and returns the current slice. Time never goes back.
+    /// Moves on to `elapsed` since the beginning, and returns the current slice. Time never goes
+    /// back.
     pub(super) fn advance(&mut self, elapsed: Duration) -> u64 {
         let number = (elapsed.as_nanos() / self.slice.as_nanos()) as u64;
         let newest = self.slices.back().map_or(0, |slice| slice.number);
@@ -80,7 +82,8 @@ impl Sample {
             return None;
         }
         self.pass = self.exponential() / below;
-        // Draw from the exponential distribution of rate `weight`, conditioned on a result less than `below`.
+        // Draw from the exponential distribution of rate `weight`, conditioned on a result less
+        // than `below`.
         let within = self.uniform() * -(-weight * below).exp_m1();
         Some((-(-within).ln_1p() / weight).to_bits())
     }
@@ -105,7 +108,8 @@ impl Sample {
         }
         if slice == newest && at.lowest.len() == SAMPLE_MAX {
             self.below = at.lowest.peek().map(|highest| f64::from_bits(highest.rank));
-            // The bound has changed, so draw again. That adds no bias, because the distribution is memoryless.
+            // The bound has changed, so draw again. That adds no bias, because the distribution is
+            // memoryless.
             self.pass = self.exponential() / self.below.unwrap_or(1.0);
         }
     }
@@ -123,8 +127,8 @@ impl Sample {
         keys
     }
 
-    /// Drops items that can never be in a sample again, because `SAMPLE_MAX` items of lower rank are as young or
-    /// younger.
+    /// Drops items that can never be in a sample again, because `SAMPLE_MAX` items of lower rank
+    /// are as young or younger.
     fn prune(&mut self) {
         let mut younger: Vec<Pick> = vec![];
         for slice in self.slices.iter_mut().rev() {
@@ -172,7 +176,8 @@ mod tests {
 
     #[test]
     fn every_item_of_the_window_has_the_same_chance() {
-        // 80,000 items arrive over 8 slices. The first four get three quarters of them, and so of the sample.
+        // 80,000 items arrive over 8 slices. The first four get three quarters of them, and so of
+        // the sample.
         let mut sample = Sample::new(WINDOW, 1);
         for second in 0..8u64 {
             let count = if second < 4 { 15_000 } else { 5_000 };
@@ -221,7 +226,8 @@ mod tests {
 
     #[test]
     fn pruning_changes_no_sample() {
-        let (mut pruned, mut whole) = (Sample::new(WINDOW, 5), Sample::new(WINDOW, 5));
+        let mut pruned = Sample::new(WINDOW, 5);
+        let mut whole = Sample::new(WINDOW, 5);
         for second in 0..20 {
             let slice = pruned.advance(Duration::from_secs(second));
             // The same slices without pruning.
@@ -233,7 +239,8 @@ mod tests {
             }
             whole.below = None;
             for n in 0..3_000u128 {
-                let (one, other) = (pruned.draw(0.001), whole.draw(0.001));
+                let one = pruned.draw(0.001);
+                let other = whole.draw(0.001);
                 assert_eq!(one, other);
                 let pick = one.map(|rank| Pick { rank, key: HashKey(n) });
                 pruned.insert(slice, pick.into_iter().collect());

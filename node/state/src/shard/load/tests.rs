@@ -19,14 +19,16 @@ fn put(load: &Load, term: u64, at: Instant, records: &[Record]) {
 }
 
 fn start() -> (Load, Instant) {
-    let (load, now) = (Load::new(GroupId(7), WINDOW), Instant::now());
+    let load = Load::new(GroupId(7), WINDOW);
+    let now = Instant::now();
     assert_eq!(load.observed(1, now), Observed::default());
     (load, now)
 }
 
 #[test]
 fn nothing_is_observed_before_somebody_asks() {
-    let (load, now) = (Load::new(GroupId(7), WINDOW), Instant::now());
+    let load = Load::new(GroupId(7), WINDOW);
+    let now = Instant::now();
     assert!(load.glance(now, &[record(1, 100)]).is_none());
     put(&load, 1, now, &[record(1, 100)]);
     assert_eq!(load.observed(1, now), Observed::default());
@@ -91,8 +93,8 @@ fn two_runs_sample_the_same() {
     assert_eq!(run(), run());
 }
 
-/// Measures what the observation costs each put, and prints it: `cargo test --release -p tristream-state --lib
-/// load::tests::the_cost -- --ignored --nocapture`.
+/// Measures what the observation costs each put, and prints it:
+/// `cargo test --release -p tristream-state --lib load::tests::the_cost -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 #[allow(clippy::disallowed_methods, reason = "measures real time")]
@@ -100,7 +102,8 @@ fn the_cost_of_a_put() {
     for (name, is_watched, each) in
         [("not watched", false, 1), ("watched, 1 record", true, 1), ("watched, 500", true, 500)]
     {
-        let (load, now) = (Load::new(GroupId(7), WINDOW), Instant::now());
+        let load = Load::new(GroupId(7), WINDOW);
+        let now = Instant::now();
         if is_watched {
             load.observed(1, now);
         }

@@ -1,4 +1,5 @@
-//! The part of a shard's state that describes its archive, and how the state is saved in a restore point. Pure.
+//! The part of a shard's state that describes its archive, and how the state is saved in a restore
+//! point. Pure.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ impl ShardMachine {
         self.archived.clone().unwrap_or_default()
     }
 
-    /// The last entry that replicas need not keep, because its records have expired or are only kept in the archive.
+    /// The last entry that replicas need not keep, because its records have expired or are only
+    /// kept in the archive.
     pub(in crate::shard) fn dispensable(&self) -> Option<u64> {
         self.trimmed.max(self.archived.as_ref().and_then(|it| it.local_from.checked_sub(1)))
     }
@@ -46,8 +48,8 @@ impl ShardMachine {
         }
     }
 
-    /// Marks all records as stored only in the objects of `archived`, and ignores any records in those objects that
-    /// follow the last applied entry.
+    /// Marks all records as stored only in the objects of `archived`, and ignores any records in
+    /// those objects that follow the last applied entry.
     pub(in crate::shard) fn move_to(&mut self, mut archived: ArchivedShard) {
         let end = self.applied_index().map_or(0, |applied| applied + 1);
         archived.spans.iter_mut().for_each(|span| span.end = span.end.min(end));
@@ -56,11 +58,12 @@ impl ShardMachine {
         self.archived = Some(Arc::new(archived));
     }
 
-    /// Converts this state to the form that a restore point stores. `later` is a later state of the same shard, in
-    /// which all records of this state must be archived or expired.
+    /// Converts this state to the form that a restore point stores. `later` is a later state of the
+    /// same shard, in which all records of this state must be archived or expired.
     pub(in crate::shard) fn cut(mut self, later: &ShardMachine) -> ShardCut {
         self.move_to(ArchivedShard::clone(&later.archived()));
-        (self.trimmed, self.expired) = (later.trimmed.min(self.applied_index()), later.expired);
+        self.trimmed = later.trimmed.min(self.applied_index());
+        self.expired = later.expired;
         self.key_use.used.retain(|_, last| Some(*last) > self.trimmed);
         ShardCut {
             last: self.applied.map(|id| LogId { term: id.term, node: id.node.0, index: id.index }),

@@ -15,10 +15,11 @@
 //! 6: format u8 | ArchivedShard, length-delimited | a checkpoint of format 3 to 5. Only with an archive.
 //! ```
 //!
-//! Fields that do not apply are zeros. Older formats can be read: 1 is that of a shard without parents, open and with
-//! an empty dedupe window; 2 that of a shard that is not trimmed. Only shards of streams with data keys write format 4,
-//! and only those that have applied an Expire command write format 5, so that older nodes can read the checkpoints of
-//! all other shards. Must not know when a checkpoint is made.
+//! Fields that do not apply are zeros. Older formats can be read: 1 is that of a shard without
+//! parents, open and with an empty dedupe window; 2 that of a shard that is not trimmed. Only
+//! shards of streams with data keys write format 4, and only those that have applied an Expire
+//! command write format 5, so that older nodes can read the checkpoints of all other shards. Must
+//! not know when a checkpoint is made.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use prost::Message;
@@ -97,7 +98,8 @@ pub(super) fn encode(machine: &ShardMachine) -> Bytes {
 
 /// Decodes a checkpoint of `machine`'s shard.
 pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine, String> {
-    let (length, format) = (from.len(), from.first().copied());
+    let length = from.len();
+    let format = from.first().copied();
     let bad = |why: &dyn std::fmt::Display| {
         format!(
             "not a shard checkpoint of format 1 to {FORMAT_WITH_ARCHIVE}: {length} bytes, format {format:?}: \
@@ -137,10 +139,12 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
 
 fn counters(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, TryGetError> {
     from.try_get_u8()?;
-    let (records, bytes) = (from.try_get_u64_le()?, from.try_get_u64_le()?);
+    let records = from.try_get_u64_le()?;
+    let bytes = from.try_get_u64_le()?;
     let last_arrival = Timestamp(from.try_get_u64_le()?);
     let has_applied = from.try_get_u8()? == 1;
-    let (term, node) = (from.try_get_u64_le()?, NodeId(from.try_get_u64_le()?));
+    let term = from.try_get_u64_le()?;
+    let node = NodeId(from.try_get_u64_le()?);
     let id = EntryId { term, node, index: from.try_get_u64_le()? };
     let applied = has_applied.then_some(id);
     Ok(ShardMachine {
@@ -161,10 +165,12 @@ fn counters(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, Tr
 fn whole(machine: &ShardMachine, from: &mut Bytes) -> Result<ShardMachine, TryGetError> {
     let mut state = counters(machine, from)?;
     let has_newest = from.try_get_u8()? == 1;
-    let (index, arrival) = (from.try_get_u64_le()?, Timestamp(from.try_get_u64_le()?));
+    let index = from.try_get_u64_le()?;
+    let arrival = Timestamp(from.try_get_u64_le()?);
     let count = from.try_get_u32_le()?;
     let is_open = from.try_get_u8()? == 1;
-    let (creation_second, opened_index) = (from.try_get_u64_le()?, from.try_get_u64_le()?);
+    let creation_second = from.try_get_u64_le()?;
+    let opened_index = from.try_get_u64_le()?;
     state.opened = is_open.then_some(Opened { creation_second, index: opened_index });
     let first = SequenceNumber {
         creation_second,

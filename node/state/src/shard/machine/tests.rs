@@ -119,7 +119,8 @@ fn a_seal_ends_the_shard_and_the_second_one_does_nothing() {
         end: 6,
     };
     assert_eq!(machine.sealed(), Some(sealed));
-    let (records, newest) = (machine.records(), machine.last_sequence_number());
+    let records = machine.records();
+    let newest = machine.last_sequence_number();
     // An append after the seal has no effect, whatever its stamp.
     let refused = outcome(&mut machine, 7, &append_of(1, sent(8, &[0])));
     assert_eq!(refused, Outcome::NoEffect(Closed::Sealed));
@@ -141,7 +142,8 @@ fn a_shard_is_closed_no_earlier_than_it_was_created() {
 
 #[test]
 fn a_child_opens_when_it_has_all_its_parents_knew() {
-    let (left, right) = (parent(3, 7), parent(4, 8));
+    let left = parent(3, 7);
+    let right = parent(4, 8);
     let mut machine = ShardMachine::new(&child(&[3, 4]));
     let both = Some(opening(&[(3, 6), (4, 6)]));
     let progress = |opened, left, right| {
@@ -311,7 +313,8 @@ proptest! {
         cut in 0usize..20,
     ) {
         let shard = if is_child { child(&[PARENT]) } else { shard() };
-        let (mut straight, mut restored) = (ShardMachine::new(&shard), ShardMachine::new(&shard));
+        let mut straight = ShardMachine::new(&shard);
+        let mut restored = ShardMachine::new(&shard);
         let rows = parent(PARENT, 7).window(0).rows;
         let mut now = 1_790_000_005_500;
         for (i, (happening, later)) in happenings.into_iter().enumerate() {
@@ -328,7 +331,8 @@ proptest! {
                 Happening::Archived(revision, end) => archived(revision, end, end / 2),
                 Happening::Trim(upto) => command::trim(upto),
                 Happening::Inherit(after, upto, opens) => {
-                    let (parent, rows) = (ShardId::from(PARENT), rows.clone());
+                    let parent = ShardId::from(PARENT);
+                    let rows = rows.clone();
                     let part = WindowPart { parent, after, upto, rows, more: false };
                     inherit(&[part], opens.then(|| opening(&[(PARENT, 4)])))
                 }
@@ -338,10 +342,8 @@ proptest! {
                     continue;
                 }
             };
-            let (one, other) = (
-                straight.apply(at(i as u64), &command).expect("applies"),
-                restored.apply(at(i as u64), &command).expect("applies"),
-            );
+            let one = straight.apply(at(i as u64), &command).expect("applies");
+            let other = restored.apply(at(i as u64), &command).expect("applies");
             prop_assert_eq!(one, other);
         }
         prop_assert_eq!(straight, restored);
@@ -388,7 +390,8 @@ proptest! {
     fn damaged_lists_of_objects_are_refused_without_effect(end: u64, place: prop::sample::Index, byte: u8) {
         let mut whole = parent(PARENT, 7);
         outcome(&mut whole, 7, &archived(1, end, end / 2));
-        let (checkpoint, mut machine) = (whole.checkpoint().unwrap(), whole.clone());
+        let checkpoint = whole.checkpoint().unwrap();
+        let mut machine = whole.clone();
         let changed = |bytes: &[u8]| {
             let at = place.index(bytes.len());
             Bytes::from([&bytes[..at], &[byte], &bytes[at + 1..]].concat())

@@ -119,7 +119,8 @@ async fn page(
 #[tokio::test]
 async fn a_missing_key_ends_a_page_and_then_fails_without_skipping_or_damage() {
     let fake = Arc::new(FakeKeys { newest: (1, true).into(), ..FakeKeys::default() });
-    let (mut log, own) = (sample(), ShardKeys::new(fake.clone(), &shard()));
+    let mut log = sample();
+    let own = ShardKeys::new(fake.clone(), &shard());
     let batch = command::batch(&log.entries[4].payload).expect("an append");
     let cipher = own.cipher(0).expect("a key").expect("encryption is on");
     log.entries[4].payload = command::append_encrypted(&batch, cipher);
@@ -174,7 +175,8 @@ async fn a_page_holds_all_there_is_and_ends_at_the_tip() {
 
 #[tokio::test]
 async fn a_page_stops_before_what_is_not_applied() {
-    // The log may grow during a read. The page still ends at the index that was applied when the read began.
+    // The log may grow during a read. The page still ends at the index that was applied when the
+    // read began.
     let log = Script { per_read: 1, ..sample() };
     let page = read(&log, 1, at(0, 0), 100).await;
     assert_eq!((keys(&page), page.next, page.at_tip), (vec!["a", "b"], at(2, 0), true));
@@ -236,8 +238,8 @@ async fn times_lead_to_the_first_record_not_older() {
     assert_eq!(seek_time(&log, &upto(Some(3)), Timestamp(2_500)).await, Ok(at(4, 0)));
 }
 
-/// A child's log that opens at entry 2, has records at 4 and 6, and is sealed at 7. The appends at 1 and 9 had no
-/// effect.
+/// A child's log that opens at entry 2, has records at 4 and 6, and is sealed at 7. The appends at
+/// 1 and 9 had no effect.
 fn childhood() -> (Script, Extent) {
     let mut log = log(&[
         None,
@@ -288,11 +290,13 @@ async fn below_the_horizon_nothing_is_read_and_readers_go_on_at_it() {
         [(1, &["a", "b", "c", "d", "e"]), (2, &["c", "d", "e"]), (5, &["d", "e"]), (6, &[])];
     for (kept_from, expected) in shown {
         for from in [at(0, 0), at(1, 1)].into_iter().filter(|from| from.index < kept_from) {
-            let (log, extent) = (purged(kept_from), extent(kept_from));
+            let log = purged(kept_from);
+            let extent = extent(kept_from);
             let page = page(&log, &extent, from, 100, usize::MAX).await.expect("readable");
             assert_eq!((keys(&page), page.at_tip), (expected.to_vec(), true), "{kept_from}");
         }
-        let (log, extent) = (purged(kept_from), extent(kept_from));
+        let log = purged(kept_from);
+        let extent = extent(kept_from);
         let found = seek_time(&log, &extent, Timestamp(0)).await.expect("readable");
         let first = oldest(&log, &extent).await.expect("readable");
         assert_eq!(first.map(|(index, _)| index), (!expected.is_empty()).then_some(found.index));
@@ -361,7 +365,8 @@ proptest! {
             sizes.iter().map(|&n| (n > 0).then(|| (1, &names[..n]))).collect();
         let log = log(&script);
         let extent = upto(Some(script.len() as u64 - 1));
-        let (mut from, mut seen) = (at(0, 0), vec![]);
+        let mut from = at(0, 0);
+        let mut seen = vec![];
         loop {
             let page = page(&log, &extent, from, count_max, usize::MAX);
             let page = futures::executor::block_on(page).expect("readable");

@@ -1,5 +1,5 @@
-//! Simulates a stream on demand under a load, second by second: with the real observation and the real rule, and with
-//! reshards that take two seconds.
+//! Simulates a stream on demand under a load, second by second: with the real observation and the
+//! real rule, and with reshards that take two seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -119,9 +119,10 @@ impl Model {
         ranges.sort_by_key(|(range, _)| range.first);
         for n in 0..count {
             // Multiples of the golden ratio lie evenly, however many there are.
-            let place = match self.traffic.is_noisy {
-                true => self.random.random(),
-                false => 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835u128.wrapping_mul(u128::from(n)),
+            let place = if self.traffic.is_noisy {
+                self.random.random()
+            } else {
+                0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835u128.wrapping_mul(u128::from(n))
             };
             let key = match total {
                 0 => HashKey(place),
@@ -173,7 +174,8 @@ impl Model {
                 )
             }
             Step::Merge { shard, adjacent } => {
-                let (first, last) = (range(shard).first, range(adjacent).last);
+                let first = range(shard).first;
+                let last = range(adjacent).last;
                 self.merged.push(HashKeyRange { first, last });
                 (vec![shard, adjacent], vec![HashKeyRange { first, last }])
             }

@@ -11,7 +11,8 @@ const LONG: Duration = Duration::from_secs(60);
 #[tokio::test(start_paused = true)]
 async fn a_subscription_ends_when_the_group_of_its_shard_is_opened_again() {
     let bench = bench().await;
-    let (handle, views) = (bench.leader().await, bench.metadata.watch());
+    let handle = bench.leader().await;
+    let views = bench.metadata.watch();
     let stream = views.borrow().streams.values().next().expect("a stream").clone();
     let shard = stream.map.shards()[0].clone();
     let begin = RecordPosition::default();

@@ -10,7 +10,8 @@ use crate::metadata::{Change, Command, Outcome, Period, StoredKey, cluster_versi
 const STOP: Change = Change::Encryption { key: None };
 
 fn command(trial: &Trial, change: Change) -> Command {
-    let (name, incarnation) = (trial.a().name.clone(), trial.a().incarnation);
+    let name = trial.a().name.clone();
+    let incarnation = trial.a().incarnation;
     Command::ChangeStream { name, incarnation, change, now: Timestamp(1), limited: false }
 }
 

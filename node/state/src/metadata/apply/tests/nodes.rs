@@ -23,7 +23,9 @@ impl Cluster {
     }
 
     fn admit(&mut self, node: u64, replaces: u64) -> bool {
-        let (nonce, node, replaces) = (node.to_string(), NodeId(node), Some(NodeId(replaces)));
+        let nonce = node.to_string();
+        let node = NodeId(node);
+        let replaces = Some(NodeId(replaces));
         let successor = Successor { node, az: "az".to_owned(), nonce, replaces, address: None };
         self.apply(Command::AdmitNode { successor }) == Outcome::Done
     }
@@ -45,7 +47,8 @@ impl Cluster {
 #[test]
 fn another_zone_is_admitted_only_after_all_moves_have_finished() {
     let mut cluster = Cluster::new();
-    assert!(cluster.admit(4, 3) && cluster.admit(4, 3), "the same nonce keeps its id");
+    assert!(cluster.admit(4, 3), "the same nonce keeps its id");
+    assert!(cluster.admit(4, 3), "the same nonce keeps its id");
     assert!(!cluster.admit(5, 3), "node 3 is replaced already");
     cluster.finish(4, &[1]);
     assert_eq!(cluster.moves(), [(2, 4)]);
@@ -58,7 +61,8 @@ fn another_zone_is_admitted_only_after_all_moves_have_finished() {
 #[test]
 fn a_successor_that_is_lost_is_replaced_at_once() {
     let mut cluster = Cluster::new();
-    assert!(cluster.admit(4, 3) && cluster.admit(5, 4));
+    assert!(cluster.admit(4, 3));
+    assert!(cluster.admit(5, 4));
     // A late command of the earlier replacement does not pass for the new one.
     cluster.finish(4, &[1]);
     assert_eq!(cluster.moves(), [(1, 5), (2, 5)]);
@@ -92,7 +96,8 @@ fn the_rate_of_moves_has_a_minimum() {
 
 #[test]
 fn the_tables_are_placed_once_and_moved_like_a_shard() {
-    let (mut cluster, tables) = (Cluster::new(), GroupId::TABLES.0);
+    let mut cluster = Cluster::new();
+    let tables = GroupId::TABLES.0;
     let create = || Command::CreateTables { nodes: [1, 2, 3].map(NodeId).to_vec() };
     assert!(cluster.admit(4, 3));
     cluster.finish(4, &[1, 2]);
@@ -104,6 +109,7 @@ fn the_tables_are_placed_once_and_moved_like_a_shard() {
     assert!(!cluster.admit(6, 1), "the tables need node 1");
     cluster.finish(5, &[tables]);
     cluster.apply(create());
-    let (founders, replicas) = ([1, 2, 4].map(NodeId).to_vec(), [1, 5, 4].map(NodeId).to_vec());
+    let founders = [1, 2, 4].map(NodeId).to_vec();
+    let replicas = [1, 5, 4].map(NodeId).to_vec();
     assert_eq!(cluster.0.tables, Some(crate::metadata::Tables { founders, replicas }));
 }

@@ -41,7 +41,8 @@ fn a_split_is_an_intent_until_it_is_published() {
         replicas: nodes.map(NodeId).to_vec(),
         closed_second: None,
     };
-    let (at, end) = (QUARTER.0, MIDDLE.0 - 1);
+    let at = QUARTER.0;
+    let end = MIDDLE.0 - 1;
     let children = vec![child(2, 0, at - 1, [1, 2, 3]), child(3, at, end, [2, 3, 1])];
     assert_eq!(
         stream.reshards,
@@ -295,7 +296,8 @@ fn splits_under_way_count_against_the_limit() {
 #[test]
 fn a_random_walk_gets_somewhere() {
     // Guards the walks against commands that are all refused.
-    let (mut trial, mut dice) = (Trial::default(), 7u64);
+    let mut trial = Trial::default();
+    let mut dice = 7u64;
     let mut roll_once = || {
         dice = dice.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         (dice >> 32) as u32

@@ -199,7 +199,8 @@ fn encryption_may_change_25_times_a_day() {
 fn streams_that_told_no_regions_apart_are_found_from_all() {
     let mut trial = Trial::with(1, Provisioned);
     let there = |plain: &str| name(plain).within("123456789012", "eu-west-1").unwrap();
-    assert!(trial.view.stream(&name("a")).is_some() && trial.view.stream(&there("a")).is_some());
+    assert!(trial.view.stream(&name("a")).is_some());
+    assert!(trial.view.stream(&there("a")).is_some());
 
     let mut regional = create("b", 1, Provisioned);
     if let Command::CreateStream { settings, .. } = &mut regional {
@@ -207,5 +208,6 @@ fn streams_that_told_no_regions_apart_are_found_from_all() {
     }
     assert_eq!((create("c", 1, Provisioned).since(), regional.since()), (1, 3));
     trial.done(&regional);
-    assert!(trial.view.stream(&name("b")).is_some() && trial.view.stream(&there("b")).is_none());
+    assert!(trial.view.stream(&name("b")).is_some());
+    assert!(trial.view.stream(&there("b")).is_none());
 }

@@ -189,7 +189,8 @@ fn shards_are_limited_and_those_being_deleted_count() {
     assert_eq!(view.open_shards(), limit);
 }
 
-/// A log in which an older program has refused a stream gives the same group ids when it is applied again.
+/// A log in which an older program has refused a stream gives the same group ids when it is applied
+/// again.
 #[test]
 fn the_limit_on_shards_rises_with_the_cluster_version() {
     let raise = Command::RaiseClusterVersion { to: crate::metadata::cluster_version::PULSES };

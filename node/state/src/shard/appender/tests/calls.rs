@@ -166,7 +166,8 @@ async fn a_new_leader_knows_what_the_one_before_stored() {
     assert!(bench.group.script.lock().proposed.is_empty());
 }
 
-/// When this node is ready to lead again, each entry of its earlier term is applied, or never will be.
+/// When this node is ready to lead again, each entry of its earlier term is applied, or never will
+/// be.
 #[tokio::test]
 async fn nobody_waits_for_an_entry_of_an_earlier_term() {
     let bench = bench(leading(1, true));

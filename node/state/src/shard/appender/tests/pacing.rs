@@ -71,7 +71,8 @@ async fn with_busy_cores_shards_take_turns_and_their_puts_share_an_entry() {
     let (mut first, shards) = at_the_limit(true, 2).await;
     let puts = [shards[0].put_one("a").await, shards[0].put_one("b").await];
     shards[1].put_one("c").await;
-    assert!(!shards[0].has_proposed() && !shards[1].has_proposed());
+    assert!(!shards[0].has_proposed());
+    assert!(!shards[1].has_proposed());
 
     first.remove(0).1.land(1);
     let gathered = shards[0].proposed().await;
@@ -116,14 +117,15 @@ async fn every_wait_ends_soon_after_the_cores_become_idle() {
     assert!(shards.iter().all(Bench::has_proposed));
 }
 
-/// Sends `puts` of half a slot to each of so many shards, and commits the oldest entry until all are stored. Returns the
-/// most bytes that were in flight.
+/// Sends `puts` of half a slot to each of so many shards, and commits the oldest entry until all
+/// are stored. Returns the most bytes that were in flight.
 async fn most_bytes_in_flight(are_busy: bool, shards: usize, puts: usize) -> usize {
     let shards = Vec::from_iter(std::iter::repeat_with(node(&cores(are_busy))).take(shards));
     let record = Record::new("k", vec![0; SLOT_BYTES / 2 - 1]).unwrap();
     let send = |shard: &Bench| shard.send_within(vec![record.clone()], LONG);
     let sent = Vec::from_iter(shards.iter().flat_map(|it| std::iter::repeat_n(it, puts)).map(send));
-    let (mut in_flight, mut most) = (VecDeque::new(), 0);
+    let mut in_flight = VecDeque::new();
+    let mut most = 0;
     for index in 1.. {
         for shard in &shards {
             shard.settle().await;
@@ -141,7 +143,8 @@ async fn most_bytes_in_flight(are_busy: bool, shards: usize, puts: usize) -> usi
     most
 }
 
-/// Other streams, the lease tables and the metadata wait behind these bytes in the log and on the network.
+/// Other streams, the lease tables and the metadata wait behind these bytes in the log and on the
+/// network.
 #[tokio::test(start_paused = true)]
 async fn with_busy_cores_a_streams_bytes_in_flight_do_not_depend_on_its_backlog_or_its_shards() {
     let limit = SLOTS_PER_THREAD * SLOT_BYTES;
@@ -169,7 +172,8 @@ async fn a_shard_that_has_lost_its_leadership_passes_its_turn_on() {
     assert_eq!(refused.await.unwrap(), Err(AppendError::NotLeader { leader: None }));
     first.remove(0).1.land(1);
     shards[1].settle().await;
-    assert!(shards[1].has_proposed() && !shards[0].has_proposed());
+    assert!(shards[1].has_proposed());
+    assert!(!shards[0].has_proposed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,7 +186,8 @@ async fn a_quiet_streams_turn_does_not_depend_on_the_shards_of_a_busy_one() {
             shard.put_one("a").await;
         }
         quiet.put_one("b").await;
-        assert!(quiet.has_proposed() && !busy.iter().any(Bench::has_proposed), "{waiting} shards");
+        assert!(quiet.has_proposed(), "{waiting} shards");
+        assert!(!busy.iter().any(Bench::has_proposed), "{waiting} shards");
     }
 }
 

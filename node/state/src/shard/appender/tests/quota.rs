@@ -15,7 +15,8 @@ impl Bench {
         tokio::time::advance(time).await;
     }
 
-    /// Sends a put, and commits its entry, if any, at `index`. Returns the positions of the stored records.
+    /// Sends a put, and commits its entry, if any, at `index`. Returns the positions of the stored
+    /// records.
     async fn stored(&self, put: Vec<Record>, index: u64) -> Result<Vec<(u64, u32)>, AppendError> {
         let answer = self.send_within(put, LONG);
         self.settle().await;
@@ -66,16 +67,21 @@ async fn a_caller_that_takes_no_part_gets_all_or_nothing() {
     assert_eq!(stored.map(|numbers| numbers.len()), Ok(15));
 }
 
-/// Sends three times the limit for a minute. Leadership begins anew every `term`. Returns the part of the limit that
-/// was stored.
+/// Sends three times the limit for a minute. Leadership begins anew every `term`. Returns the part
+/// of the limit that was stored.
 async fn overload(term: Duration) -> f64 {
     let bench = limited_bench(&shard(), leading(1, true), Some(Arc::new(Figures::default())));
-    let (minute, tick) = (Duration::from_secs(60), Duration::from_millis(20));
-    let (begun, mut led_since, mut number) = (Instant::now(), Instant::now(), 1);
-    let (mut stored, mut index) = (0, 2);
+    let minute = Duration::from_secs(60);
+    let tick = Duration::from_millis(20);
+    let begun = Instant::now();
+    let mut led_since = Instant::now();
+    let mut number = 1;
+    let mut stored = 0;
+    let mut index = 2;
     while begun.elapsed() < minute {
         if led_since.elapsed() >= term {
-            (led_since, number) = (Instant::now(), number + 1);
+            led_since = Instant::now();
+            number = number + 1;
             bench.group.leader.send_replace(leading(number, true));
         }
         index += 1;

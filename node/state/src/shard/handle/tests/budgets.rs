@@ -14,7 +14,8 @@ fn large(count: usize, bytes: usize) -> Vec<Record> {
 #[tokio::test(start_paused = true)]
 async fn pages_that_are_kept_make_later_ones_smaller_and_then_make_readers_wait() {
     let bench = bench(SimulatedDisk::new()).await;
-    let (handle, budget) = (bench.open(3, &shard()).await, &bench.budgets.responses);
+    let handle = bench.open(3, &shard()).await;
+    let budget = &bench.budgets.responses;
     put(&handle, large(4, 500_000)).await;
     let mut kept = vec![];
     let refused = loop {
@@ -22,13 +23,16 @@ async fn pages_that_are_kept_make_later_ones_smaller_and_then_make_readers_wait(
             Ok(page) => kept.push(page),
             Err(error) => break error,
         }
-        assert!(budget.used_bytes() <= budget.budget_bytes() && kept.len() < 200);
+        assert!(budget.used_bytes() <= budget.budget_bytes());
+        assert!(kept.len() < 200);
     };
     assert_eq!(refused, ReadError::Busy);
-    let (first, last) = (&kept[0], &kept[kept.len() - 1]);
+    let first = &kept[0];
+    let last = &kept[kept.len() - 1];
     assert_eq!((first.records.len(), last.records.len(), last.at_tip), (4, 1, false));
     let at_tip = handle.read(first.next, 100, usize::MAX).await.expect("it needs no room");
-    assert!(at_tip.at_tip && at_tip.records.is_empty());
+    assert!(at_tip.at_tip);
+    assert!(at_tip.records.is_empty());
 
     let mut waiting = Box::pin(handle.read(BEGIN, 100, usize::MAX));
     assert!(poll!(&mut waiting).is_pending());
@@ -41,7 +45,8 @@ async fn pages_that_are_kept_make_later_ones_smaller_and_then_make_readers_wait(
 #[tokio::test(start_paused = true)]
 async fn a_reader_that_stands_still_in_line_holds_up_nobody() {
     let bench = bench(SimulatedDisk::new()).await;
-    let (handle, budget) = (bench.open(3, &shard()).await, &bench.budgets.responses);
+    let handle = bench.open(3, &shard()).await;
+    let budget = &bench.budgets.responses;
     put(&handle, large(1, 10)).await;
     let others = budget.charge(budget.budget_bytes());
     let mut stalled = Box::pin(handle.read(BEGIN, 100, usize::MAX));
@@ -57,7 +62,8 @@ async fn puts_that_wait_at_all_shards_together_are_bounded() {
     for id in 3..9 {
         shards.push(bench.open(id, &shard()).await);
     }
-    let (mut waiting, mut throttled) = (vec![], 0);
+    let mut waiting = vec![];
+    let mut throttled = 0;
     for shard in &shards {
         let mut put = Box::pin(shard.append(large(9, 1 << 20), LONG));
         assert!(poll!(&mut put).is_pending(), "48 MiB may wait");
@@ -78,11 +84,14 @@ async fn puts_that_wait_at_all_shards_together_are_bounded() {
 #[tokio::test(start_paused = true)]
 async fn a_reader_whose_entry_leaves_memory_while_it_waits_takes_its_turn_at_the_disk() {
     let bench = bench(SimulatedDisk::new()).await;
-    let (handle, budget) = (bench.open(3, &shard()).await, &bench.budgets.responses);
+    let handle = bench.open(3, &shard()).await;
+    let budget = &bench.budgets.responses;
     let from = put(&handle, large(1, 10)).await[0].position();
-    let (others, turn) = (budget.charge(budget.budget_bytes()), budget.disk_read().await);
+    let others = budget.charge(budget.budget_bytes());
+    let turn = budget.disk_read().await;
     let mut read = Box::pin(handle.read(from, 1, usize::MAX));
-    assert!(poll!(&mut read).is_pending() && handle.has_records_from(from));
+    assert!(poll!(&mut read).is_pending());
+    assert!(handle.has_records_from(from));
     let last = put(&handle, large(2, 1 << 20)).await[1].position();
     drop(others);
     assert!(timeout(Duration::from_secs(1), &mut read).await.is_err(), "the disk is taken");
@@ -93,8 +102,10 @@ async fn a_reader_whose_entry_leaves_memory_while_it_waits_takes_its_turn_at_the
 
 #[tokio::test(start_paused = true)]
 async fn a_page_from_another_node_counts_against_the_budget() {
-    let (holder, here) = (bench(SimulatedDisk::new()).await, bench(SimulatedDisk::new()).await);
-    let (handle, budget) = (holder.open(3, &shard()).await, &here.budgets.responses);
+    let holder = bench(SimulatedDisk::new()).await;
+    let here = bench(SimulatedDisk::new()).await;
+    let handle = holder.open(3, &shard()).await;
+    let budget = &here.budgets.responses;
     put(&handle, large(4, 500_000)).await;
     let size = pages::Size { count_max: 100, bytes_max: 10 << 20, may_shrink: true };
     let fetch = |waits| {
@@ -106,7 +117,8 @@ async fn a_page_from_another_node_counts_against_the_budget() {
     };
     for waits in [false, true] {
         let (page, ()) = fetch(waits).await.expect("there is room");
-        assert!(page.records.len() == 4 && budget.used_bytes() > 2_000_000);
+        assert_eq!(page.records.len(), 4);
+        assert!(budget.used_bytes() > 2_000_000);
         drop(page);
         assert_eq!(budget.used_bytes(), 0);
         let _others = budget.charge(budget.budget_bytes());

@@ -24,7 +24,8 @@ async fn a_key_is_needed_until_a_later_one_is_fenced_and_its_records_are_trimmed
     let handle = bench.open(0, &shard()).await;
     assert_eq!(keys(&handle).await.0, ["clear", "first", "third"]);
     assert_eq!(needed(&handle), [true, false, true]);
-    assert!(handle.summary().is_fenced(3) && !handle.follows_fence(1, clear));
+    assert!(handle.summary().is_fenced(3));
+    assert!(!handle.follows_fence(1, clear));
     handle.trim(first - 1, LONG).await.expect("trimmed");
     assert_eq!(needed(&handle), [true, false, true]);
     handle.trim(first, LONG).await.expect("trimmed");

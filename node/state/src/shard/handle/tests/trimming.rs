@@ -94,7 +94,9 @@ async fn an_idle_shard_is_trimmed_and_purged_to_its_end_and_goes_on() {
     bench.purged_to(end).await;
     assert_eq!(handle.purge_trimmed(LONG).await.expect("open"), None);
     let (found, page) = keys(&handle).await;
-    assert!(found.is_empty() && page.at_tip && !page.at_end, "{page:?}");
+    assert!(found.is_empty(), "{page:?}");
+    assert!(page.at_tip, "{page:?}");
+    assert!(!page.at_end, "{page:?}");
     let bench = bench.restarted().await;
     let handle = bench.open(3, &shard()).await;
     assert_eq!(handle.records(), 4);
@@ -116,9 +118,11 @@ async fn a_replica_trimmed_without_a_checkpoint_in_time_is_purged_by_the_next_on
     bench.purged_to(checkpointed).await;
 }
 
-/// Puts records with checkpoints between them. Returns the indexes of the records and of the checkpoints.
+/// Puts records with checkpoints between them. Returns the indexes of the records and of the
+/// checkpoints.
 async fn history(bench: &Bench, handle: &Handle) -> (Vec<u64>, Vec<u64>) {
-    let (mut entries, mut checkpoints) = (vec![], vec![]);
+    let mut entries = vec![];
+    let mut checkpoints = vec![];
     for call in 0..12u8 {
         entries.push(put_at(bench, handle, call, u64::from(call) * 1_000).await);
         if call % 3 == 1 {
@@ -149,11 +153,14 @@ async fn a_purge_ends_at_a_checkpoint_and_never_takes_what_is_shown() {
     assert_eq!(trim(&handle, 30_000).await, handle.retained().trimmed);
     assert!(handle.retained().trimmed >= Some(sealed.end), "the seal is kept as state");
     let (found, page) = keys(&handle).await;
-    assert!(found.is_empty() && page.at_end && page.at_tip, "{page:?}");
+    assert!(found.is_empty(), "{page:?}");
+    assert!(page.at_end, "{page:?}");
+    assert!(page.at_tip, "{page:?}");
     let bench = bench.restarted().await;
     let handle = bench.open(3, &shard()).await;
     let (found, page) = keys(&handle).await;
-    assert!(found.is_empty() && page.at_end, "{page:?}");
+    assert!(found.is_empty(), "{page:?}");
+    assert!(page.at_end, "{page:?}");
     let refused = handle.append(records(&["late"]), LONG).await;
     assert_eq!(refused, Err(AppendError::Sealed));
 }
