@@ -3,8 +3,10 @@
 //! digest of that message:
 //!
 //! ```text
-//! AggregatedRecord  1: repeated string partition keys, 2: repeated string explicit hash keys, 3: repeated Record
-//! Record            1: required uint64 key index, 2: optional uint64 hash key index, 3: required bytes data
+//! AggregatedRecord  1: repeated string partition keys, 2: repeated string explicit hash keys,
+//!                   3: repeated Record
+//! Record            1: required uint64 key index, 2: optional uint64 hash key index,
+//!                   3: required bytes data
 //! ```
 //!
 //! Pure. Invariant: user records are decoded one at a time and share the memory of the stored
@@ -167,6 +169,7 @@ impl Aggregate {
                 _ => {}
             }
         }
+
         let explicit_hash_key = match hash_key {
             // A hash key has at most 39 decimal digits. Rejecting much longer text keeps the work
             // per user record small.
@@ -176,6 +179,7 @@ impl Aggregate {
             }
             None => None,
         };
+
         Some(UserRecord {
             sequence_number: self.sequence_number,
             subsequence_number,

@@ -40,7 +40,8 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 ///
 /// ```no_run
 /// # use tristream_client::*;
-/// # async fn example(client: Client, stream: StreamName) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example(client: Client, stream: StreamName)
+/// #     -> Result<(), Box<dyn std::error::Error>> {
 /// let mut consumer = client.consumer(&stream, Start::TrimHorizon).await?;
 /// while let Some(event) = consumer.next().await {
 ///     // An event without records is a heartbeat.
@@ -225,6 +226,7 @@ impl Consumer {
         let shard = subscription.shard();
         let range = subscription.range();
         self.gaps.extend(subscription.take_gap().map(|gap| (shard, gap)));
+
         match outcome {
             Ok(Some(event)) => {
                 match &event.end {

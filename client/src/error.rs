@@ -114,6 +114,7 @@ impl Error {
             }
             cause = error.source();
         }
+
         match status.code() {
             tonic::Code::Unimplemented => {
                 Error::Protocol(format!("the node does not support the call: {}", status.message()))

@@ -2,7 +2,8 @@
 //! that it yields.
 //!
 //! ```text
-//!  session ──assignments──▶ driver ──starts, recalls, stops──▶ holder (one per shard) ──batches──▶ Member::next
+//!  session ──assignments──▶ driver ──starts, recalls, stops──▶ holder ──batches──▶ Member::next
+//!                                                          (one per shard)
 //! ```
 //!
 //! Invariant: a batch is *fixed* (its bounds are stored in the cluster) before it is handed out,
@@ -111,7 +112,8 @@ impl GroupOptions {
 ///
 /// ```no_run
 /// # use tristream_client::*;
-/// # async fn example(client: Client, stream: StreamName) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example(client: Client, stream: StreamName)
+/// #     -> Result<(), Box<dyn std::error::Error>> {
 /// let mut options = GroupOptions::default();
 /// options.start = Start::TrimHorizon;
 /// let mut member = client.group_with(&stream, "billing", options).await?;
@@ -159,6 +161,7 @@ impl Client {
             instance: None,
             start,
         };
+
         let (batch_sender, batches) = mpsc::channel(1);
         let (trouble_sender, mut troubles) = mpsc::channel(1);
         let (standing_sender, mut standing) = watch::channel(Standing::Joining);
@@ -169,9 +172,11 @@ impl Client {
             gaps: gap_sender,
             reported: Arc::default(),
         };
+
         let session = Session::new(self.clone(), join);
         let mut driver = JoinSet::new();
         driver.spawn(Box::pin(driver::run(session, options, outlets, standing_sender)));
+
         tokio::select! {
             biased;
             _ = standing.changed() => {}
@@ -180,6 +185,7 @@ impl Client {
         if let Standing::Failed(error) = &*standing.borrow() {
             return Err(error.clone());
         }
+
         Ok(Member {
             id,
             batches,

@@ -2,7 +2,7 @@
 //! to the leader of its shard, and follows failovers, splits and merges.
 //!
 //! ```sh
-//! cargo add tristream-client --path ../tristream/client    # the path leads into a checkout of Tristream
+//! cargo add tristream-client --path ../tristream/client    # a path in a checkout of Tristream
 //! cargo add tokio --features macros,rt-multi-thread
 //! ```
 //!
@@ -59,10 +59,10 @@
 
 // The layers of this crate:
 //
-//  producer  (lanes)   many records, in order per key     consumer  (walker)   all shards, parents first
-//     |                                                      |
-//    put                one request to one shard          subscription         one shard, to its end
-//       \                                                  /
+//  producer (lanes)  many records, in order per key  consumer (walker)  all shards, parents first
+//     |                                                 |
+//    put             one request to one shard        subscription       one shard, to its end
+//       \                                             /
 //        client            one call: finds a node, and retries
 //       /   |   \
 //  map_cache connections retry        the shard map | one channel per node | when to try again

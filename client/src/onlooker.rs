@@ -97,7 +97,7 @@ impl Onlooker {
             sleep(ANSWER_TIME).await;
         };
         connections.learn(&nodes);
-        let (questions, sights, changes) = Default::default();
+
         let stream = stream.clone();
         let unheard = (0..nodes.len()).collect();
         let receiving = (0..nodes.len()).map(|at| (at, None)).collect();
@@ -111,12 +111,13 @@ impl Onlooker {
             nodes,
             names,
             unlisted,
-            questions,
+            questions: Default::default(),
             unheard,
-            sights,
-            changes,
+            sights: Default::default(),
+            changes: Default::default(),
             receiving,
         };
+
         (0..onlooker.nodes.len()).for_each(|node| onlooker.ask_after(node, Duration::ZERO));
         Ok(onlooker)
     }
@@ -195,8 +196,9 @@ impl Onlooker {
         self.ask_after(at, pause);
         self.unheard.remove(&at);
         // Wait for the first result of every node, because any of them may lead a shard.
-        let sights = self.sights.values().filter(|_| self.unheard.is_empty());
-        notes.extend(self.changes.notes(&sights.collect::<Vec<_>>()));
+        let sights =
+            if self.unheard.is_empty() { self.sights.values().collect() } else { Vec::new() };
+        notes.extend(self.changes.notes(&sights));
         let name = self.names[at].clone();
         let is_removed = self.unlisted.contains(&at);
         Look { zone, name, is_removed, answered, is_unavailable, notes }
@@ -226,6 +228,7 @@ impl Onlooker {
             if sole.peer != known.peer {
                 continue;
             }
+
             let node = sole.node;
             let zone = &known.az;
             let mut note = |has| notes.push(Note::Replicas { zone: zone.clone(), node, has, of });
@@ -234,10 +237,12 @@ impl Onlooker {
                 self.receiving.insert(at, Some(0));
                 note(0);
             }
+
             // A node that lags still reports the former id.
-            let Some(noted) = self.receiving.get_mut(&at).filter(|_| node == known.node) else {
+            if node != known.node {
                 continue;
-            };
+            }
+            let Some(noted) = self.receiving.get_mut(&at) else { continue };
             let has = map.shards().iter().filter(|it| it.replicas.contains(&NodeId(node)));
             let has = has.count() as u64;
             let is_news = if has == of { noted.is_some() } else { Some(has) > *noted };

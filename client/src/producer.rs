@@ -42,7 +42,8 @@ type Outcome = Result<SequenceNumber, Error>;
 ///
 /// ```no_run
 /// # use tristream_client::*;
-/// # async fn example(client: Client, stream: StreamName) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example(client: Client, stream: StreamName)
+/// #     -> Result<(), Box<dyn std::error::Error>> {
 /// let producer = client.producer(&stream).await?;
 /// for order in 0..1000 {
 ///     producer.send(Record::new("alice", format!("order {order}"))?).await;

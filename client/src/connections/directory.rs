@@ -96,7 +96,8 @@ impl Directory {
     pub(super) fn advertises(&self, node: &Identity, address: &str) -> bool {
         let mut of_zone = self.nodes.values().filter(|it| it.zone == node.zone);
         // If the id is unknown and the zone has only one node, `node` may be that node's successor.
-        let only = of_zone.next().filter(|_| of_zone.next().is_none());
+        let first = of_zone.next();
+        let only = if of_zone.next().is_none() { first } else { None };
         self.cluster.as_ref() == Some(&node.cluster)
             && self.nodes.get(&node.id).or(only).is_some_and(|it| it.address == address)
     }

@@ -139,6 +139,7 @@ impl Link {
         if aliases.is_empty() || self.has_worked.load(Ordering::Relaxed) {
             return self.session().await;
         }
+
         let is_same_node = |session: &Arc<Session>| {
             let identity = session.identity.as_ref();
             identity.is_some_and(|node| self.directory.lock().advertises(node, &self.address))
@@ -150,6 +151,7 @@ impl Link {
             }
             return Ok(session);
         }
+
         let mut attempts = FuturesUnordered::from_iter(aliases.iter().map(Link::session));
         let mut advertised = Box::pin(self.session());
         let mut failure = None;
@@ -167,6 +169,7 @@ impl Link {
                 else => break,
             }
         }
+
         let why = failure.unwrap_or_default();
         Err(Failure::Unreachable(format!("{why}, and no given address leads to this node")))
     }
@@ -234,6 +237,7 @@ impl Link {
             let encrypted = timeout(limit, access.encrypt(inner)).await.map_err(|_| timed_out())?;
             inner = encrypted.map_err(|error| Failure::Unreachable(error.to_string()))?;
         }
+
         let is_closed = Arc::new(AtomicBool::new(false));
         let mut unused = Some(TokioIo::new(Watched { inner, is_closed: is_closed.clone() }));
         let closed = is_closed.clone();
@@ -247,6 +251,7 @@ impl Link {
             origin: self.endpoint.uri().clone(),
             access: self.access.clone(),
         };
+
         let mut node = PeerClient::new(channel.clone());
         let probe = node.probe(wire::ProbeRequest::default());
         let identity = match timeout(limit, probe).await {

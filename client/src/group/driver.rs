@@ -109,6 +109,7 @@ impl Driver {
             let why = "the cluster was restored from a backup: join the group again";
             return Err(Error::Invalid(why.to_owned()));
         }
+
         while self.holders.try_join_next().is_some() {}
         let mut shards = Vec::with_capacity(assignment.leases.len());
         for lease in &assignment.leases {
@@ -116,6 +117,7 @@ impl Driver {
             let shard = shard.map_err(|error| Error::Protocol(error.to_string()))?;
             shards.push(shard.id);
             let wish = if lease.is_recalled { Wish::Release } else { Wish::Hold };
+
             match self.leases.get(&shard.id) {
                 Some((epoch, Some(holder))) if *epoch == lease.epoch && !holder.is_closed() => {
                     // Notify the holder only if the wish has changed, because every notification
@@ -131,6 +133,7 @@ impl Driver {
                     } else {
                         drop(sender);
                     }
+
                     let holder =
                         Holder::new(self.shared.clone(), assignment, lease, &shard, wishes)?;
                     let failures = self.failures.clone();
@@ -142,6 +145,7 @@ impl Driver {
                 }
             }
         }
+
         shards.sort_unstable();
         // A holder stops when its sender is dropped.
         let lost = self.leases.iter_mut().filter(|(id, _)| shards.binary_search(id).is_err());

@@ -176,7 +176,8 @@ impl Holder {
             reply = self.hand_out(records, upto, count).await?;
         }
         let next = self.reader.buffer.next_batch(&self.shared.options, Instant::now());
-        let is_held = self.advance(upto, next.filter(|_| !self.is_recalled())).await?;
+        let next = if self.is_recalled() { None } else { next };
+        let is_held = self.advance(upto, next).await?;
         if let Some(reply) = reply {
             let _ = reply.send(if is_held { Commit::Done } else { Commit::Fenced });
         }

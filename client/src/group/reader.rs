@@ -75,12 +75,15 @@ impl Reader {
         if self.turn.is_none() {
             self.turn = shared.turns.clone().acquire_owned().await.ok();
         }
-        let turn_end = self.turn_end.filter(|_| shared.is_crowded.load(Ordering::Relaxed));
+
+        let is_crowded = shared.is_crowded.load(Ordering::Relaxed);
+        let turn_end = if is_crowded { self.turn_end } else { None };
         let event = tokio::select! {
             biased;
             () = at(turn_end) => Ok(None),
             event = self.subscription.next() => event,
         };
+
         let now = Instant::now();
         match event {
             Ok(Some(event)) => {
@@ -89,17 +92,19 @@ impl Reader {
                 self.skipped = gap.and_then(|gap| gap.last).or(self.skipped);
                 shared.outlets.report_gap(gap);
                 self.turn_end.get_or_insert(now + TURN);
+
                 if event.stale && event.records.is_empty() {
                     // The node has no quorum. Switch to another one, because no other member may
                     // read this shard in our place.
                     self.subscription.switch_node();
                     self.paused_until = Some(now + PAUSE);
                 }
+
                 let catches_up = !self.has_caught_up && event.millis_behind == 0;
                 self.buffer.add(event, now);
                 // Any earlier, each event of a backlog would become a batch. Any later, a wrong
                 // clock would shorten every window.
-                if let Some(clock) = shared.options.clock.filter(|_| catches_up) {
+                if catches_up && let Some(clock) = shared.options.clock {
                     self.buffer.backdate(now, clock());
                 }
                 self.has_caught_up |= catches_up;
@@ -117,6 +122,7 @@ impl Reader {
             Err(error) if is_final(&error) => return Err(error),
             Err(error) => shared.outlets.report(error),
         }
+
         self.end_turn();
         Ok(())
     }

@@ -89,6 +89,7 @@ impl Session {
         let silent = |_| Error::from_silence(SILENCE_MAX);
         let joined = timeout(SILENCE_MAX, node.join(ReceiverStream::new(stream))).await;
         let mut events = answer(joined.map_err(silent)?)?;
+
         let mut ping_at = Instant::now();
         loop {
             let ping = async {
@@ -103,11 +104,13 @@ impl Session {
                 never = ping => never,
                 event = timeout(SILENCE_MAX, events.message()) => event.map_err(silent)?,
             };
+
             let event = event.map_err(|status| Error::from_status(&status))?;
             let event =
                 event.ok_or_else(|| Error::Unavailable("the node ended the session".to_owned()))?;
             accepted(event.refusal)?;
             outlets.report_gap(crate::Gap::reported(&event.expired_unread));
+
             let deadline = self.client.options().deadline;
             if let Some(assignment) = event.assignment {
                 self.join.instance = Some(assignment.instance);

@@ -140,6 +140,7 @@ impl Driver {
         items.iter_mut().for_each(|item| item.doubtful |= doubtful);
         let is_busy = matches!(ended, Ended::Stored { is_busy: true, .. });
         self.pacing.ended(shard, is_busy, Instant::now());
+
         match ended {
             Ended::Stored { numbers, .. } => {
                 self.lanes.done(shard);

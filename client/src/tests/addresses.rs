@@ -111,13 +111,12 @@ async fn respond(
     let node = |(id, zone): (char, &str)| {
         field(2, &format!("\x08{id}{}{}", field(2, zone), field(4, &format!("{zone}:1"))))
     };
-    let message = match request.uri().path().ends_with("/Probe") {
-        true => field(1, &az) + &field(3, &cluster),
-        false if cluster == "hung" => std::future::pending().await,
-        false => {
-            ('\x01'..).zip(ZONES).map(node).collect::<String>()
-                + &field(5, &format!("{cluster}/{az}"))
-        }
+    let message = if request.uri().path().ends_with("/Probe") {
+        field(1, &az) + &field(3, &cluster)
+    } else if cluster == "hung" {
+        std::future::pending().await
+    } else {
+        ('\x01'..).zip(ZONES).map(node).collect::<String>() + &field(5, &format!("{cluster}/{az}"))
     };
     let body = format!("\0\0\0\0{}{message}", char::from(message.len() as u8));
     Ok(Response::builder().header("grpc-status", "0").body(Body::new(body)).unwrap())

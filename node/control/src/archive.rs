@@ -43,6 +43,7 @@ pub fn start(
         ))
         };
         refusal(&router.view()).map_or(Ok(()), |why| Err(anyhow::Error::msg(why)))?;
+
         let mut views = router.watch_view();
         let failing = tasks.clone();
         tasks.spawn(Kind::Helper, async move {
@@ -54,10 +55,12 @@ pub fn start(
         });
         return Ok(());
     };
+
     let gauges = metrics::Gauges::default();
     metrics.register_collector(gauges.clone());
     let keeper =
         Arc::new(Keeper { router, metadata, archive, room, metrics, gauges, tasks: tasks.clone() });
+
     tasks.spawn(Kind::Helper, keeper.clone().check_setting(entropy.u64()));
     tasks.spawn(Kind::Helper, keeper.clone().upload());
     tasks.spawn(Kind::Helper, keeper.clone().write_points());
@@ -153,7 +156,8 @@ impl Keeper {
             has_written |= failure.is_none();
             failures = if failure.is_some() { failures + 1 } else { 0 };
             // A start or a failover makes a few attempts fail.
-            self.report(WORK, failure.filter(|_| failures > 2).map(|error| format!("{error:#}")));
+            let lasting_failure = if failures > 2 { failure } else { None };
+            self.report(WORK, lasting_failure.map(|error| format!("{error:#}")));
             sleep(self.archive.settings().patience().min(TICK * failures)).await;
         }
     }

@@ -82,6 +82,7 @@ fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Response
     if let Some(identity) = entered.find(|identity| identity.node().is_some()) {
         return Step::Enter(Box::new(identity));
     }
+
     let is_restored = me.restored_ids_from.is_some();
     let Some(wire::ProbeResponse { az, cluster, .. }) = clusters.first() else {
         let is_empty = |zone: &&str| responses.get(*zone).is_some_and(|one| !one.holds_data);
@@ -91,6 +92,7 @@ fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Response
             && !matches!(arrival, Arrival::Rejoin(_));
         return if founds && others_are_empty { Step::Found } else { Step::Wait };
     };
+
     let former = match arrival {
         Arrival::Found if zones.is_empty() => {
             return Step::Refuse(format!(
@@ -116,6 +118,7 @@ fn decide(me: &Identity, arrival: &Arrival, zones: &[&str], responses: &Response
         Arrival::Join => None,
         Arrival::Rejoin(former) => former.founding.as_ref(),
     };
+
     let expected = former.map_or(cluster, |former| &former.cluster);
     match clusters.iter().find(|one| one.cluster != *expected) {
         Some(other) => Step::Refuse(format!(
@@ -159,10 +162,12 @@ pub async fn join_or_found(
     if *arrival == Arrival::Found {
         tracing::info!("empty data directory: waiting for the other nodes to found a cluster");
     }
+
     let zones = if portrait.address.is_none() { zones } else { &[] };
     let began = Instant::now();
     let mut reports = Repeated::default();
     let mut has_applied = false;
+
     let mut identity = loop {
         let probe = wire::ProbeRequest { az: me.az.clone(), ..Default::default() };
         let (responses, mut missing) = probe_all(others, &probe).await;
@@ -198,6 +203,7 @@ pub async fn join_or_found(
             }
             Step::Refuse(why) => bail!(why),
         }
+
         let is_late = !missing.is_empty() && began.elapsed() > REPORT_AFTER;
         if is_late && reports.again(Instant::now()).is_some() {
             let goal = if *arrival == Arrival::Found { "found a" } else { "join the" };
@@ -205,6 +211,7 @@ pub async fn join_or_found(
         }
         tokio::time::sleep(PROBE_INTERVAL).await;
     };
+
     // Set the old data aside only after the admission, because the cluster may need it until then.
     if let Arrival::Rejoin(former) = arrival {
         // The refusal moves with the old data, which is a data directory itself.
@@ -221,11 +228,13 @@ pub async fn join_or_found(
         };
         tracing::info!("moved the old data to {}; {advice}", aside.display());
     }
+
     let founding = identity.founding.as_ref();
     let cluster = founding.map(|founding| founding.cluster.clone()).unwrap_or_default();
     if founding.is_some_and(|it| it.is_restored || it.names(&identity).is_none()) {
         identity.format = FORMAT_JOINED;
     }
+
     // Persist the identity before a peer sees it, because a founder that lost its document could
     // found a second cluster.
     portrait.change(folder, |saved| *saved = identity).await?;

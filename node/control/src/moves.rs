@@ -4,8 +4,9 @@
 //! ```text
 //!  AdmitNode (a successor) ---------------------------.
 //!                                                     v
-//!  steward: health, survey --> plan --> BeginMoves --> driver: learner, catch-up, joint, done --> FinishMoves
-//!                                                                 (raft/group/membership.rs)
+//!  steward: health, survey --> plan --> BeginMoves --> driver --> FinishMoves
+//!                                                      learner, catch-up, joint, done
+//!                                                      (raft/membership.rs)
 //! ```
 //!
 //! Invariants: neither the steward nor the driver keeps any state that the view and the groups do

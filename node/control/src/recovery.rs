@@ -4,7 +4,8 @@
 //! ```text
 //!  operator --> coordinator --order--> each survivor stores it, and restarts without consensus
 //!                           <--remains of all groups--
-//!               plan (stored) --------> each survivor writes its part, deletes the order, and starts
+//!               plan (stored) --------> each survivor writes its part, deletes the order, and
+//!                                       starts
 //! ```
 //!
 //! Invariants: a plan is made from logs that cannot change until it is written to them. Every step
@@ -322,6 +323,7 @@ impl Recovery {
         let me = self.roster.now().me;
         plan.metadata.replace(&self.log.group(GroupId::META), &state, &plan.nodes).await?;
         let view = offline::decode(state)?;
+
         let log = self.log.group(GroupId::TABLES);
         if let Some(tables) = plan.groups.get(&GroupId::TABLES).filter(|it| it.last().node == me) {
             let (_, rows) = table_group::offline::examine(&log).await?;
@@ -334,6 +336,7 @@ impl Recovery {
             tables.replace(&log, &rows, &[]).await?;
             plan.groups.remove(&GroupId::TABLES);
         }
+
         let write = |(group, log): (GroupId, Refounding)| async move {
             log.write(&self.log.group(group), me).await
         };
@@ -341,11 +344,13 @@ impl Recovery {
             .map(Ok)
             .try_for_each_concurrent(WRITES_AT_ONCE, write)
             .await?;
+
         // The lost ids are fenced once `eligibility` has saved their successors.
         self.roster.learn(&view.successors, &view.layout.removed);
         while self.portrait.identity().successors.len() < view.successors.len() {
             sleep(PAUSE / 10).await;
         }
+
         match self.world.disk.remove(&self.folder.path().join(file_name(&self.roster))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,

@@ -116,7 +116,7 @@ async fn raise(router: &Router, metadata: &metadata::Handle, agreement: Option<&
     let from = metadata.view().cluster_version;
     let to = cluster_version::next(from, &spoken).unwrap_or(from);
     let others = others.into_iter().map(|(name, _, settings)| Some((name, settings?)));
-    let agreement = agreement.filter(|_| to >= AGREEMENT);
+    let agreement = if to >= AGREEMENT { agreement } else { None };
     let proposed =
         match agreement.and_then(|it| it.choose(metadata, others.collect::<Option<_>>()?)) {
             Some(settings) => metadata.agree(to, settings, PROPOSE_DEADLINE).await,

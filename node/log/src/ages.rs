@@ -147,7 +147,8 @@ impl Ages {
     /// Calls `speak` with a group's marks and the current running time. The time is read here,
     /// after the caller has learned of the entries, so that no age is overestimated.
     fn with<T>(&self, group: GroupId, speak: impl FnOnce(&mut Marks, Lived) -> T) -> T {
-        let (now, spoken) = (self.lived(), Instant::now());
+        let now = self.lived();
+        let spoken = Instant::now();
         let mut groups = self.inner.groups.lock();
         let known =
             groups.entry(group).or_insert_with(|| Known { marks: Marks::default(), spoken });

@@ -50,6 +50,7 @@ pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<
         (want.offset, want.offset + HEAD_BYTES as u64 + near)
     };
     let ahead = Buffers::read(file, wanted.iter().map(head_of).collect()).await;
+
     let mut heads = Vec::with_capacity(wanted.len());
     let mut missing = Vec::new();
     for want in wanted {
@@ -66,6 +67,7 @@ pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<
         }
         heads.push(head);
     }
+
     let more = Buffers::read(file, missing).await;
     let mut fetched = Vec::with_capacity(wanted.len());
     for (want, head) in wanted.iter().zip(heads) {
@@ -73,6 +75,7 @@ pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<
             fetched.push(Fetched::Nothing);
             continue;
         };
+
         let (from, to) = payload_of(want, &head);
         let payload = match ahead.get(from, to - from).or_else(|| more.get(from, to - from)) {
             Some(payload) => Ok(payload),

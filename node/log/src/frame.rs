@@ -15,7 +15,8 @@
 //!  4  u32  length of the payload in bytes
 //!  8  u64  group
 //! 16  u64  index, 24 u64 term, 32 u64 node: the entry's id, the purge point, the committed id, the
-//!          last entry of a checkpoint; truncate: only the index, of the first entry that is removed
+//!          last entry of a checkpoint; truncate: only the index, of the first entry that is
+//!          removed
 //! 40  u64  stamp of an entry in milliseconds, 0 when it has none
 //! 48  u32  where the payload begins, in bytes from the first of this head
 //! 52  u32  crc32c of the payload, without salt: the same on every replica

@@ -397,7 +397,9 @@ impl Group {
 /// because they were already counted with their runs.
 fn slots_die(slots: &[Slot], first: u64, covered: u64, dying: &mut Dying) {
     for (index, slot) in (first..).zip(slots) {
-        if let Some(place) = slot.place.filter(|_| index >= covered) {
+        if index >= covered
+            && let Some(place) = slot.place
+        {
             dying.add(place.segment, 1, slot.bytes());
         }
     }

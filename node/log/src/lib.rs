@@ -304,11 +304,13 @@ impl Log {
         let began = tokio::time::Instant::now();
         recovery::names::finish_renames(&config.dir, &*disk)?;
         let survey = recovery::survey(&config.dir, &disk, watermark.as_ref()).await?;
+
         let segment_bytes = config.segment_bytes;
         let pool_metrics = Arc::clone(&metrics);
         let pool_disk = Arc::clone(&disk);
         let dir = config.dir.clone();
         let pool = Pool::open(pool_disk, dir, segment_bytes, &tasks, pool_metrics).await?;
+
         let recovered = survey.recover(&config.dir, &disk, &*entropy, &pool, &metrics).await?;
         let mark = watermark::Mark { log: recovered.log, block: recovered.next_batch - 1 };
         let marker = match watermark {
@@ -316,6 +318,7 @@ impl Log {
             None => None,
         };
         metrics.set_log_open(began.elapsed());
+
         let room_bytes = config.queue_bytes.clamp(1, (u32::MAX >> 4) as usize);
         let shared = Arc::new(Shared {
             writing_since: Mutex::default(),
@@ -339,6 +342,7 @@ impl Log {
             footer_repair: Semaphore::new(1),
             ended: CancellationToken::new(),
         });
+
         let committer = Committer::new(Arc::clone(&shared), recovered.active, recovered.next_batch);
         tasks.spawn_to_end(Kind::Committer, committer.run());
         tasks.spawn(Kind::LogMaintenance, sealer::run(Arc::clone(&shared)));
@@ -346,6 +350,7 @@ impl Log {
         tasks.spawn(Kind::LogMaintenance, hot_cache::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, scrub::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, watermark::run(Arc::clone(&shared)));
+
         shared.sealer.notify_one();
         shared.compaction.notify_one();
         Ok(Log { shared })

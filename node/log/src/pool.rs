@@ -304,9 +304,11 @@ impl Shared {
         let unfinished = self.path("fill", number);
         let path = self.path("free", number);
         let file = self.disk.open(&unfinished, Open::New)?;
+
         let filled = async {
             // Allocate it all at once, to avoid fragmentation and to notice a full disk early.
             file.allocate(self.segment_bytes).await?;
+
             let mut at = 0;
             let mut since = Instant::now();
             let mut written = self.written();
@@ -322,10 +324,12 @@ impl Shared {
                         tokio::time::sleep(pace::OUTRUN_PAUSE).await;
                     }
                 }
+
                 let piece = PIECE_BYTES.min(self.segment_bytes - at);
                 file.write_synced(at, zeros(piece)).await?;
                 self.metrics.observe_zero_fill(piece);
                 at += piece;
+
                 let now = Instant::now();
                 let by_now = self.written();
                 let pause = pace::pause(piece, by_now - written, now - since);
@@ -333,9 +337,11 @@ impl Shared {
                 written = by_now;
                 tokio::time::sleep(pause).await;
             }
+
             self.make_ready(&*file).await?;
             self.disk.rename(&unfinished, &path)
         };
+
         if let Err(error) = filled.await {
             self.drop_free(&unfinished, &error);
             return Err(error);

@@ -142,6 +142,7 @@ impl Shared {
     async fn step(&self, group: GroupId, progress: &mut Progress) -> io::Result<bool> {
         let range = progress.next..progress.end;
         let chunk = plan(&self.state.lock(), group, range, progress.bytes_left)?;
+
         match chunk {
             Chunk::End => Ok(false),
             Chunk::Memory(entries) => {
@@ -158,10 +159,12 @@ impl Shared {
                 let count = ids.len() as u64;
                 let found = self.positions(&*file, segment, &trailer, table_at, count).await?;
                 let Some(positions) = found else { return Ok(true) };
+
                 let place = |(id, position): (EntryId, Position)| {
                     (id, Wanted { offset: offset_of(position), len: position.len })
                 };
                 let wanted: Vec<_> = ids.into_iter().zip(positions).map(place).collect();
+
                 let count = progress.admits(wanted.iter().map(|(_, it)| it.len as usize));
                 let next = Vec::from_iter(wanted[..count].iter().map(|(_, it)| *it));
                 let ahead = self.read_ahead.lock().plan(group, segment, &next, Instant::now());
@@ -169,6 +172,7 @@ impl Shared {
                     file.read_ahead(range).await;
                 }
                 drop(file);
+
                 self.read_places(group, segment, salt, &wanted, progress).await
             }
             Chunk::Faulty(faulty) => Err(faulty.error()),
@@ -184,8 +188,9 @@ impl Shared {
         all: &[(EntryId, Wanted)],
         progress: &mut Progress,
     ) -> io::Result<bool> {
-        let admitted = progress.admits(all.iter().map(|(_, wanted)| wanted.len as usize));
-        let (admitted, more) = (&all[..admitted], admitted == all.len());
+        let admitted_count = progress.admits(all.iter().map(|(_, wanted)| wanted.len as usize));
+        let admitted = &all[..admitted_count];
+        let more = admitted_count == all.len();
         let Some(file) = self.file(segment)? else { return Ok(true) };
         let wanted: Vec<Wanted> = admitted.iter().map(|(_, wanted)| *wanted).collect();
         let fetched = fetch(&*file, salt, &wanted).await;
@@ -243,6 +248,7 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
     if known.removed {
         return Err(removed(group));
     }
+
     let index = range.start;
     let first = known.first();
     if index < first {
@@ -253,6 +259,7 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
     if index >= end {
         return Ok(Chunk::End);
     }
+
     let memory = in_memory(known, index..end, bytes_max);
     if !memory.is_empty() {
         return Ok(Chunk::Memory(memory));
@@ -260,6 +267,7 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
     if known.faulty.contains_key(&index) {
         return Ok(Chunk::Faulty(Faulty { group, index }));
     }
+
     // Stop before the next repaired entry, which is stored elsewhere, or the next faulty one, which
     // cannot be read.
     let odd = known.repairs.keys().chain(known.faulty.keys()).copied();
@@ -268,6 +276,7 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
     if known.repairs.contains_key(&index) {
         return places(state, group, known, index..index + 1);
     }
+
     let run = known.run(index);
     if run.is_some_and(|run| run.end() == index + 1) && planted!(LostAtBorder) {
         return plan(state, group, index + 1..range.end, bytes_max);

@@ -1,9 +1,11 @@
 //! Recovery: opens the log, from its files back to the index in memory.
 //!
 //! ```text
-//!  survey (changes nothing)   read the headers, skip replaced and dropped segments, read the footers of the others in
-//!                             order and the blocks of the newest one, check that nothing is missing
-//!  recover (writes)           write the unproven tail again, write lost footers again, remove leftovers
+//!  survey (changes nothing)   read the headers, skip replaced and dropped segments, read the
+//!                             footers of the others in order and the blocks of the newest one,
+//!                             check that nothing is missing
+//!  recover (writes)           write the unproven tail again, write lost footers again, remove
+//!                             leftovers
 //! ```
 //!
 //! Invariants:

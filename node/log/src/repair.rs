@@ -114,9 +114,10 @@ impl Shared {
             let (place, salt) = {
                 let state = self.state.lock();
                 let Some(known) = state.groups.get(&group) else { return Ok(None) };
-                let Some(kept) = known.checkpoint(applied).filter(|_| known.holds(applied)) else {
+                let Some(kept) = known.checkpoint(applied) else { return Ok(None) };
+                if !known.holds(applied) {
                     return Ok(None);
-                };
+                }
                 if let Some(bytes) = &kept.state {
                     return Ok(Some(bytes.clone()));
                 }
@@ -124,6 +125,7 @@ impl Shared {
                 let Some(segment) = state.segments.get(&place.segment) else { return Ok(None) };
                 (place, segment.header.salt)
             };
+
             let Some(file) = self.file(place.segment)? else { continue };
             let head = fetch_head(&*file, salt, place.offset).await;
             let head = head
@@ -135,6 +137,7 @@ impl Shared {
             if bytes.is_some() {
                 return Ok(bytes);
             }
+
             if self.forget_checkpoint(group, applied, place) {
                 let index = applied.index;
                 let segment = name(place.segment);

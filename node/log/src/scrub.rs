@@ -61,8 +61,10 @@ async fn segment(shared: &Arc<Shared>, sequence: u64, pace: &mut Pace) -> io::Re
     };
     let Some((header, len)) = known else { return Ok(()) };
     let Some(file) = shared.file(sequence)? else { return Ok(()) };
+
     // Check the footer first, because it is needed to locate the entries.
     shared.repair_footer(sequence).await?;
+
     let mut scanner = Scanner::new(file, header, len);
     while scanner.at < len {
         let before = scanner.at;
@@ -76,6 +78,7 @@ async fn segment(shared: &Arc<Shared>, sequence: u64, pace: &mut Pace) -> io::Re
                 return Err(error);
             }
         };
+
         match next {
             Next::Block(block) => check(shared, sequence, &block).await?,
             Next::Nothing | Next::Torn => {
@@ -85,6 +88,7 @@ async fn segment(shared: &Arc<Shared>, sequence: u64, pace: &mut Pace) -> io::Re
                 relocate_marks(shared, sequence).await?;
             }
         }
+
         let bytes = scanner.at.min(len) - before;
         shared.metrics.observe_scrubbed(bytes);
         pace.spend(bytes).await;

@@ -341,6 +341,7 @@ impl Config {
         if self.account.len() != 12 || !self.account.bytes().all(|b| b.is_ascii_digit()) {
             bail!("account {:?} is not 12 digits", self.account);
         }
+
         let raft = &self.raft;
         if raft.heartbeat_ms == 0
             || raft.election_timeout_ms_min < 2 * raft.heartbeat_ms
@@ -350,12 +351,14 @@ impl Config {
                 "raft: need heartbeat_ms > 0, election_timeout_ms_min >= 2 * heartbeat_ms, and max > min"
             );
         }
+
         if self.log.segment_bytes < 1 << 20 {
             bail!("log.segment_bytes must be at least 1 MiB");
         }
         if self.log.segment_bytes > 16 << 30 {
             bail!("log.segment_bytes must be at most 16 GiB");
         }
+
         if self.memory_limit_bytes.is_some_and(|bytes| bytes < LIMIT_BYTES_MIN) {
             bail!("memory_limit_bytes must be at least {} MiB", LIMIT_BYTES_MIN >> 20);
         }
@@ -365,6 +368,7 @@ impl Config {
         if let Some(Err(why)) = self.quotas.figures().map(Figures::check) {
             bail!("quotas: {why}");
         }
+
         let tls =
             [self.tls_listen.is_some(), self.tls_certificate.is_some(), self.tls_key.is_some()];
         if tls != [tls[0]; 3] {
@@ -372,6 +376,7 @@ impl Config {
                 "tls_listen, tls_certificate and tls_key belong together: give all three, or none"
             );
         }
+
         if self.fault_token.as_ref().is_some_and(|token| token.len() < 16) {
             bail!("fault_token must have at least 16 characters");
         }

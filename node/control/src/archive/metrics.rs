@@ -79,6 +79,7 @@ impl Collector for Gauges {
         let failing = u64::from(!self.failing.lock().is_empty());
         let bytes = Some(&Unit::Bytes);
         let seconds = Some(&Unit::Seconds);
+
         for (name, unit, value, help) in [
             (
                 "archive_stored",

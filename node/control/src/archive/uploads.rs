@@ -62,6 +62,7 @@ impl Keeper {
         let mut running = FuturesUnordered::new();
         let mut next_pass = Instant::now();
         let this = &*self;
+
         loop {
             while running.len() < AT_ONCE
                 && let Some(group) = queue.pop_front()
@@ -73,6 +74,7 @@ impl Keeper {
                 running
                     .extend(step.map(|step| async move { (group, this.take(group, step).await) }));
             }
+
             let groups: Vec<GroupId> = tokio::select! {
                 biased;
                 () = sleep_until(next_pass) => {
@@ -98,6 +100,7 @@ impl Keeper {
                     Vec::from_iter(has_worked.then_some(group))
                 }
             };
+
             let was_idle = |group: &GroupId| {
                 !std::mem::replace(&mut memory.entry(*group).or_default().is_busy, true)
             };
@@ -115,7 +118,11 @@ impl Keeper {
             return None;
         }
         let failure = memory.failure.take();
-        self.router.view().archive.as_ref()?.writable().filter(|_| may_lead)?;
+        let is_writable = self.router.view().archive.as_ref()?.writable().is_some();
+        if !is_writable || !may_lead {
+            return None;
+        }
+
         let archived = shard.archived();
         let retained = shard.retained();
         let waiting = shard.unarchived();
@@ -162,11 +169,11 @@ impl Keeper {
     async fn take(&self, group: GroupId, step: Step) -> anyhow::Result<bool> {
         let state = self.router.view().archive.clone().unwrap_or_default();
         let may_lead = |shard: Handle| shard.leadership().ready_here || is_dormant(&shard);
-        let Some(prefix) =
-            state.writable().filter(|_| self.router.local_shard(group).is_some_and(may_lead))
-        else {
+        let Some(prefix) = state.writable() else { return Ok(false) };
+        if !self.router.local_shard(group).is_some_and(may_lead) {
             return Ok(false);
-        };
+        }
+
         // Check the archive first, so that no shard is woken and no record is compressed during an
         // outage.
         self.archive.confirm(prefix).await?;

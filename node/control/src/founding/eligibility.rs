@@ -117,10 +117,12 @@ pub async fn keep(
     let witness = portrait.witness();
     let mut rosters = roster.watch();
     let mut saved = String::new();
+
     loop {
         let members = rosters.borrow_and_update().clone();
         let is_last = stopping.is_cancelled();
         check_member(folder, portrait, &members).await?;
+
         // After a failure the next round tries again. Meanwhile the peers and the metadata log have
         // the same facts.
         let known = portrait.identity();
@@ -138,6 +140,7 @@ pub async fn keep(
                 );
             }
         }
+
         let marks = witness.encoded();
         if marks != saved {
             match folder.write(witness::FILE, marks.clone()).await {
@@ -145,6 +148,7 @@ pub async fn keep(
                 Err(error) => tracing::debug!(%error, "cannot save the marks of peers; retrying"),
             }
         }
+
         if is_last {
             return Ok(());
         }

@@ -146,6 +146,7 @@ impl Refusal {
             None => "is no longer a member".to_owned(),
         };
         let owner = format!("data directory {dir} belongs to node {}", self.node);
+
         match self.reason {
             Reason::Removed => Stop::Removed.error(format!(
                 "{owner}, which was removed from the cluster. The other nodes have taken over its replicas, so it is \

@@ -75,7 +75,8 @@ fn an_admitted_directory_finds_its_new_id() {
 fn a_node_joins_only_the_one_cluster_that_it_is_meant_for() {
     let [a, b, c] = founded("x");
     let [_, stranger, _] = founded("y");
-    let (new, rejoin) = (identity("az-c", "new"), Arrival::Rejoin(Box::new(c)));
+    let new = identity("az-c", "new");
+    let rejoin = Arrival::Rejoin(Box::new(c));
     assert!(matches!(step(&new, Arrival::Join, &[&a, &stranger]), Step::Refuse(_)));
     assert!(matches!(step(&new, rejoin.clone(), &[&stranger]), Step::Refuse(_)));
     assert_eq!(step(&new, rejoin, &[&a, &b]), Step::Apply);

@@ -175,6 +175,7 @@ impl<'a> Driver<'a> {
         let voters = groups.status(GroupId::META).map(|it| it.members).unwrap_or_default();
         let vote = plan::metadata_vote(view, &voters);
         self.orders = view.moves().chain(vote).map(|order| (order.group, order)).collect();
+
         let orders = &self.orders;
         // The membership itself shows whether the metadata group has moved.
         self.moved.retain(|group, to| {
@@ -184,6 +185,7 @@ impl<'a> Driver<'a> {
         if orders.is_empty() {
             return !self.running.is_empty();
         }
+
         let mut left: Vec<Order> =
             orders.values().filter(|it| !self.moved.contains_key(&it.group)).copied().collect();
         // New shards are small, and a split waits for them if the successor comes to lead the
@@ -199,6 +201,7 @@ impl<'a> Driver<'a> {
                 closed.contains(group),
             )
         });
+
         // A successor learns of the shards from the metadata. Learners that were added while their
         // node is away would all begin to copy at once when it returns.
         let uninformed = vote.filter(|it| it.reason == Reason::Replacement).map(|it| it.to);
@@ -209,6 +212,7 @@ impl<'a> Driver<'a> {
                 && self.retries.is_due(order.group, now)
         };
         self.queue = left.iter().filter(is_next).copied().collect();
+
         self.publish(view, &left, now);
         true
     }

@@ -87,7 +87,7 @@ struct Zone<'a> {
 impl<'a> Holder<'a> {
     fn put(&mut self, replica: Replica<'a>, is_arriving: bool) {
         self.weight = std::array::from_fn(|at| self.weight[at] + replica.weight[at]);
-        if let Some((free, _)) = self.room.as_mut().filter(|_| is_arriving) {
+        if is_arriving && let Some((free, _)) = &mut self.room {
             *free = free.saturating_sub(replica.bytes);
         }
         self.replicas.push(replica);
@@ -124,16 +124,18 @@ impl Zone<'_> {
 
 fn zones<'a>(view: &'a View, survey: &Survey) -> Vec<Zone<'a>> {
     let holder = |(node, row): (&NodeId, &tristream_state::metadata::Node)| {
-        let room = survey.room.get(node).copied().filter(|_| row.takes_replicas());
+        let room = if row.takes_replicas() { survey.room.get(node).copied() } else { None };
         (*node, Holder { room, ..Holder::default() })
     };
     let mut holders: BTreeMap<NodeId, Holder<'a>> = view.layout.nodes.iter().map(holder).collect();
+
     let serves = |status| matches!(status, StreamStatus::Active | StreamStatus::Updating);
     let shards = view.streams.values().filter(|stream| serves(stream.status)).flat_map(|stream| {
         let shards = stream.map.shards().iter();
         shards.map(|it| (it.group, &it.replicas, it.is_open(), stream.reshard_of(it.id).is_some()))
     });
     let tables = view.tables.iter().map(|it| (GroupId::TABLES, &it.replicas, true, false));
+
     for (group, listed, is_open, is_resharding) in tables.chain(shards) {
         let Size { bytes, records_per_second } =
             survey.sizes.get(&group).copied().unwrap_or_default();
@@ -147,6 +149,7 @@ fn zones<'a>(view: &'a View, survey: &Survey) -> Vec<Zone<'a>> {
             }
         }
     }
+
     let zone = |rows: Vec<(NodeId, _)>| {
         let nodes: BTreeMap<_, _> =
             rows.iter().filter_map(|(id, _)| holders.remove_entry(id)).collect();
@@ -163,6 +166,7 @@ pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan 
     let mut taken = BTreeSet::new();
     let mut sources = Vec::new();
     let mut zones = zones(view, survey);
+
     for (at, zone) in zones.iter().enumerate() {
         let holding = zone.nodes.iter().filter(|(_, holder)| !holder.replicas.is_empty());
         let rows: Vec<_> =
@@ -186,6 +190,7 @@ pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan 
             }
         }
     }
+
     sources.sort_unstable();
     for (reason, at, node) in sources {
         if evacuate_node(view, &mut zones[at], (node, reason), &mut taken, &mut plan.orders) {
@@ -197,12 +202,14 @@ pub(super) fn evacuate(view: &View, survey: &Survey, members: &Members) -> Plan 
             "the replicas of {name} cannot move, because no other node in {az} is active and has room: add one"
         ));
     }
+
     for (group, listed) in view.groups().filter(|(group, _)| !taken.contains(group)) {
         let Some(order) = view.move_of(group, listed) else { continue };
         let awaits_successor = listed.iter().any(|it| view.in_place_of(*it) != *it);
-        let back = give_way(view, order, listed).filter(|_| awaits_successor);
+        let back = if awaits_successor { give_way(view, order, listed) } else { None };
         plan.orders.extend(back.or_else(|| reconsider(view, survey, &mut zones, order, listed)));
     }
+
     plan.orders.truncate(MOVES_PER_COMMAND);
     invariant!(costly: are_sound(view, &plan.orders), "unsound moves: {:?}", plan.orders);
     plan
@@ -272,6 +279,7 @@ fn evacuate_node(
     // Open shards go first because they take puts, and large ones because they are the hardest to
     // place.
     replicas.sort_by_key(|it| (!it.is_open, std::cmp::Reverse(it.bytes)));
+
     let mut has_room = true;
     for replica in replicas {
         let Replica { group, listed, bytes, weight, .. } = replica;
@@ -280,11 +288,17 @@ fn evacuate_node(
         if reason == Reason::FullDisk && !replica.is_open && under_way.is_none() {
             continue;
         }
+
         let origin = |of| view.replica_beside(listed, of).map(|it| view.in_place_of(it));
         if let Some(other) = under_way.filter(|order| order.to != node) {
-            orders.extend(give_way(view, other, listed).filter(|_| taken.insert(group)));
+            if let Some(back) = give_way(view, other, listed)
+                && taken.insert(group)
+            {
+                orders.push(back);
+            }
             continue;
         }
+
         let fits =
             zone.nodes.iter().filter(|(_, it)| it.has_room(bytes, reason == Reason::FullDisk));
         let cost = |holder: &Holder<'_>| zone.product(&holder.weight, &weight);
@@ -298,6 +312,7 @@ fn evacuate_node(
             has_room = false;
             continue;
         };
+
         holder.put(replica, has_it.is_none());
         orders.extend(taken.insert(group).then_some(Order { group, to, reason }));
     }

@@ -201,6 +201,7 @@ impl Steward<'_> {
             Some((node, router.inspect(node, wire::InspectRequest::default()).await?))
         };
         let responses = join_all(asked.map(ask)).await;
+
         let now = Instant::now();
         let mut found = BTreeMap::<GroupId, (u64, u64)>::new();
         let view = router.view();
@@ -211,6 +212,7 @@ impl Steward<'_> {
             .map(|(node, row)| (*node, &*row.az, neighbours.silence(*node)));
         let lost = repair_after.map(|after| self.absences.lost(silences.collect(), after, now));
         let mut survey = Survey { lost: lost.unwrap_or_default(), ..Survey::default() };
+
         for (node, wire::InspectResponse { replicas, storage }) in responses.into_iter().flatten() {
             // A disk that cannot be measured never refuses puts, so its space counts as unlimited.
             let room = storage
@@ -221,6 +223,7 @@ impl Steward<'_> {
                 *most = (most.0.max(replica.bytes), most.1.max(replica.records));
             }
         }
+
         for (&group, &(bytes, records)) in &found {
             let (before, at) = self.records.get(&group).copied().unwrap_or((records, now));
             let kept = (-(now - at).div_duration_f64(LOAD_WINDOW)).exp();
@@ -228,6 +231,7 @@ impl Steward<'_> {
             let recent = records.saturating_sub(before) as f64 / LOAD_WINDOW.as_secs_f64();
             survey.sizes.insert(group, Size { bytes, records_per_second: earlier * kept + recent });
         }
+
         self.records =
             found.into_iter().map(|(group, (_, records))| (group, (records, now))).collect();
         self.survey = survey;

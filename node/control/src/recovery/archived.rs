@@ -17,6 +17,7 @@ pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyho
         anyhow::ensure!(survey.view.archive.is_none(), "this node was started without --archive");
         return Ok(());
     };
+
     let cluster = &survey.members.cluster;
     // The surviving metadata may precede the choice of the prefix. The marker is enough, because
     // uploads may still arrive.
@@ -27,6 +28,7 @@ pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyho
         state.url = archive.settings().url.clone();
         Arc::make_mut(&mut survey.view).archive = Some(Arc::new(state.clone()));
     }
+
     let Some(prefix) = state.writable() else { return Ok(()) };
     // An older point loses nothing, because the objects that follow it are replayed.
     let point = match archive.newest_intact_point(prefix).await? {
@@ -35,6 +37,7 @@ pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyho
         None if state.former.is_some() => return Ok(()),
         None => Default::default(),
     };
+
     for stream in survey.view.clone().streams.values() {
         for shard in stream.map.shards() {
             let cut = points::shard(&point, shard.group);
@@ -44,6 +47,7 @@ pub(super) async fn add(archive: Option<&Archive>, survey: &mut Survey) -> anyho
             let kept =
                 if is_deleted { Some(nothing) } else { cut.and_then(|it| it.archived.clone()) };
             survey.kept.extend(kept.map(|kept| (shard.group, kept)));
+
             if is_deleted || !survey.has_lost_majority(shard.group) {
                 continue;
             }

@@ -131,6 +131,7 @@ impl Recovery {
         let members = self.roster.now();
         let mut survivors = Vec::new();
         let mut heirs = BTreeMap::new();
+
         let probes = join_all(members.members.iter().map(|member| self.probe(member))).await;
         for (Member { node, name, .. }, probe) in members.members.iter().zip(probes) {
             // A node that an earlier recovery has admitted may not know its id yet.
@@ -156,14 +157,17 @@ impl Recovery {
                 }
             }
         }
+
         let standings = self.ask_all::<Standing>(&survivors, order, Step::Metadata).await?;
         standings.values().for_each(|it| self.roster.learn(&it.successors, &it.removed));
         ensure!(self.roster.now() == members, "the list of nodes has changed");
+
         let all = || standings.values();
         let best = all().filter(|it| it.metadata.last.is_some()).max_by_key(|it| it.metadata.last);
         let best = best
             .ok_or(Refused("no survivor has received the metadata: restore a backup".to_owned()))?;
         let pending = all().filter_map(|it| it.pending).max();
+
         let mut survey = Survey {
             archived: BTreeMap::new(),
             kept: BTreeMap::new(),
@@ -180,6 +184,7 @@ impl Recovery {
             members,
             heirs,
         };
+
         Box::pin(super::archived::add(self.archive.as_ref(), &mut survey))
             .await
             .context("cannot read the archive")?;

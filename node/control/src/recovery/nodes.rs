@@ -52,9 +52,11 @@ impl Nodes {
                 continue;
             }
             let node = NodeId(next);
-            let heir = heir.clone().filter(|_| admitted.is_none());
+            let heir = if admitted.is_none() { heir.clone() } else { None };
             next += 1;
-            live.extend(heir.is_some().then_some(node));
+            if heir.is_some() {
+                live.insert(node);
+            }
             let nonce = heir.unwrap_or_else(|| format!("placeholder-{node}"));
             let address = (name != az).then_some(Address { name, peer, kinesis });
             successors.push(Successor { node, az, nonce, replaces: Some(lost), address });

@@ -106,18 +106,21 @@ pub(super) fn make(survey: &Survey) -> anyhow::Result<(Plan, wire::RecoverRespon
     let mut report = wire::RecoverResponse { metadata_lost_majority, ..Default::default() };
     let mut view = View::clone(&survey.view);
     let nodes = Nodes::fence(survey, &mut view, &mut report)?;
+
     view.cluster_version = view.cluster_version.max(cluster_version::JOINS);
     if let Some(state) = &mut view.archive {
         // The lost nodes may still write to the old prefix.
         *state = Arc::new(state.succeeded(state.halted.is_none()));
         view.cluster_version = view.cluster_version.max(cluster_version::ARCHIVE);
     }
+
     let rebuilds_all = metadata_lost_majority || survey.is_interrupted;
     if rebuilds_all {
         view.next_group += COUNTER_STEP;
         view.next_incarnation += COUNTER_STEP;
         view.map_version += COUNTER_STEP;
     }
+
     let terms = survey.replicas.values().flat_map(BTreeMap::values).map(|it| it.0.term);
     let term = terms.chain(survey.archived.values().map(|it| it.last().term)).max().unwrap_or(0)
         + TERM_STEP;
@@ -131,6 +134,7 @@ pub(super) fn make(survey: &Survey) -> anyhow::Result<(Plan, wire::RecoverRespon
         ends: Ends::new(),
         report,
     };
+
     for stream in survey.view.streams.values().filter(|it| it.status != StreamStatus::Deleting) {
         planner.stream(stream).with_context(|| format!("stream {}", stream.name))?;
     }
@@ -141,6 +145,7 @@ pub(super) fn make(survey: &Survey) -> anyhow::Result<(Plan, wire::RecoverRespon
         let replicas = planner.rebuild(GroupId::TABLES).voters().to_vec();
         planner.view.tables = Some(Tables { founders: Vec::new(), replicas });
     }
+
     let Planner { mut nodes, mut view, groups, ends, report, .. } = planner;
     Arc::make_mut(&mut view.layout).moves.retain(|group, _| !groups.contains_key(group));
     let voters = nodes.choose(|node| survey.survives(node));
@@ -212,16 +217,19 @@ impl Planner<'_> {
         if broken.is_empty() {
             return Ok(());
         }
+
         // Work in progress ends here, and any shard that takes part in it may be sealed or
         // unopened.
         let busy = old.all_shards().filter(|it| is_new(it) || old.reshard_of(it.id).is_some());
         broken.extend(busy.map(|shard| shard.id));
+
         let end = |shard: &Shard| {
             let best = || survey.best(shard.group).map(|it| it.2.clone()).unwrap_or_default();
             survey.archived.get(&shard.group).map_or_else(best, Archived::end)
         };
         let opened = old.all_shards().filter_map(|it| Some((it.id, end(it).creation_second?)));
         let mut stream = continuation::settle(old, &opened.collect())?;
+
         let mut closed = Vec::new();
         let mut ends = BTreeMap::new();
         for shard in stream.map.shards().iter().filter(|shard| broken.contains(&shard.id)) {
@@ -239,6 +247,7 @@ impl Planner<'_> {
             self.report.sealed_shards += u32::from(shard.is_open());
             self.report.shards.extend(loss(survey, old, shard, has_released));
         }
+
         let second = continuation::creation_second(closed.into_iter(), survey.now);
         let first_child = self.view.next_group;
         continuation::add_children(
@@ -247,6 +256,7 @@ impl Planner<'_> {
             second,
             &mut self.view,
         )?;
+
         let mut shards = stream.map.shards().to_vec();
         for shard in &mut shards {
             if shard.group.0 >= first_child {
@@ -274,6 +284,7 @@ fn loss(
         shard: shard.id.to_string(),
         ..Default::default()
     };
+
     if let Some(end) = survey.archived.get(&shard.group).map(Archived::end) {
         let last_sequence_number = end.last_number.map(|it| it.to_string()).unwrap_or_default();
         let source = "the archive".to_owned();
@@ -285,9 +296,11 @@ fn loss(
             ..named
         });
     }
+
     let Some((source, remains, end)) = survey.best(shard.group) else {
         return Some(wire::RecoveredShard { warning: "no replica survives".to_owned(), ..named });
     };
+
     let warning = if remains.usable < remains.last.map(|last| last.2) {
         "its later records are dropped, because their data key was lost"
     } else if has_released {
@@ -299,6 +312,7 @@ fn loss(
     } else {
         ""
     };
+
     Some(wire::RecoveredShard {
         source: survey.members.name_of(source),
         last_sequence_number: end.last_number.map(|it| it.to_string()).unwrap_or_default(),

@@ -204,8 +204,10 @@ pub(super) fn misplaced(
     let led = |shard: &tristream_proto::domain::Shard| {
         let preferred = *shard.replicas.first().filter(|&&node| node != me)?;
         // The preferred leader may be about to leave the group.
-        let status = status(shard.group).filter(|_| !view.layout.moves.contains_key(&shard.group));
-        let status = status.filter(|status| status.leader == Some(me))?;
+        if view.layout.moves.contains_key(&shard.group) {
+            return None;
+        }
+        let status = status(shard.group).filter(|status| status.leader == Some(me))?;
         Some(Misplaced { group: shard.group, preferred, status })
     };
     let alive = view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);

@@ -9,7 +9,8 @@
 //! ```text
 //!  metadata view --> reconcile      opens and destroys groups here; opens      every node
 //!                                   those again that stopped
-//!                --> first_leader   starts the first election of new groups    the preferred leader
+//!                --> first_leader   starts the first election of new groups    the preferred
+//!                                                                              leader
 //!                --> stream_keeper  CREATING -> ACTIVE, DELETING -> gone       the metadata leader
 //!                --> tables         opens the group of the lease tables        every node
 //!  group status  --> leader_balance rebalances: moves leadership back to the   the group's leader

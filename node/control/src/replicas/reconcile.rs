@@ -207,6 +207,7 @@ impl Reconciler {
         let first_until = Instant::now() + FIRST_TIME;
         let mut is_stale = true;
         let mut look_again = None;
+
         loop {
             if is_stale || (self.has_more && self.planned.is_empty()) {
                 is_stale = false;
@@ -216,21 +217,26 @@ impl Reconciler {
                 let all_retired = self.retire(&view);
                 look_again = (!all_retired).then(|| Instant::now() + RETIRE_PAUSE);
             }
+
             let widens = Some(first_until).filter(|until| Instant::now() < *until);
             self.start(&mut jobs, widens.map_or(JOBS_AT_ONCE, |_| FIRST_JOBS_AT_ONCE));
             if self.has_more && jobs.is_empty() {
                 continue;
             }
-            let retry = self.next_retry().filter(|_| self.planned.is_empty());
+
+            let retry = self.next_retry();
             let restart = self.restarts.next(|group| self.busy.contains(&group));
-            let restart = restart.filter(|_| self.planned.is_empty());
-            let due = [retry, restart, look_again, widens].into_iter().flatten().min();
+            // Retries and restarts wait until the planned work has begun.
+            let repeat =
+                if self.planned.is_empty() { retry.into_iter().chain(restart).min() } else { None };
+            let due = [repeat, look_again, widens].into_iter().flatten().min();
             let wait = async {
                 match due {
                     Some(due) => sleep_until(due).await,
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 // The jobs are polled first, so that each has begun and can be cancelled when the
                 // view changes.
@@ -374,6 +380,7 @@ impl Reconciler {
         self.busy.remove(&group);
         self.has_more |= !matches!(job, Job::Wake(_));
         let was_given_up = self.given_up.remove(&group);
+
         match (result, job) {
             (Ok(()), Job::Open(..)) => {
                 self.retries.succeeded(key);

@@ -70,6 +70,7 @@ impl Tables {
         let mut views = metadata.watch();
         let me = groups.me();
         let mut restarts = Restarts::new();
+
         loop {
             groups.warnings().clear(WARNING);
             let has_left =
@@ -82,6 +83,7 @@ impl Tables {
                 }
                 continue;
             };
+
             let opened = Handle::open(groups, seed, open_store.clone(), clock.clone(), tasks).await;
             let is_first = matches!(seed, Seed::Founders([first, ..]) if *first == me);
             drop(view);
@@ -97,6 +99,7 @@ impl Tables {
                 }
                 Err(error) => format!("{error:#}"),
             };
+
             restarts.sound(Instant::now());
             if restarts.stopped(GroupId::TABLES, &reason, Instant::now()) {
                 tracing::error!(

@@ -56,6 +56,7 @@ pub async fn bench() -> Bench {
         &Default::default(),
         Arc::new(tristream_state::shard::FakeKeys::default()),
     );
+
     let metadata = metadata::Handle::open(&groups, &members, NEWEST).await.expect("opens");
     metadata.watch_leader().wait_for(|now| now.ready_here).await.expect("leads");
     let create = Command::CreateStream {
@@ -69,6 +70,7 @@ pub async fn bench() -> Bench {
         settings: Default::default(),
     };
     metadata.propose(&create, LONG).await.expect("created");
+
     let groups_too = groups.clone();
     let shards_too = shards.clone();
     let parts = Parts {
@@ -81,6 +83,7 @@ pub async fn bench() -> Bench {
         rebalance_after: LONG,
     };
     start(parts, &tasks);
+
     let bench = Bench { tasks, groups, shards, metadata };
     bench.leader().await;
     bench

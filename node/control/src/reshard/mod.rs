@@ -8,12 +8,14 @@
 //!
 //! ```text
 //!  metadata view --> work_queue  lists the work: reshards to finish, splits and merges to begin
-//!                    driver      does it: up to 16 pieces at a time, each repeated until it succeeds
-//!                      |---> saga     the steps of one split or merge       --> calls --> router, metadata
-//!                      '---> rescale  begins the splits and merges of an    --> calls --> metadata
-//!                                     `UpdateShardCount`
+//!                    driver      does it: up to 16 pieces at a time, each until it succeeds
+//!                      |---> saga     the steps of one split or merge  --> calls --> router,
+//!                      |                                                             metadata
+//!                      '---> rescale  begins the splits and merges of  --> calls --> metadata
+//!                                     an `UpdateShardCount`
 //!  metadata view --> expire      removes closed shards whose retention is over
-//!  shard loads ----> autoscale   asks autoscale_rule (pure) which splits and merges an on-demand stream needs
+//!  shard loads ----> autoscale   asks autoscale_rule (pure) which splits and merges an on-demand
+//!                                stream needs
 //! ```
 
 pub mod autoscale;

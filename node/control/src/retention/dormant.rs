@@ -57,7 +57,8 @@ impl Dormant {
     fn expired(&self, stream: &Stream, shard: &shard::Handle) -> Option<u64> {
         let kept = stream.kept(self.router.view().day_or(self.day));
         let held = self.router.ages().held(shard.shard().group, kept);
-        due::trim(&shard.retained(), held).filter(|_| stream.status != StreamStatus::Deleting)
+        let upto = due::trim(&shard.retained(), held);
+        if stream.status == StreamStatus::Deleting { None } else { upto }
     }
 
     /// Returns the index up to which it trimmed. The next pass picks up any remaining work.
@@ -67,7 +68,11 @@ impl Dormant {
         self.expired(&before, &self.router.local_shard(group)?)?;
         let shard = timeout(STEP_DEADLINE, led_here(&self.router, group)).await.ok()??;
         let fresh = self.router.fresh_view().await;
-        let stream = fresh.view.streams.get(&name).filter(|_| fresh.is_confirmed)?;
+        if !fresh.is_confirmed {
+            return None;
+        }
+
+        let stream = fresh.view.streams.get(&name)?;
         let upto = self.expired(stream, &shard)?;
         let upto = shard.expire(upto, fresh.view.cluster_version, STEP_DEADLINE).await.ok()?;
         self.metrics.observe_trim();

@@ -21,7 +21,10 @@ const CHECKPOINTS_PER_RETENTION: u32 = 16;
 /// Up to which entry the leader of a shard trims it, if `held` is the newest entry that is older
 /// than the retention.
 pub(super) fn trim(retained: &Retained, held: Option<u64>) -> Option<u64> {
-    let (newest, _) = retained.newest.filter(|_| !retained.is_empty())?;
+    if retained.is_empty() {
+        return None;
+    }
+    let (newest, _) = retained.newest?;
     held.map(|held| held.min(newest)).filter(|held| Some(*held) > retained.trimmed)
 }
 

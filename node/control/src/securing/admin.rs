@@ -70,6 +70,7 @@ impl Securing {
                 ),
             });
         }
+
         let mut response = wire::ChangeAccessResponse::default();
         let now = self.guard.parts.clock.now();
         let change = match asked {
@@ -98,8 +99,10 @@ impl Securing {
             Asked::Attach(it) => Change::Attach { user: it.user, policy: it.policy },
             Asked::Detach(it) => Change::Detach { user: it.user, policy: it.policy },
         };
+
         change.check().map_err(Error::Invalid)?;
         let applied_min = self.router.commit(&Command::ChangeAccess { change }, DEADLINE).await?;
+
         let nodes =
             self.postures(wire::GetPostureRequest { applied_min, with_refusals: false }).await;
         let lagging = nodes.into_iter().filter(|node| node.applied < applied_min);

@@ -1,7 +1,8 @@
 //! Takes a node through the stages of securing, and through rotations of the secret.
 //!
 //! ```text
-//!  Open --all nodes have the secret--> Trial --all nodes connect over TLS, and someone asks--> Enforced
+//!  Open  --all nodes have the secret---------------------> Trial
+//!  Trial --all nodes connect over TLS, and someone asks--> Enforced
 //! ```
 //!
 //! A node accepts TLS as soon as it has the secret, so no step needs downtime. Invariants: a step
@@ -372,12 +373,14 @@ impl Securing {
     async fn take_steps(self) {
         let mut views = self.router.watch_view();
         let mut postures = self.keeper.trust.watch();
+
         loop {
             let view = views.borrow_and_update().clone();
             let posture = postures.borrow_and_update().clone();
             let is_founder =
                 self.keeper.saved.lock().await.stage.is_none() && !self.is_guessing().await;
             let wishes = (self.keeper.settings.secure || is_founder) && !view.security.is_enforced;
+
             let step = match posture.secrets() {
                 None => None,
                 Some(_) if view.cluster_version < cluster_version::SECURITY => None,
@@ -387,6 +390,7 @@ impl Securing {
                 Some(_) if wishes => Some(self.enforce().await),
                 Some(_) => None,
             };
+
             let obstacle = match &step {
                 Some(Err(Error::Unavailable(why))) => {
                     Some(format!("securing the cluster waits, because {why}"))
@@ -394,6 +398,7 @@ impl Securing {
                 _ => None,
             };
             self.keeper.warn("securing", obstacle);
+
             tokio::select! {
                 Ok(()) = views.changed() => {}
                 Ok(()) = postures.changed() => {}

@@ -103,8 +103,9 @@ fn decode(bytes: &[u8]) -> io::Result<Content> {
     let lived = Lived(head.get_i64_le());
     let mut groups = BTreeMap::new();
     while from.has_remaining() {
-        let mut group = take(from, GROUP_BYTES)?;
-        let (group, count) = (GroupId(group.get_u64_le()), group.get_u32_le());
+        let mut fields = take(from, GROUP_BYTES)?;
+        let group = GroupId(fields.get_u64_le());
+        let count = fields.get_u32_le();
         let mut marks = Marks::default();
         for _ in 0..count {
             let mut mark = take(from, MARK_BYTES)?;

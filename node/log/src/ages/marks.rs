@@ -126,8 +126,11 @@ impl Marks {
 
     /// Returns the newest entry that is known to be at least `kept` old.
     pub(super) fn held(&mut self, now: Lived, kept: Duration) -> Option<u64> {
-        let older = self.forget(now, kept);
-        self.0.first().filter(|_| older).map(|mark| mark.index)
+        let has_old_mark = self.forget(now, kept);
+        if !has_old_mark {
+            return None;
+        }
+        self.0.first().map(|mark| mark.index)
     }
 
     /// Keeps only the newest of the marks that are older than `kept`. Returns whether there is such

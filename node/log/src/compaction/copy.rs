@@ -139,6 +139,7 @@ impl<'a> Copier<'a> {
                 "most of the entries have died",
             ));
         }
+
         let mut wanted: BTreeMap<u64, Vec<(GroupId, u64, Wanted, u32)>> = BTreeMap::new();
         for Portion { group, piece } in portion {
             let file = self.file(piece.segment)?;
@@ -158,11 +159,13 @@ impl<'a> Copier<'a> {
                 wanted.entry(segment).or_default().push((*group, index, want, salt));
             }
         }
+
         let mut frames = BTreeMap::new();
         for (segment, mut wanted) in wanted {
             wanted.sort_unstable_by_key(|(_, _, want, _)| want.offset);
             self.read(segment, &wanted, &mut frames).await?;
         }
+
         for frame in frames.into_values() {
             self.add(frame, None).await?;
         }
@@ -178,6 +181,7 @@ impl<'a> Copier<'a> {
         let Some((_, _, _, salt)) = wanted.first().copied() else { return Ok(()) };
         let places: Vec<Wanted> = wanted.iter().map(|(_, _, want, _)| *want).collect();
         let fetched = fetch(&*self.file(segment)?, salt, &places).await;
+
         for ((group, index, want, _), fetched) in wanted.iter().zip(fetched) {
             let place = Place { segment, offset: want.offset };
             let id = self.id(*group, *index);

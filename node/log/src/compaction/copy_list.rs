@@ -66,6 +66,7 @@ impl Plan {
         if !quiet || known.len() < sources.len() || follows >= upto {
             return None;
         }
+
         let mut groups = BTreeMap::new();
         for (id, group) in &state.groups {
             let part = part(state, group, sources)?;
@@ -73,8 +74,10 @@ impl Plan {
                 groups.insert(*id, part);
             }
         }
+
         let dropped_batches = state.dropped_batches.as_ref().and_then(|kept| kept.place);
         let dropped_batches = dropped_batches.filter(|place| sources.contains(&place.segment));
+
         let sequence = state.take_sequence();
         let live_bytes = live_bytes(state, sources);
         let sources = sources.to_vec();

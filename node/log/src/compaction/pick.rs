@@ -66,6 +66,7 @@ async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
     let mut done = BTreeSet::new();
     let mut pressed = BTreeSet::new();
     let end = shared.state.lock().next_segment;
+
     loop {
         shared.pool.adapt().await;
         let step = plan(&shared.state.lock(), &done, &shared.config);
@@ -85,12 +86,14 @@ async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
             }
         }
     }
+
     let mut state = shared.state.lock();
     let State { rewritten, segments, .. } = &mut *state;
     rewritten.retain(|_, by| segments.get(by).is_some_and(|segment| segment.dying > 0));
     let (count, bytes) = state.size();
     let kinds = kinds(&state);
     drop(state);
+
     shared.metrics.set_log_size(count, bytes);
     for (kind, count) in kinds {
         shared.metrics.set_log_segments(kind, count);
@@ -115,6 +118,7 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
     if state.stop.is_some() {
         return None;
     }
+
     let ready = |known: &&Segment| {
         matches!(known.stage, Stage::Sealed(_))
             && known.dying == 0
@@ -122,12 +126,14 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
             && !done.contains(&known.header.sequence)
     };
     let order = state.in_order();
+
     // The sizes of the marks are computed lazily, because that visits every group.
     let marks = OnceCell::new();
     let marks = |known: &Segment| {
         let marks = marks.get_or_init(|| state.mark_bytes());
         marks.get(&known.header.sequence).copied().unwrap_or_default()
     };
+
     let dead: Vec<&Segment> = order
         .iter()
         .filter_map(|sequence| state.segments.get(sequence).filter(ready))
@@ -138,6 +144,7 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
     if dead.iter().map(|known| used_bytes(known)).sum::<u64>() >= DROPPED_BYTES_MIN {
         return Some(Step::Drop(dead.iter().map(|known| known.header.sequence).collect()));
     }
+
     if config.rewrite_bytes_per_second == 0 {
         return None;
     }
@@ -255,6 +262,7 @@ async fn record_dropped(
 ) -> io::Result<Vec<u64>> {
     let (durable, answer) = oneshot::channel();
     let room = shared.room_for(leaving.len() * 16).await?;
+
     let leaving: Vec<u64> = {
         let mut state = shared.state.lock();
         if let Some(stop) = &state.stop {
@@ -265,10 +273,12 @@ async fn record_dropped(
         if leaving.is_empty() || state.lives_in(leaving) {
             return Ok(Vec::new());
         }
+
         // Remove the oldest first, so that a power loss cannot leave old entries on disk without
         // the later truncation or removal that hides them.
         let order = state.in_order().into_iter();
         let leaving: Vec<u64> = order.filter(|sequence| leaving.contains(sequence)).collect();
+
         let mut dropped_batches =
             state.dropped_batches.as_ref().map(|kept| kept.value.clone()).unwrap_or_default();
         for sequence in &leaving {
@@ -278,12 +288,14 @@ async fn record_dropped(
         }
         let frame = Frame::dropped_batches(dropped_batches.encode());
         keep(&mut state.dropped_batches, dropped_batches);
+
         let buried = |group: &crate::group::Group| {
             group.tombstone.is_some_and(|place| leaving.contains(&place.segment))
         };
         // Forget the removed groups whose tombstone is dropped, because no segment has their
         // entries any more.
         state.groups.retain(|id, group| !buried(group) || tombstones.contains(id));
+
         let frames = vec![(state.ticket(), frame)];
         let done = Done::new(Box::new(move |result| {
             // The caller may have stopped waiting.
@@ -294,6 +306,7 @@ async fn record_dropped(
         state.enqueue(Write { frames, dying: Dying::default(), done, room });
         leaving
     };
+
     shared.work.notify_one();
     answer.await.unwrap_or_else(|_| Err(shared.stopped()))?;
     Ok(leaving)

@@ -47,7 +47,11 @@ struct Candidate {
 /// segment is worth rewriting, this asks the committer to end it, so that a later pass finds it
 /// sealed.
 pub(super) fn next(shared: &Shared, tried: &BTreeSet<u64>, end: u64) -> Option<u64> {
-    let storage = shared.pool.low().filter(|_| shared.config.rewrite_bytes_per_second > 0)?;
+    let storage = shared.pool.low()?;
+    if shared.config.rewrite_bytes_per_second == 0 {
+        return None;
+    }
+
     let free = shared.disk.space(&shared.config.dir).ok()?.free_bytes;
     let newest_min = storage.reserve_bytes.min(shared.config.segment_bytes) / NEWEST_PART;
     let mut best = None;

@@ -76,6 +76,7 @@ pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Re
         Err(error) => return trouble(shared, sources, &error),
     };
     let Some(plan) = Plan::make(&mut shared.state.lock(), sources, shadows) else { return Ok(()) };
+
     let header = Header {
         salt: salt(&*shared.entropy),
         sequence: plan.sequence,
@@ -93,21 +94,25 @@ pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Re
             return trouble(shared, sources, &error);
         }
     };
+
     // The copy lacks marks whose replacement was still queued. These replacements must be durable
     // before the copy gets its name: otherwise a crash could lose the old mark and the new one.
     if let Err(error) = all_queued_is_durable(shared).await {
         let _ = shared.disk.remove(&temporary);
         return trouble(shared, sources, &error);
     }
+
     // Once this rename is done, recovery may use the new file in place of the old ones.
     shared.disk.rename(&temporary, &segment::path(&shared.config.dir, header.sequence))?;
     // This sync is needed although no test fails without it: unlike a real disk, the simulated one
     // makes renames and removals durable in order.
     shared.disk.sync_dir(&shared.config.dir).await?;
+
     swap(&mut shared.state.lock(), sources, header, &written);
     shared.metrics.observe_rewritten(written.bytes);
     let after = written.len;
     tracing::debug!(?sources, into = header.sequence, after, "log segments rewritten");
+
     for &sequence in sources {
         pick::remove(shared, sequence).await?;
     }
@@ -227,6 +232,7 @@ fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
     account.len = written.len;
     account.last_batch = header.whole_upto;
     account.sealed(&written.directory, written.trailer);
+
     for (id, part) in &written.directory.parts {
         let Some(group) = state.groups.get_mut(id) else { continue };
         if group.removed {
@@ -237,10 +243,13 @@ fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
         account.live_entries += run.map_or(0, |run| run.count);
         group.move_marks(&written.moved);
         let tombstone = group.tombstone.as_mut().filter(|at| set.contains(&at.segment));
-        if let Some(tombstone) = tombstone.filter(|_| part.removed) {
+        if part.removed
+            && let Some(tombstone) = tombstone
+        {
             tombstone.segment = sequence;
         }
     }
+
     for (id, index, place) in &written.repaired {
         if let Some(group) = state.groups.get_mut(id)
             && group.repairs.get(index) == Some(place)
@@ -253,6 +262,7 @@ fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
     {
         dropped_batches.place = Some(*to);
     }
+
     for source in sources {
         let Some(old) = state.segments.remove(source) else { continue };
         account.dying += old.dying;
@@ -261,12 +271,14 @@ fn swap(state: &mut State, sources: &[u64], header: Header, written: &Written) {
             state.rewritten.insert(*source, sequence);
         }
     }
+
     // Forget the removed groups whose tombstone was not copied, because no older segment has frames
     // of them.
     let gone = |group: &crate::group::Group| {
         group.tombstone.is_some_and(|place| set.contains(&place.segment))
     };
     state.groups.retain(|_, group| !gone(group));
+
     let spent = i64::try_from(written.bytes).unwrap_or(i64::MAX);
     state.rewrite_budget = state.rewrite_budget.saturating_sub(spent);
     state.segments.insert(sequence, account);

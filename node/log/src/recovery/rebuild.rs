@@ -196,10 +196,12 @@ impl Rebuild {
             group.tombstone = self.tombstone;
             return Ok(group);
         }
+
         if let Some(kept) = self.purged {
             group.purge(kept.value, &mut Dying::default());
             group.purged = Some(kept);
         }
+
         for (mut run, term_index) in self.runs {
             run.cut_before(group.first(), &mut Dying::default());
             if run.count == 0 {
@@ -208,6 +210,7 @@ impl Rebuild {
             check_next(id, &group, run.first)?;
             group.push_run(run, &term_index.slice(run.first, run.end() - 1));
         }
+
         if !self.young.is_empty() {
             check_next(id, &group, self.young_first)?;
         }
@@ -217,12 +220,14 @@ impl Rebuild {
             group.push(entry, slot);
             group.stored_upto(index);
         }
+
         group.vote = self.vote.and_then(|vote| {
             let place = Some(vote.place);
             vote.value.map(|value| Kept { value, place })
         });
         group.committed = self.committed;
         self.checkpoints.into_values().for_each(|kept| group.add_checkpoint(kept));
+
         let known = group.first()..group.next();
         let here = |index: &u64| known.contains(index);
         group.repairs = self.repairs.into_iter().filter(|(index, _)| here(index)).collect();

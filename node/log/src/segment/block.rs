@@ -15,7 +15,8 @@
 //! 16  u64  durable_upto: the newest batch known to be durable when this one was written
 //! 24  u64  bytes of all payloads
 //! 32  u64  sequence number of the segment
-//! 40  u32  prev_crc: the previous block's checksum (at offset 60); in the first block, that of the segment's header
+//! 40  u32  prev_crc: the previous block's checksum (at offset 60); in the first block, that of
+//!          the segment's header
 //! 44  u32  crc32c of all heads, from the salt
 //! 48  12 bytes zero
 //! 60  u32  crc32c of bytes 0..60, started from the salt

@@ -157,6 +157,7 @@ impl Directory {
             self.dropped_batches = Some(mark);
             return;
         }
+
         let part = self.parts.entry(head.group).or_default();
         let positions = self.positions.entry(head.group).or_default();
         match head.what {
@@ -172,6 +173,7 @@ impl Directory {
                         part.first = id.index;
                     }
                 }
+
                 part.count += 1;
                 part.bytes += head.bytes();
                 part.term_index.push(id);
@@ -180,6 +182,7 @@ impl Directory {
                     part.stamp_min = part.stamp_min.min(head.stamp_ms);
                     part.stamp_max = part.stamp_max.max(head.stamp_ms);
                 }
+
                 let offset = (offset / OFFSET_UNIT) as u32;
                 positions.push_back(Position { offset, len: head.len });
             }

@@ -12,7 +12,8 @@
 //! 16  u64      its last batch
 //! 24  u64      end of its blocks, where the footer begins
 //! 32  u64      entries in the table
-//! 40  u32      groups, 44 u32 marks, 48 u32 spans (ranges of entries with the same term and leader)
+//! 40  u32      groups, 44 u32 marks, 48 u32 spans (ranges of entries with the same term and
+//!              leader)
 //! 52  u32      crc32c of groups, marks and spans, from the salt
 //! 56  u32      crc32c of the table, from the salt
 //! 60  u32      1 when the last mark is the list of dropped batches
@@ -23,7 +24,8 @@
 //!
 //! ```text
 //! group  0 u64 group, 8 u32 flags (1: removed), 12 u32 marks, 16 u32 spans, 20 u32 zero,
-//!        24 u64 cut_from, 32 u64 first, 40 u64 count, 48 u64 bytes, 56 u64 stamp_min, 64 u64 stamp_max
+//!        24 u64 cut_from, 32 u64 first, 40 u64 count, 48 u64 bytes, 56 u64 stamp_min,
+//!        64 u64 stamp_max
 //! mark   0 u64 offset of the frame's head in the file, 8 a copy of that head
 //! span   0 u64 from, 8 u64 term, 16 u64 node
 //! entry  0 u32 offset of its head in units of 8 bytes, 4 u32 length of its payload
@@ -189,6 +191,7 @@ impl Trailer {
         let (marks, spans) = rest.split_at(self.marks as usize * MARK_BYTES as usize);
         let mut marks = marks.chunks_exact(MARK_BYTES as usize);
         let mut spans = spans.chunks_exact(SPAN_BYTES as usize);
+
         let mut parts = BTreeMap::new();
         let mut table_at = 0;
         for mut from in groups.chunks_exact(GROUP_BYTES as usize) {
@@ -197,6 +200,7 @@ impl Trailer {
             let mark_count = from.get_u32_le();
             let span_count = from.get_u32_le();
             from.advance(4);
+
             let mut part = Part {
                 removed: flags & 1 == 1,
                 cut_from: from.get_u64_le(),
@@ -209,6 +213,7 @@ impl Trailer {
                 ..Part::default()
             };
             table_at += part.count;
+
             for _ in 0..mark_count {
                 part.put_mark(decode_mark(marks.next()?, salt)?);
             }
@@ -217,6 +222,7 @@ impl Trailer {
             }
             parts.insert(group, part);
         }
+
         let dropped_batches =
             if self.dropped_batches { Some(decode_mark(marks.next()?, salt)?) } else { None };
         Some(Directory::without_positions(parts, dropped_batches))
@@ -271,6 +277,7 @@ pub(crate) fn encode(
     let mut span_count = 0;
     let mut entries = 0;
     let mut table = BytesMut::new();
+
     for (&group, part) in &directory.parts {
         groups.put_u64_le(group.0);
         groups.put_u32_le(u32::from(part.removed));
@@ -283,6 +290,7 @@ pub(crate) fn encode(
         groups.put_u64_le(part.bytes);
         groups.put_u64_le(part.stamp_min);
         groups.put_u64_le(part.stamp_max);
+
         for mark in part.marks() {
             put_mark(&mut marks, mark, header.salt);
             mark_count += 1;
@@ -293,22 +301,26 @@ pub(crate) fn encode(
             spans.put_u64_le(span.node.0);
             span_count += 1;
         }
+
         for position in directory.positions(group) {
             table.put_u32_le(position.offset);
             table.put_u32_le(position.len);
             entries += 1;
         }
     }
+
     if let Some(mark) = &directory.dropped_batches {
         put_mark(&mut marks, mark, header.salt);
         mark_count += 1;
     }
+
     let mut footer = groups;
     footer.unsplit(marks);
     footer.unsplit(spans);
     let directory_crc = crc32c::crc32c_append(header.salt, &footer);
     let table_crc = crc32c::crc32c_append(header.salt, &table);
     footer.unsplit(table);
+
     let trailer = Trailer {
         last_batch,
         blocks_end,

@@ -9,14 +9,17 @@
 //! ```text
 //!  0  8 bytes  "TSLOGSEG"
 //!  8  u32      format version (3)
-//! 12  u32      salt: random; the initial value of the checksums of blocks, frame heads and the footer
+//! 12  u32      salt: random; the initial value of the checksums of blocks, frame heads and the
+//!              footer
 //! 16  u64      sequence number: the file's name
 //! 24  u64      log: random, the same in all segments of a log
-//! 32  u64      follows: the last batch before this segment. The batches up to it are durable. Later batches in
-//!              earlier segments are ignored (their content, if any, was copied into this segment)
+//! 32  u64      follows: the last batch before this segment. The batches up to it are durable.
+//!              Later batches in earlier segments are ignored (their content, if any, was copied
+//!              into this segment)
 //! 40  u64      whole_upto: the batches up to this one were synced before the file got its name
-//! 48  u32      kind: 0 written by the committer, 1 rewritten by compaction: holds the live frames of the batches
-//!              after `follows` up to `whole_upto`, and replaces all older segments with any of these batches
+//! 48  u32      kind: 0 written by the committer, 1 rewritten by compaction: holds the live frames
+//!              of the batches after `follows` up to `whole_upto`, and replaces all older segments
+//!              with any of these batches
 //! 52  8 bytes  zero
 //! 60  u32      crc32c of bytes 0..60
 //! ```

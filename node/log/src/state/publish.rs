@@ -19,6 +19,7 @@ impl State {
             set_place(self.dropped_batches.as_mut(), place);
             return;
         }
+
         let Some(group) = self.groups.get_mut(&head.group) else { return };
         match head.what {
             What::Entry { id, .. } => {
@@ -26,6 +27,7 @@ impl State {
                 let Some(slot) = slot else { return };
                 slot.place = Some(place);
                 self.hot_cache.push(head.group, id.index, slot);
+
                 invariant!(
                     group.durable() == id.index.checked_sub(1),
                     "{id:?} of group {} became durable after entry {:?}",
@@ -33,6 +35,7 @@ impl State {
                     group.durable()
                 );
                 group.stored_upto(id.index);
+
                 self.rewrite_budget += rewritable(u64::from(head.len));
                 if let Some(segment) = self.segments.get_mut(&place.segment) {
                     segment.live_bytes += head.bytes();

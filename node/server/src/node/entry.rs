@@ -99,6 +99,7 @@ impl Boot {
             let _ =
                 self.ready.send_replace(Err(format!("put=no read=no: waiting to {goal}: {why}")));
         };
+
         let firsts = self.config.nodes.iter().filter(|node| node.name() == node.az);
         let zones: Vec<&str> = firsts.map(|node| node.az.as_str()).collect();
         founding::join_or_found(
@@ -113,13 +114,16 @@ impl Boot {
         if matches!(self.arrival, Arrival::Rejoin(_)) {
             self.keeper.forget_stage().await?;
         }
+
         let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
         let roster = Roster::new(self.members()?);
         let members = roster.now();
         tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
+
         let responses = eligibility::ask_peers(folder, portrait, &roster, &others).await?;
         let log = self.open_log().await?;
         eligibility::check_log(folder, portrait, log.durable_block(), &responses).await?;
+
         let peers = Peers::following(&world.net, roster.clone(), portrait.witness().clone())?;
         let folder = folder.clone();
         let portrait = portrait.clone();
@@ -129,6 +133,7 @@ impl Boot {
                 portrait.fail(&tasks, &reason);
             }
         });
+
         self.recover(peers.roster().clone(), log.clone()).await?;
         Ok((peers, log))
     }
@@ -175,10 +180,12 @@ impl Boot {
                 kinesis: address.kinesis.clone(),
             })
         };
+
         let identity = self.portrait.identity();
         let (me, founding) = (identity.node().zip(identity.founding.as_ref()))
             .context("this data directory is not in the cluster's founding document")?;
         let members = founding.founders.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?;
+
         let is_unknown = |node: &&NodeAddress| members.iter().all(|founder| founder.az != node.az);
         if let Some(NodeAddress { az, .. }) = self.config.nodes.iter().find(is_unknown) {
             return Err(Stop::Damaged.error(format!(
@@ -186,10 +193,12 @@ impl Boot {
                  `nodes`, or start with --rejoin to join as a new node"
             )));
         }
+
         let cluster = founding.cluster.clone();
         let configured = self.config.nodes.iter().map(NodeAddress::address).collect();
         let mut members = Members { cluster, me, members, configured, ..Members::default() };
         members.learn(&identity.successors, &identity.removed);
+
         let name = members.name_of(me);
         let dir = self.config.data_dir.display();
         if name != self.config.name() {
@@ -211,13 +220,14 @@ impl Boot {
             scrub_bytes_per_second: self.config.log.scrub_bytes_per_second,
             direct_writes: self.config.log.direct_writes,
         };
+
         let watermark =
             Watermark::new(self.config.data_dir.join(WATERMARK), &self.portrait.identity().nonce);
         let is_ignored =
             planted!(ShortenedLogVotes) || planted!(ReturnsEmpty) || planted!(IgnoredFsyncError);
         let opened = Log::open_with(
             config,
-            Some(watermark).filter(|_| !is_ignored),
+            if is_ignored { None } else { Some(watermark) },
             self.world.disk.clone(),
             self.world.entropy.clone(),
             self.tasks.clone(),
@@ -230,6 +240,7 @@ impl Boot {
                 return Err(error.context("opening the log"));
             }
         };
+
         if !self.portrait.identity().log_created {
             // A successor writes nothing until a leader reaches it, and a log without a file would
             // pass for a lost one.

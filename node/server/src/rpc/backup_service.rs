@@ -20,8 +20,12 @@ impl BackupService {
     /// The router, unless the call needs a majority that the group lacks.
     fn router_for(&self, group: GroupId, is_unconfirmed: bool) -> Result<Router, Status> {
         let router = self.router()?;
-        let obstacle = router.obstacle_to_backup(group).filter(|_| !is_unconfirmed);
-        obstacle.map_or(Ok(router), |why| Err(Status::aborted(why)))
+        if let Some(why) = router.obstacle_to_backup(group)
+            && !is_unconfirmed
+        {
+            return Err(Status::aborted(why));
+        }
+        Ok(router)
     }
 }
 

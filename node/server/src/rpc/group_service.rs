@@ -38,11 +38,13 @@ pub(super) struct GroupService {
 impl GroupService {
     async fn serve(self, grant: Grant, mut pings: Streaming<wire::MemberPing>, events: Events) {
         let Ok(Ok(Some(first))) = timeout(SILENCE_MAX, pings.message()).await else { return };
+
         let alive = async {
             while let Ok(Ok(Some(_))) = timeout(SILENCE_MAX, pings.message()).await {
                 let _ = events.try_send(Ok(wire::MemberEvent::default()));
             }
         };
+
         let session = async {
             let join = first.join.unwrap_or_default();
             let claim = Claim {
@@ -65,10 +67,12 @@ impl GroupService {
                     },
                 },
             };
+
             grant.finish(Value::Null, Some(&refusal));
             let event = wire::MemberEvent { refusal: Some(refusal), ..Default::default() };
             let _ = events.send(Ok(event)).await;
         };
+
         tokio::select! {
             biased;
             () = events.closed() => {}
@@ -163,7 +167,7 @@ pub(super) fn stepped(
     is_accepted: Result<bool, wire::Refusal>,
 ) -> wire::StepResponse {
     let is_fenced = is_accepted == Ok(false);
-    if let Some(call) = grant.call().filter(|_| is_fenced) {
+    if is_fenced && let Some(call) = grant.call() {
         call.finish(|| Value::Null, Some("Fenced"));
     }
     wire::StepResponse { is_fenced, refusal: grant.audit(is_accepted).err() }

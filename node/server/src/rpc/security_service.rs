@@ -145,18 +145,20 @@ impl Security for SecurityService {
         let grant = verified(&request)?;
         let asked = request.get_ref();
         let kinesis = self.securing()?.posture(wire::GetPostureRequest::default()).await.kinesis;
+
         let (purpose, life) = match asked.purpose() {
             issue_token_request::Purpose::Login => (Purpose::Login, LOGIN_LIFE),
             issue_token_request::Purpose::Observe => {
                 (Purpose::Observe, Duration::from_secs(asked.seconds))
             }
         };
+
         let is_legal = (1..=TOKEN_SECONDS_MAX).contains(&life.as_secs());
-        let response = match grant
-            .call()
-            .filter(|_| is_legal)
-            .and_then(|it| it.issue_token(purpose, life))
-        {
+        let issued = match grant.call() {
+            Some(call) if is_legal => call.issue_token(purpose, life),
+            _ => None,
+        };
+        let response = match issued {
             Some((token, expires)) => {
                 let tls_port = self.tls_port.map_or(0, u32::from);
                 wire::IssueTokenResponse {
@@ -175,6 +177,7 @@ impl Security for SecurityService {
                 wire::IssueTokenResponse { refusal: Some(refusal), ..Default::default() }
             }
         };
+
         let parameters = json!({"purpose": format!("{purpose:?}"), "seconds": life.as_secs()});
         grant.finish(parameters, response.refusal.as_ref());
         Ok(Response::new(response))

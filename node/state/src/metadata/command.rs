@@ -380,6 +380,7 @@ impl Command {
             {
                 cluster_version::SETTINGS
             }
+
             Command::CreateStream { .. }
             | Command::ActivateStream { .. }
             | Command::DeleteStream { .. }

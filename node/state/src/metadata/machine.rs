@@ -151,11 +151,13 @@ impl raft::Machine for Machine {
                 at.index
             ))
         })?;
+
         let needed = match &command {
             Command::RaiseClusterVersion { to } => (*to).max(command.since()),
             _ => command.since(),
         };
         cluster_version::check_spoken(needed, self.cluster_version_max).map_err(MachineError)?;
+
         let before = self.view.borrow().clone();
         let (after, outcome) = match command {
             Command::DeleteUnusedStream { checked_at, .. }
@@ -169,6 +171,7 @@ impl raft::Machine for Machine {
         if matches!(command, Command::NoteJob { .. }) && outcome == Outcome::Done {
             self.job_noted = Some(at.index);
         }
+
         match after {
             None => self.note(at),
             Some(after) => {
@@ -215,6 +218,7 @@ impl raft::Machine for Machine {
         let bad = |why: String| MachineError(format!("bad metadata checkpoint: {why}"));
         let from: Checkpoint =
             serde_json::from_slice(&checkpoint).map_err(|error| bad(error.to_string()))?;
+
         if from.format != CHECKPOINT_FORMAT {
             return Err(bad(format!("format {}", from.format)));
         }
@@ -224,6 +228,7 @@ impl raft::Machine for Machine {
             ShardMap::new(stream.map_version(), stream.map.shards().to_vec())
                 .map_err(|error| bad(format!("stream {}: {error}", stream.name)))?;
         }
+
         self.checkpoint_bytes.set(checkpoint.len() as u64);
         self.job_noted = from.job_noted;
         self.last = from.last.map(|l| EntryId { term: l.term, node: l.node, index: l.index });

@@ -230,8 +230,11 @@ impl View {
     pub fn settled(&self, group: GroupId, replicas: &[NodeId]) -> Vec<NodeId> {
         let to = self.layout.moves.get(&group).map(|planned| self.in_place_of(planned.to));
         let from = to.and_then(|to| self.replica_beside(replicas, to));
-        let settle = |&node| to.filter(|_| from == Some(node)).unwrap_or(self.in_place_of(node));
-        replicas.iter().map(settle).collect()
+        let settled = replicas.iter().map(|&node| match to {
+            Some(to) if from == Some(node) => to,
+            _ => self.in_place_of(node),
+        });
+        settled.collect()
     }
 }
 

@@ -74,7 +74,9 @@ async fn after_a_power_loss_at_any_step_the_view_is_that_of_a_node_that_never_st
         let upto = handle.compact(6, LONG).await.expect("open");
         compactions += u64::from(upto.is_some());
         // Every other time the power fails while the log is being purged.
-        if let Some(upto) = upto.filter(|_| compactions % 2 == 0) {
+        if let Some(upto) = upto
+            && compactions % 2 == 0
+        {
             purged(&handle, upto).await;
         }
         disk.power_loss(step);

@@ -146,7 +146,9 @@ pub fn next(stream: &Stream) -> Vec<Step> {
         } else if let Some(at) = pending(&splits, shard) {
             steps.push(Step::Split { shard: shard.id, at });
             before = None;
-        } else if let Some(lower) = before.filter(|_| !is_kept(goal, shard)) {
+        } else if let Some(lower) = before
+            && !is_kept(goal, shard)
+        {
             steps.push(Step::Merge { shard: lower.id, adjacent: shard.id });
             before = None;
         } else {

@@ -116,6 +116,7 @@ fn may_grow(command: &Command) -> bool {
                 | Change::Encryption { key: Some(_) }
                 | Change::AddDataKey { .. }
         ),
+
         Command::ActivateStream { .. }
         | Command::DeleteStream { .. }
         | Command::DeleteUnusedStream { .. }

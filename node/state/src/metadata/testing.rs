@@ -236,6 +236,7 @@ pub(super) fn resharding() -> Vec<Command> {
         trial.done(&command);
         commands.push(command);
     };
+
     go(&mut trial, create("a", 3, StreamMode::OnDemand));
     let activated = activate(&trial.a());
     go(&mut trial, activated);
@@ -247,10 +248,12 @@ pub(super) fn resharding() -> Vec<Command> {
         let finished = finish_early(&trial.a(), reshard);
         go(&mut trial, finished);
     }
+
     let changed = set_mode(&trial.a(), StreamMode::Provisioned, START, true);
     go(&mut trial, changed);
     let expired = expire(&trial.a(), &[0, 2]);
     go(&mut trial, expired);
+
     let rescaled = rescale(&trial.a(), 4, START, true);
     go(&mut trial, rescaled);
     while trial.a().goal.is_some() {
@@ -259,10 +262,12 @@ pub(super) fn resharding() -> Vec<Command> {
         let begun = rescale_plan::next(&stream).first().map(|&begun| step(&stream, begun));
         go(&mut trial, begun.or(finished).unwrap_or(reach(&stream)));
     }
+
     let rescaled = rescale(&trial.a(), 2, START, true);
     go(&mut trial, rescaled);
     let begun = step(&trial.a(), rescale_plan::next(&trial.a())[0]);
     go(&mut trial, begun);
+
     go(&mut trial, Command::DeleteStream { name: name("a"), incarnation: None });
     let Stream { name, incarnation, .. } = trial.a();
     go(&mut trial, Command::ForgetStream { name, incarnation });
@@ -275,6 +280,7 @@ pub(super) fn roll(view: &View, dice: (u8, u32, u32)) -> Command {
     if b % 97 == 96 {
         return Command::RaiseClusterVersion { to: a % (NEWEST + 1) };
     }
+
     let names = ["a", "b"];
     let text = names[a as usize % names.len()];
     let mode = if b.is_multiple_of(3) { StreamMode::OnDemand } else { StreamMode::Provisioned };
@@ -284,6 +290,7 @@ pub(super) fn roll(view: &View, dice: (u8, u32, u32)) -> Command {
             _ => create(text, b % 6, mode),
         };
     };
+
     let mut stream = Stream::clone(stream);
     if b % 64 == 63 {
         stream.incarnation = Incarnation(stream.incarnation.0 + 1);
@@ -297,6 +304,7 @@ pub(super) fn roll(view: &View, dice: (u8, u32, u32)) -> Command {
     let any_id = b % stream.free_index().saturating_add(2);
     let goal_step = rescale_plan::next(&stream);
     let reshard = stream.reshards.first();
+
     match kind % 16 {
         0 => create(text, b % 6, mode),
         1 if b % 4 == 0 => Command::DeleteStream { name: stream.name.clone(), incarnation: None },

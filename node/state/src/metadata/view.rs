@@ -118,7 +118,9 @@ impl View {
         let is_meant = |stream: &&Arc<Stream>| stream.name.plain() == name.as_str();
         self.stream(name).or_else(|| {
             let mut meant = self.streams.values().filter(is_meant);
-            meant.next().filter(|_| meant.next().is_none())
+            let first = meant.next()?;
+            let is_ambiguous = meant.next().is_some();
+            if is_ambiguous { None } else { Some(first) }
         })
     }
 

@@ -1,8 +1,10 @@
 //! `Appender`: batches waiting puts into entries, and proposes these in order.
 //!
 //! ```text
-//!  append() -> Queue --gather--> stored before? --no--> proposing (one) --placed--> in flight (a few) --applied--.
-//!     |___ withdraws               |__ yes: answered with its sequence numbers                          replies <-'
+//!  append() -> Queue --gather--> stored before? --no--> proposing (one)
+//!     |___ withdraws               |                       '--placed--> in flight (a few)
+//!                                  |                                       '--applied--> replies
+//!                                  |__ yes: answered with its sequence numbers
 //!                                  '__ in an entry in flight: parked until that entry has ended
 //!  seal(), inherit() -> Steps: proposed before the waiting puts; after a seal nothing is proposed
 //! ```

@@ -199,6 +199,7 @@ pub fn outline(command: &[u8]) -> Result<Outline, CommandError> {
             }
             Ok(Outline::Append { arrival, count })
         }
+
         Some((&TAG_SEAL, mut stamp)) if stamp.len() == 8 => {
             Ok(Outline::Seal { stamp: Timestamp(stamp.get_u64_le()) })
         }
@@ -214,6 +215,7 @@ pub fn outline(command: &[u8]) -> Result<Outline, CommandError> {
         Some((&(TAG_TRIM | TAG_EXPIRE), rest)) => {
             Err(CommandError(format!("a trim of {} bytes", rest.len())))
         }
+
         Some((&TAG_FENCE, mut rest)) if rest.len() == 8 => {
             Ok(Outline::Fence { epoch: rest.get_u32_le(), since: rest.get_u32_le() })
         }

@@ -96,7 +96,7 @@ mod tests {
             let kept = |share: usize| sizes.iter().map(|size| share.min(*size)).sum::<usize>();
             match share(sizes.clone(), budget) {
                 None => prop_assert!(kept(usize::MAX) <= budget),
-                Some(share) => prop_assert!(kept(share) <= budget && kept(share + 1) > budget),
+                Some(share) => { prop_assert!(kept(share) <= budget); prop_assert!(kept(share + 1) > budget); }
             }
         }
     }

@@ -165,6 +165,7 @@ impl Handle {
         let sizes: Vec<usize> = records.iter().map(Record::bytes).collect();
         let Inner { metrics, load, tally, .. } = &*self.inner;
         let glance = load.glance(begun, &records);
+
         let result = match self.load_key(begun + deadline).await {
             Ok(()) => self.inner.appender.append(records, takes_part, begun + deadline).await,
             Err(error) => self.inner.appender.refuse_if_new(&records, error),
@@ -172,6 +173,7 @@ impl Handle {
         if let Err(AppendError::NotLeader { .. }) = result {
             self.inner.group.want_leader();
         }
+
         let count = result.as_ref().map_or(sizes.len(), Vec::len);
         if let Ok(_) | Err(AppendError::Unknown(_)) = result {
             let bytes = sizes[..count].iter().sum();
@@ -179,6 +181,7 @@ impl Handle {
             tally.stored(count, bytes);
             load.count(self.leadership().term, glance.map(|glance| glance.cut(count, bytes)));
         }
+
         match &result {
             Ok(_) if count < sizes.len() => {
                 tally.refused(sizes.len() - count);
@@ -187,6 +190,7 @@ impl Handle {
             Err(AppendError::OverQuota) => tally.refused(count),
             _ => {}
         }
+
         let throttled = match result {
             Err(AppendError::OverQuota | AppendError::Throttled { .. }) => count,
             _ => sizes.len() - count,
@@ -195,6 +199,7 @@ impl Handle {
             let samples = [(Metric::WriteThrottled, Samples::one(throttled as u64))];
             metrics.traffic().count(Source::Shard(self.inner.shard.group), &samples);
         }
+
         match &result {
             Ok(_) => metrics.observe_ack(count, begun.elapsed()),
             Err(error) => {
@@ -481,7 +486,9 @@ impl Handle {
         // Purged entries count as trimmed, because a replica that was restored from a checkpoint
         // may have purged them before it applies the trim. With an archive, however, a purge does
         // not mean that records have expired.
-        let gone = trimmed.max(self.inner.group.purged().filter(|_| self.inner.archive.is_none()));
+        let purged = self.inner.group.purged();
+        let gone = if self.inner.archive.is_none() { trimmed.max(purged) } else { trimmed };
+
         let creation_second = opened.map_or(0, |opened| opened.creation_second);
         Extent {
             first: SequenceNumber::start_of(self.inner.shard.id, creation_second),

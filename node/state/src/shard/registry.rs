@@ -77,6 +77,7 @@ impl Shards {
         let open = Mutex::default();
         let opened = watch::channel(0).0;
         let figures = quotas.figures().cloned().map(Arc::new);
+
         let inner = Inner {
             groups,
             me,
@@ -93,6 +94,7 @@ impl Shards {
             opened,
         };
         let inner = Arc::new(inner);
+
         let weak = Arc::downgrade(&inner);
         let handles = move || {
             Some(
@@ -242,11 +244,13 @@ impl Shards {
             Seed::Incoming
         };
         let group = groups.open_from(shard.group, ShardMachine::new(shard), seed).await?;
+
         let of_group = group.clone();
         let of_depth = depth.clone();
         let keys = ShardKeys::new(self.inner.keys.clone(), shard);
         let (appender, task) =
             Appender::new(of_group, *me, clock.clone(), of_depth, figures.clone(), keys.clone());
+
         let closing = CancellationToken::new();
         let closed = closing.clone();
         tasks.spawn(Kind::Appender, async move {
@@ -255,6 +259,7 @@ impl Shards {
                 () = task => {}
             }
         });
+
         let load = Load::new(shard.group, *load_window);
         let tally = former.map_or_else(|| Arc::new(Tally::new(figures.as_ref())), Handle::tally);
         let handle = Handle::new(
@@ -270,6 +275,7 @@ impl Shards {
             self.archive().cloned(),
             closing,
         );
+
         // Retire a closed shard before it can start an election, which would wake its dormant
         // peers.
         if !shard.is_open() {

@@ -131,6 +131,7 @@ impl Archived {
                 drop(machine.apply(EntryId::default(), &opening(shard, Timestamp::default())?)?)
             }
         }
+
         let mut archived = ArchivedShard::clone(&machine.archived());
         if machine.sealed().is_none() {
             let span = last_span(&mut archived, prefix);
@@ -140,6 +141,7 @@ impl Archived {
             }
             archive.follow(shard.group, span, u64::MAX).await?;
         }
+
         let objects = archive.objects(shard.group, &archived, Wait::AndPrefetch).patient();
         loop {
             let before = machine.applied_index();
@@ -155,6 +157,7 @@ impl Archived {
                 break;
             }
         }
+
         machine.move_to(archived);
         Ok((machine.records() > 0).then(|| Archived(machine.without_window())))
     }

@@ -60,11 +60,13 @@ fn cost(response: &Response) -> usize {
 
 impl Calls {
     pub(super) fn get(&self, id: CallId) -> Option<&Response> {
-        self.responses.get(&id).filter(|_| !planted!(ForgottenCall))
+        let response = self.responses.get(&id)?;
+        if planted!(ForgottenCall) { None } else { Some(response) }
     }
 
     pub(super) fn token(&self, id: CallId, now_ms: u64) -> Option<&Response> {
-        self.tokens.get(id, now_ms).filter(|_| !planted!(ForgottenCall))
+        let response = self.tokens.get(id, now_ms)?;
+        if planted!(ForgottenCall) { None } else { Some(response) }
     }
 
     /// Remembers the calls of a batch, and forgets those that are old at its time.

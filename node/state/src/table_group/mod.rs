@@ -7,9 +7,10 @@
 //! which node leads.
 //!
 //! ```text
-//!  Handle::write --> writer: evaluates all waiting calls --> one Batch --> raft --> machine --> disk::RowStore
-//!                       ^                                                             |    '--> calls: recent responses
-//!                       '---------------- the next batch, once this one is applied ---'
+//!  Handle::write --> writer: evaluates --> one Batch --> raft --> machine --> disk::RowStore
+//!                    all waiting calls                             |   '--> calls: recent responses
+//!                       ^                                          |
+//!                       '-- the next batch, once this is applied --'
 //! ```
 
 mod batch;

@@ -75,17 +75,20 @@ async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: T
     // counted, so a call is never forgotten early.
     let mut last = None::<(u64, Instant)>;
     let mut expiry_due = Instant::now();
+
     loop {
         let mut first = tokio::select! {
             biased;
             waiting = queue.recv() => if waiting.is_some() { waiting } else { return },
             () = sleep_until(expiry_due) => None,
         };
+
         let begun = Instant::now();
         let expires = begun >= expiry_due;
         if expires {
             expiry_due = tasks.next_tick(EXPIRY_PAUSE);
         }
+
         if first.is_none() && !replica.group.watch_leader().borrow().ready_here {
             continue;
         }
@@ -96,9 +99,11 @@ async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: T
                 continue;
             }
         };
+
         let (_, since) = last.filter(|(then, _)| *then == term).unwrap_or((term, begun));
         // The machine counts whole milliseconds, so the remainder is left for the next batch.
         let elapsed = Duration::from_millis((begun - since).as_millis() as u64);
+
         let calls = std::iter::from_fn(|| first.take().or_else(|| queue.try_recv().ok()));
         let mut replies = Vec::new();
         let batch = replica.inspect(|machine| {
@@ -108,10 +113,12 @@ async fn run(replica: Arc<Replica>, mut queue: mpsc::Receiver<Waiting>, tasks: T
         // After a failure, the dropped replies report an unknown outcome, and the callers try
         // another node.
         let Ok(batch) = batch else { continue };
+
         if batch.rows.is_empty() && batch.calls.is_empty() {
             last = Some((term, since));
             continue;
         }
+
         last = Some((term, since + elapsed));
         let commit = commit(replica.clone(), batch, term, replies);
         if planted!(EarlyUnlock) { tasks.spawn(Kind::Helper, commit) } else { commit.await }
@@ -186,7 +193,7 @@ fn plan(
                     machine.calls.token(id, time_ms).or(responses.get(&id))?,
                 ))
             });
-            let new_token = request.idempotency().filter(|_| repeated.is_none());
+            let new_token = if repeated.is_none() { request.idempotency() } else { None };
             let (mut response, changes) = match repeated {
                 Some(response) => (response, Default::default()),
                 None => evaluate(&request, &draft, now)?,
@@ -210,7 +217,9 @@ fn plan(
                 Err(refusal) => response = refusal.into(),
             }
             batch_bytes += response.body.len();
-            if let Some(token) = new_token.filter(|_| response.status == 200) {
+            if let Some(token) = new_token
+                && response.status == 200
+            {
                 responses.insert(CallId(token.id), tokens::entry(token, &response));
             }
             responses.insert(id, response.clone());

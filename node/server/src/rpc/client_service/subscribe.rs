@@ -66,6 +66,7 @@ impl ClientService {
         let permit = self.streams.find(grant, READ, &request.stream, Age::Any).await?;
         let revocation = permit.revocation();
         let (router, stream) = permit.resource;
+
         let id = ShardId::from(request.shard_index);
         let stream = with_shard(&router, &stream, id).await?;
         let shard = match find_shard(&stream, id) {
@@ -74,6 +75,7 @@ impl ClientService {
                 return Err(super::confirmed(&router, &stream, refusal, SHARD_TIME).await);
             }
         };
+
         let from = read_from(shard, request.from)?;
         let handle = router.has_replica(shard).then(|| open_here(&router, shard)).transpose()?;
         let position = router.seek(shard, from).await.map_err(|e| status::of_router(&e))?;
@@ -83,6 +85,7 @@ impl ClientService {
             ReadFrom::At(asked) => position.max(asked),
             _ => position,
         };
+
         let shard = shard.clone();
         let clock = self.clock.clone();
         let feed = match handle.clone() {
@@ -90,6 +93,7 @@ impl ClientService {
             None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
         };
         let pusher = Pusher { shard, handle, router: Some(router.clone()), clock };
+
         grant.audit(Ok(()))?;
         tokio::select! {
             biased;
@@ -158,6 +162,7 @@ impl Pusher {
     ) -> Result<(), wire::Refusal> {
         let mut is_behind = true;
         let mut is_stale = true;
+
         loop {
             let portion = loop {
                 let news = tokio::select! {
@@ -188,9 +193,11 @@ impl Pusher {
                     }
                 }
             };
+
             let first = portion.page.records.first().map(|it| it.sequence_number.position());
             let expired_unread =
                 self.last_expired_in(position..first.unwrap_or(portion.page.next)).await;
+
             position = portion.page.next;
             is_behind = !portion.page.at_tip;
             is_stale = portion.is_stale;

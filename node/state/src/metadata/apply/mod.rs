@@ -79,6 +79,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
         Command::ForgetStream { name, incarnation } => {
             streams::forget(view, known(view, name, *incarnation)?)
         }
+
         Command::SplitShard { name, incarnation, shard, at, now, while_updating } => {
             let stream = known(view, name, *incarnation)?;
             reshards::split(view, stream, *shard, *at, *now, *while_updating)
@@ -101,6 +102,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
         Command::ReachGoal { name, incarnation } => {
             rescale::reach(view, known(view, name, *incarnation)?)
         }
+
         Command::SetMode { name, incarnation, mode, now, limited } => {
             modes::set(view, known(view, name, *incarnation)?, *mode, *now, *limited)
         }
@@ -110,6 +112,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
         Command::SetCommitment { account, enabled, now } => {
             settings::commit(view, account, *enabled, *now)
         }
+
         Command::RaiseClusterVersion { to } => {
             let raised = || View { cluster_version: *to, ..view.clone() };
             Ok((*to > view.cluster_version).then(raised))
@@ -120,6 +123,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
                 View { cluster_version, shared: Some(Arc::new(settings.clone())), ..view.clone() };
             Ok((after != *view).then_some(after))
         }
+
         Command::SetArchive { state } => {
             if state.revision == view.archive.as_ref().map_or(0, |it| it.revision) + 1 {
                 Ok(Some(View { archive: Some(state.clone()), ..view.clone() }))
@@ -133,6 +137,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
             let before = stream.settings.is_of_delivery.replace(*is_of_delivery);
             Ok((before < Some(*is_of_delivery)).then(|| with(view.clone(), stream)))
         }
+
         Command::AdmitNode { successor } => nodes::admit(view, successor),
         Command::AddNode { new, zones } => nodes::add(view, new, zones),
         Command::SetHealth { nodes } => Ok(nodes::set_health(view, nodes)),

@@ -59,7 +59,8 @@ pub(super) fn finish(view: &View, to: NodeId, groups: &[GroupId]) -> Applied {
         let replicas = *movable.get(group)?;
         let from = match view.move_of(*group, replicas)? {
             _ if !view.layout.moves.contains_key(group) => replicas.iter().copied().find(precedes),
-            order => view.replica_beside(replicas, to).filter(|_| order.to == to),
+            order if order.to == to => view.replica_beside(replicas, to),
+            _ => None,
         };
         Some((*group, from?))
     };
@@ -67,6 +68,7 @@ pub(super) fn finish(view: &View, to: NodeId, groups: &[GroupId]) -> Applied {
     if sources.is_empty() {
         return Ok(None);
     }
+
     let replace = |group: GroupId, replicas: &mut Vec<NodeId>| {
         replicas.iter_mut().filter(|it| sources.get(&group) == Some(it)).for_each(|it| *it = to);
     };
@@ -76,6 +78,7 @@ pub(super) fn finish(view: &View, to: NodeId, groups: &[GroupId]) -> Applied {
     if let Some(Tables { replicas, .. }) = &mut after.tables {
         replace(GroupId::TABLES, replicas);
     }
+
     for stream in after.streams.values_mut() {
         if stream.map.shards().iter().any(|shard| sources.contains_key(&shard.group)) {
             let mut shards = stream.map.shards().to_vec();

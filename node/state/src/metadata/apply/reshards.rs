@@ -118,6 +118,7 @@ fn begin(
     if next_shard > SHARD_INDEX_END {
         return Err(invalid("the stream has used up its shard ids"));
     }
+
     let ids: Vec<ShardId> = parents.iter().map(|parent| parent.id).collect();
     let mut placer = Placer::new(view, parents);
     let child = |(index, (group, &range)): (u32, (u64, &HashKeyRange))| {
@@ -139,9 +140,11 @@ fn begin(
         }
     };
     let children = (first_index..).zip((view.next_group..).zip(ranges)).map(child).collect();
+
     stream.reshards.push(Reshard { parents: ids.clone(), children, begun: now });
     stream.next_shard = next_shard;
     stream.status = serving(&stream);
+
     let mut after = view.clone();
     after.next_group += ranges.len() as u64;
     Ok(Some(with(after, stream)))

@@ -29,6 +29,7 @@ pub(super) fn change(
     if stream.status == StreamStatus::Deleting {
         return Err(Outcome::NotActive);
     }
+
     let mut after = stream.clone();
     match change {
         Change::Tags { consumer, set, remove } => {
@@ -104,6 +105,7 @@ pub(super) fn change(
             after.settings.consumers.retain(|other| other.id != *consumer);
         }
     }
+
     if after == *stream {
         return Ok(None);
     }

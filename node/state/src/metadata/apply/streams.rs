@@ -40,10 +40,12 @@ pub(super) fn create(view: &View, new: NewStream<'_>) -> Applied {
     if new.shard_count as usize > view.shards_max().saturating_sub(open) {
         return Err(Outcome::ShardLimit { open, limit: view.shards_max() });
     }
+
     let mut after = view.clone();
     after.map_version += 1;
     after.next_group += u64::from(new.shard_count);
     after.next_incarnation += 1;
+
     // The proposer may not have known of a successor yet.
     let nodes: Vec<NodeId> = new.nodes.iter().map(|node| view.in_place_of(*node)).collect();
     let shards = shards(view, &NewStream { nodes: &nodes, ..new });
@@ -51,6 +53,7 @@ pub(super) fn create(view: &View, new: NewStream<'_>) -> Applied {
         Ok(map) => map,
         Err(error) => unreachable!("uniform ranges tile the key space: {error}"),
     };
+
     let stream = Stream {
         name: new.name.clone(),
         incarnation: Incarnation(view.next_incarnation),

@@ -210,6 +210,7 @@ impl EntryBuilder<'_> {
     pub(super) fn add(&mut self, mut put: Put<Reply>, known: Known) {
         self.in_flight.pending.entry(self.entry_id).or_default().extend(put.reply.pending.take());
         self.entry.cost_bytes += put.cost_bytes();
+
         let entry_id = self.entry_id;
         let start = self.batch.records.len();
         let mut positions = Vec::with_capacity(put.records.len());
@@ -235,6 +236,7 @@ impl EntryBuilder<'_> {
                 repeated.extend(earlier.map(|_| at));
             }
         }
+
         let mut places = 0..;
         put.records
             .retain(|_| places.next().is_some_and(|at| repeated.binary_search(&at).is_err()));
@@ -242,9 +244,11 @@ impl EntryBuilder<'_> {
             0 => self.batch.records = put.records,
             _ => self.batch.records.append(&mut put.records),
         }
+
         let new = &self.batch.records[start..];
         self.entry.incoming.0.merge(Samples::one(new.len() as u64));
         self.entry.incoming.1.merge(Samples::one(new.iter().map(|it| it.bytes() as u64).sum()));
+
         self.entry.put_count += 1;
         let repeated = repeated.len();
         self.entry.unanswered.push(PutInEntry { reply: put.reply, positions, known, repeated });

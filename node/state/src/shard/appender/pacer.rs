@@ -44,8 +44,10 @@ pub(super) struct Turn(Option<[OwnedSemaphorePermit; 2]>);
 impl Turn {
     /// The size at which the entry must take no further put.
     pub(super) fn bytes(&self, clock: &dyn Clock) -> usize {
-        let slots = self.0.as_ref().filter(|_| clock.are_cores_busy());
-        slots.map_or(usize::MAX, |[own, _]| own.num_permits() * SLOT_BYTES)
+        match &self.0 {
+            Some([own, _]) if clock.are_cores_busy() => own.num_permits() * SLOT_BYTES,
+            _ => usize::MAX,
+        }
     }
 
     /// Waits for the entry's outcome. The turn ends earlier if that takes long, so that a shard

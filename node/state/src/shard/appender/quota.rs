@@ -32,6 +32,7 @@ pub(super) fn admit(
     let Some(quota) = quota else { return Admitted::New(put, known) };
     let is_known = |at: usize| known.as_ref().is_some_and(|known| known[at].is_some());
     let count = put.records.len();
+
     if !put.reply.takes_part {
         let fresh = (0..count).filter(|at| !is_known(*at));
         let bytes = fresh.clone().map(|at| put.records[at].bytes()).sum();
@@ -41,6 +42,7 @@ pub(super) fn admit(
             Admitted::None(put)
         };
     }
+
     // The response must cover a prefix of the put. So all records up to the last one that was
     // stored before are admitted, even if they exceed the quota.
     let certain = (0..count).rev().find(|at| is_known(*at)).map_or(0, |last| last + 1);
@@ -57,6 +59,7 @@ pub(super) fn admit(
         }
         end = at + 1;
     }
+
     put.records.truncate(end);
     if let Some(known) = &mut known {
         known.truncate(end);

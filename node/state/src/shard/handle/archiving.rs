@@ -84,12 +84,14 @@ impl Handle {
         let mut archived = self.archived();
         let mut waiting = self.unarchived();
         let group = self.shard().group;
+
         if waiting.is_empty() {
             return Ok(());
         }
         if let Some((newest, _)) = purged.filter(|(newest, _)| *newest >= waiting.start) {
             return self.find_purged(archive, archived, former, newest).await;
         }
+
         waiting.start = waiting.start.max(local_from);
         let span = last_span(&mut archived, prefix);
         let begin = waiting.start;
@@ -97,11 +99,13 @@ impl Handle {
         let mut builder = Builder::new(span, group, archive.settings().object_bytes);
         while !waiting.is_empty() && builder.add(self.appends(&mut waiting).await?).await? {}
         let (mut header, body) = builder.finish().await?;
+
         if planted!(ArchivedBeforePut) {
             header.extend(span);
             self.commit(archived).await?;
             return Ok(archive.create(&key, body).await.map(drop)?);
         }
+
         if !archive.create(&key, body).await? && !planted!(AdoptOwnEnd) {
             header = archive.header(&key).await?;
             ensure!(
@@ -110,6 +114,7 @@ impl Handle {
                  were reset to an older state: see docs/operating/archive.md"
             );
         }
+
         header.extend(span);
         self.commit(archived).await
     }

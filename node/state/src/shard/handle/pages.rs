@@ -207,12 +207,14 @@ impl Handle {
             )
             .await?;
         }
+
         // If a page turns out larger than its reservation, the next round reserves this much.
         let mut needed = 0;
         let is_on_disk = || !group.is_in_memory(from.index.max(self.kept_from()));
         loop {
             let is_cold = is_on_disk();
             let is_far = is_cold && !is_archived && self.needs_turn(from, size).await;
+
             let room = async {
                 let turn = if is_far { Some(budget.backlog_turn().await) } else { None };
                 let bytes_max =
@@ -223,10 +225,12 @@ impl Handle {
             };
             let (turn, count, bytes, mut share) =
                 timeout(ROOM_WAIT, room).await.map_err(|_| ReadError::Busy)?;
+
             // The entry may have left memory during the wait.
             if !is_cold && is_on_disk() {
                 continue;
             }
+
             let mut read = pin!(self.within_horizon(|extent: Extent| async move {
                 let extent = Extent { applied: extent.applied.min(Some(last)), ..extent };
                 reader::page(&self.tiers_for_page(), &self.inner.keys, &extent, from, count, bytes)
@@ -239,12 +243,15 @@ impl Handle {
                     read.await?
                 }
             };
+
             let bytes = page.records.iter().map(key_and_data_bytes).sum();
             needed = cost(page.records.len(), bytes);
             if !share.try_resize(needed) {
                 continue;
             }
-            if is_archived || (is_cold || !page.encrypted.is_empty()) && bytes < COPY_BYTES_MAX {
+
+            let is_from_disk_or_decrypted = is_cold || !page.encrypted.is_empty();
+            if is_archived || (is_from_disk_or_decrypted && bytes < COPY_BYTES_MAX) {
                 page.records.iter_mut().for_each(detach);
             }
             if let Some(archive) = archive {

@@ -72,7 +72,8 @@ async fn bench(disk: SimulatedDisk) -> Bench {
 
 impl Bench {
     async fn open(&self, id: u32, shard: &Shard) -> Handle {
-        let (id, group) = (ShardId::from(id), GroupId(100 + u64::from(id)));
+        let group = GroupId(100 + u64::from(id));
+        let id = ShardId::from(id);
         let shard = Shard { id, group, replicas: vec![ME], ..shard.clone() };
         let handle = self.shards.open(&shard, true).await.expect("opens");
         let mut leader = handle.inner.leader.clone();

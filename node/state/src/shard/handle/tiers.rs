@@ -55,7 +55,9 @@ impl Handle {
 
     /// The archive, if the local log lacks this entry.
     pub(super) fn archive_of(&self, index: u64) -> Option<&Archive> {
-        self.inner.archive.as_ref().filter(|_| self.inner.group.purged() >= Some(index))
+        let archive = self.inner.archive.as_ref()?;
+        let is_purged = self.inner.group.purged() >= Some(index);
+        is_purged.then_some(archive)
     }
 
     /// The first entry of the local log, and the entry and arrival time of the newest record before

@@ -93,10 +93,12 @@ impl Handle {
         if !leadership.ready_here {
             return Err(AppendError::Unavailable("earlier terms are not applied yet".to_owned()));
         }
+
         let retained = self.retained();
         let is_last = retained.newest.is_some_and(|(newest, _)| newest <= upto);
         // If the newest record expires, also trim the entries after it, which hold no records.
-        let upto = retained.applied.filter(|_| is_last).unwrap_or(upto);
+        let upto = if is_last { retained.applied.unwrap_or(upto) } else { upto };
+
         let trim = async {
             let last = match self.last_sequence_number() {
                 _ if version < cluster_version::AGREEMENT => None,
@@ -108,6 +110,7 @@ impl Handle {
                     timeout(LOOK_TIME, look).await.ok().and_then(Result::ok).flatten()
                 }
             };
+
             let command = last.map_or_else(|| command::trim(upto), |it| command::expire(upto, it));
             let proposal = self.inner.group.propose(command, Some(leadership.term)).await?;
             let (_, reply) = proposal.await?;
@@ -118,6 +121,7 @@ impl Handle {
                 other => Err(AppendError::Unknown(format!("a trim returned {other:?}"))),
             }
         };
+
         let late = |_| Err(AppendError::Unknown("a trim timed out".to_owned()));
         timeout(deadline, trim).await.unwrap_or_else(late)
     }

@@ -45,6 +45,7 @@ pub(super) fn encode(machine: &ShardMachine) -> Bytes {
         out.put_u8(FORMAT_WITH_ARCHIVE);
         out.put_slice(&archived.encode_length_delimited_to_vec());
     }
+
     let keys = Some(&machine.key_use)
         .filter(|keys| **keys != KeyUse::default() || machine.expired.is_some());
     out.put_u8(match (machine.expired, keys) {
@@ -52,33 +53,41 @@ pub(super) fn encode(machine: &ShardMachine) -> Bytes {
         (None, Some(_)) => FORMAT_WITH_KEYS,
         (None, None) => FORMAT,
     });
+
     out.put_u64_le(machine.records);
     out.put_u64_le(machine.bytes);
     out.put_u64_le(machine.last_arrival.0);
+
     let applied = machine.applied.unwrap_or_default();
     out.put_u8(machine.applied.is_some().into());
     out.put_u64_le(applied.term);
     out.put_u64_le(applied.node.0);
     out.put_u64_le(applied.index);
+
     out.put_u8(machine.newest.is_some().into());
     out.put_u64_le(machine.newest.map_or(0, |newest| newest.first.position().index));
     out.put_u64_le(machine.newest.map_or(0, |newest| newest.arrival.0));
     out.put_u32_le(machine.newest.map_or(0, |newest| newest.count));
+
     out.put_u8(machine.opened.is_some().into());
     out.put_u64_le(machine.opened.map_or(0, |opened| opened.creation_second));
     out.put_u64_le(machine.opened.map_or(0, |opened| opened.index));
+
     out.put_u8(machine.sealed.is_some().into());
     out.put_u64_le(machine.sealed.map_or(0, |sealed| sealed.closed_second));
     out.put_u64_le(machine.sealed.map_or(0, |sealed| sealed.last_arrival.0));
     out.put_u64_le(machine.sealed.map_or(0, |sealed| sealed.end));
+
     // A shard has at most two parents, so the count fits into a byte.
     out.put_u8(machine.parents.len() as u8);
     for (parent, upto) in &machine.parents {
         out.put_u32_le(parent.index());
         out.put_u64_le(*upto);
     }
+
     out.put_u8(machine.trimmed.is_some().into());
     out.put_u64_le(machine.trimmed.unwrap_or_default());
+
     if let Some(KeyUse { fence, encrypted_from, used }) = keys {
         out.put_u32_le(*fence);
         out.put_u64_le(*encrypted_from);
@@ -88,10 +97,12 @@ pub(super) fn encode(machine: &ShardMachine) -> Bytes {
             out.put_u64_le(*last);
         }
     }
+
     if let Some((counter, second)) = machine.expired {
         out.put_u64_le(counter);
         out.put_u64_le(second);
     }
+
     out.put_slice(&rows);
     out.freeze()
 }
@@ -106,6 +117,7 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
              {why}"
         )
     };
+
     let mut rest = from;
     let mut archived = None;
     if format == Some(FORMAT_WITH_ARCHIVE) {
@@ -113,6 +125,7 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
         archived =
             Some(ArchivedShard::decode_length_delimited(&mut rest).map_err(|it| bad(&it))?.into());
     }
+
     let restored = match rest.first().copied() {
         Some(FORMAT_PLAIN) => counters(machine, &mut rest).map(|state| (state, None)),
         Some(FORMAT_WHOLE) => {
@@ -128,6 +141,7 @@ pub(super) fn decode(machine: &ShardMachine, from: Bytes) -> Result<ShardMachine
         _ => return Err(bad(&"unknown format")),
     };
     let (mut state, rows) = restored.map_err(|error| bad(&error))?;
+
     if rest.has_remaining() {
         return Err(bad(&"bytes at its end"));
     }
