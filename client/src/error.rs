@@ -106,7 +106,7 @@ impl Error {
                 return Error::unreachable(&format!("no connection ({error})"));
             }
             if let Some(crate::signer::NoKey { message, is_passing }) = error.downcast_ref() {
-                return if is_passing {
+                return if *is_passing {
                     Error::Unavailable(message.clone())
                 } else {
                     Error::denied(message, "check the profile")

@@ -209,7 +209,7 @@ impl MapCache {
         let mut state = self.state.lock();
         for (group, leader) in leaders {
             if let Some(hint) = state.leaders.get_mut(group)
-                && **hint == former
+                && *hint == former
             {
                 *hint = *leader;
             }

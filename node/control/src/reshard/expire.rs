@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tristream_proto::domain::{Shard, ShardId};
 use tristream_router::router::Router;
-use tristream_state::metadata::{self, Command, Outcome, Stream, View};
+use tristream_state::metadata::{self, Command, Outcome, View};
 
 use super::work_queue::is_served;
 

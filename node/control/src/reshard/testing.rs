@@ -131,7 +131,10 @@ impl Fake {
             self.crashed.notify_one();
             std::future::pending::<()>().await;
         }
-        done.filter(|_| fault.is_none()).ok_or_else(|| "a fault".to_owned())
+        match done {
+            Some(done) if fault.is_none() => Ok(done),
+            _ => Err("a fault".to_owned()),
+        }
     }
 
     fn finish(&self, state: &mut State, reshard: ShardId, creation_second: u64) -> Outcome {

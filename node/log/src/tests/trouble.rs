@@ -295,8 +295,8 @@ async fn a_disk_that_is_full_from_any_call_on_loses_nothing() {
         };
         let calls = disk.space_calls();
         disk.set_capacity(1 << 30);
-        refused = refused + u32::from(!left.whole);
-        went_on = went_on + u32::from(left.whole);
+        refused += u32::from(!left.whole);
+        went_on += u32::from(left.whole);
         judge(bench, &left, turn, &format!("full from call {turn} on")).await;
         turn += 1;
         if turn > calls {

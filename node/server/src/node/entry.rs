@@ -182,8 +182,9 @@ impl Boot {
         };
 
         let identity = self.portrait.identity();
-        let (me, founding) = (identity.node().zip(identity.founding.as_ref()))
-            .context("this data directory is not in the cluster's founding document")?;
+        let membership = identity.node().zip(identity.founding.as_ref());
+        let (me, founding) =
+            membership.context("this data directory is not in the cluster's founding document")?;
         let members = founding.founders.iter().map(member).collect::<anyhow::Result<Vec<_>>>()?;
 
         let is_unknown = |node: &&NodeAddress| members.iter().all(|founder| founder.az != node.az);

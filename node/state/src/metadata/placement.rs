@@ -285,8 +285,8 @@ impl Placer {
     fn count(&mut self, replicas: &[NodeId]) {
         for (at, node) in replicas.iter().enumerate() {
             let (shards, led) = self.counts.entry(*node).or_default();
-            *shards = *shards + 1;
-            *led = *led + usize::from(at == 0);
+            *shards += 1;
+            *led += usize::from(at == 0);
         }
     }
 }

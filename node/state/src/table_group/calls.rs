@@ -113,8 +113,8 @@ impl Calls {
             if now_ms.saturating_sub(*time_ms) <= kept_ms {
                 break;
             }
-            count = count + 1;
-            bytes = bytes - self.responses.get(id).map_or(0, cost);
+            count += 1;
+            bytes -= self.responses.get(id).map_or(0, cost);
         }
         (count, bytes)
     }

@@ -211,7 +211,7 @@ fn plan(
             match admit(&draft, &machine.sizes, rows_bytes, &changes)? {
                 Ok(after) => {
                     rows_bytes = after;
-                    batch_bytes = batch_bytes + changed_bytes(&changes);
+                    batch_bytes += changed_bytes(&changes);
                     draft.extend(changes);
                 }
                 Err(refusal) => response = refusal.into(),

@@ -51,7 +51,8 @@ impl Handle {
 
     /// When the oldest unarchived record arrived, as of the last [`Handle::measure_backlog`].
     pub fn unarchived_since(&self) -> Option<Timestamp> {
-        let (_, arrival) = (*self.inner.backlog.lock())?;
+        let backlog = *self.inner.backlog.lock();
+        let (_, arrival) = backlog?;
         (!self.unarchived().is_empty()).then_some(arrival)
     }
 

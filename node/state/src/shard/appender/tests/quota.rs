@@ -81,7 +81,7 @@ async fn overload(term: Duration) -> f64 {
     while begun.elapsed() < minute {
         if led_since.elapsed() >= term {
             led_since = Instant::now();
-            number = number + 1;
+            number += 1;
             bench.group.leader.send_replace(leading(number, true));
         }
         index += 1;
