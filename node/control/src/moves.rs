@@ -6,7 +6,7 @@
 //!                                                     v
 //!  steward: health, survey --> plan --> BeginMoves --> driver --> FinishMoves
 //!                                                      learner, catch-up, joint, done
-//!                                                      (raft/membership.rs)
+//!                                                      (raft/group/membership.rs)
 //! ```
 //!
 //! Invariants: neither the steward nor the driver keeps any state that the view and the groups do

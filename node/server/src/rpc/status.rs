@@ -1,5 +1,5 @@
-//! Translates errors of the layers below to refusals on the wire. (`router/forward.rs` reads them
-//! on the other side.)
+//! Translates errors of the layers below to refusals on the wire. (`router/routing/forward.rs`
+//! reads them on the other side.)
 //!
 //! Invariant: exactly the errors with an unknown outcome become `KIND_UNKNOWN`.
 

@@ -1,6 +1,6 @@
 //! Subscriptions: pushes the committed records of a shard to one native client.
 //!
-//! Invariants: the records leave as the shard's feed gives them (`router/feed.rs`). A slow
+//! Invariants: the records leave as the shard's feed gives them (`router/reads/feed.rs`). A slow
 //! subscriber delays the reads, so that about one event is buffered. The next heartbeat notices a
 //! subscriber that is gone.
 
