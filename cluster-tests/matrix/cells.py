@@ -1,12 +1,14 @@
 """The cells of the matrix: each has a fault, and says what applications may expect during it."""
 
+import itertools
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from . import http2, networks, strain
+from . import http2, networks, pairwise, strain, sweeps
 from .faults import EXITS, Fault, Injected, backlog, cut
+from .offered import GRACE, HEALTHY
 
 
 @dataclass
@@ -35,6 +37,10 @@ class Cell:
     # For how many random links the fault is repeated. With 0, it is aimed at a zone.
     links: int = 0
     may_exit: bool = False
+    # In a sweep, the value from each of its lists. The first part of the name is the sweep.
+    values: tuple[str, ...] = ()
+    # It needs the cores to itself.
+    is_heavy: bool = False
 
     @property
     def is_of_up(self) -> bool:
@@ -164,8 +170,60 @@ def over_http2() -> Iterator[Cell]:
         yield cell(f"{group}/last-node", http2.last_node, may_exit=True, flawless=(), serving=())
 
 
-GROUPS = (links, one_zone, others, in_the_kernel, under_strain, over_http2)
+def swept(sweep: str, values: tuple[str, ...], fault: Fault) -> Cell:
+    """A cell that is judged by what the clients of the healthy nodes see after the grace."""
+    only = (HEALTHY,)
+    cell = Cell(f"{sweep}/{'-'.join(values)}", fault, only, flawless=(), serving=only)
+    cell.values = values
+    cell.seconds = GRACE + 10
+    cell.node_flags = ()
+    return cell
+
+
+def firewalls() -> Iterator[Cell]:
+    lists = (("in", "out"), ("drop", "reject"), ("all", "new"), ("one", "both"))
+    for values in itertools.product(*lists):
+        yield swept("firewall", values, partial(sweeps.firewall, *values))
+
+
+def bandwidths() -> Iterator[Cell]:
+    faults = {"zone": sweeps.narrow_zone, "all": sweeps.narrow_everywhere}
+    for where, megabits, load in itertools.product(faults, (1, 2, 4, 8, 16, 32, 64), sweeps.LOADS):
+        cell = swept(
+            "bandwidth", (where, str(megabits), load), partial(faults[where], megabits, load)
+        )
+        cell.is_heavy = megabits * sweeps.LOADS[load] > 20
+        if where == "all":
+            cell.serving = ()
+        yield cell
+
+    steady = swept("steady", ("overload",), sweeps.steady_overload)
+    steady.seconds = GRACE + 300
+    yield steady
+
+
+GROUPS = (
+    links,
+    one_zone,
+    others,
+    in_the_kernel,
+    under_strain,
+    over_http2,
+    firewalls,
+    bandwidths,
+)
 CELLS = {cell.name: cell for group in GROUPS for cell in group()}
+
+
+def pairwise_selection(names: list[str]) -> list[str]:
+    """These cells, with only a pairwise selection of each sweep."""
+    of_sweeps: dict[str, dict[str, tuple[str, ...]]] = {}
+    for name in names:
+        if CELLS[name].values:
+            of_sweeps.setdefault(name.partition("/")[0], {})[name] = CELLS[name].values
+
+    chosen = {name for cells in of_sweeps.values() for name in pairwise.select(cells)}
+    return [name for name in names if name in chosen or not CELLS[name].values]
 
 
 def check_coverage(usage: str, selected: list[str]) -> None:

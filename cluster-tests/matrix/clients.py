@@ -80,7 +80,7 @@ class Load:
         self.subscribers: list[tuple[Client, str]] = []
         # The last record of each shard that was acknowledged.
         self.newest: dict[str, Stored] = {}
-        with closing(kinesis(self.first)) as sdk:
+        with closing(self.connect(self.first)) as sdk:
             sdk.create_stream(StreamName=STREAM, ShardCount=nodes + 1)
             sdk.get_waiter("stream_exists").wait(StreamName=STREAM, WaiterConfig={"Delay": 1})
             stream = sdk.describe_stream(StreamName=STREAM)["StreamDescription"]
@@ -91,6 +91,9 @@ class Load:
         *self.shards, self.spare = self.hashes
         for balancer in balancers:
             self.populate(balancer, nodes, visitors)
+
+    def connect(self, balancer: str) -> Any:
+        return kinesis(balancer)
 
     def add_javascript(self) -> None:
         sdk = self.javascript[self.first] = JavaScript(f"{BALANCERS[self.first]}:4560")
@@ -153,7 +156,7 @@ class Load:
             raise RuntimeError(f"these clients have crashed: {dead}")
         self.stopping.set()
         wait("the last calls", lambda: not any(it.is_alive() for it in self.callers))
-        sdk = kinesis(self.first)
+        sdk = self.connect(self.first)
         stored: list[Stored] = []
         for shard in self.hashes:
             iterator = sdk.get_shard_iterator(
@@ -182,7 +185,7 @@ class Client:
 
     def __init__(self, load: Load, balancer: str, name: str, sdk: Any = None) -> None:
         self.load, self.name, self.history = load, f"{balancer}/{name}", load.histories[balancer]
-        self.sdk, self.pause = sdk or kinesis(balancer), load.pause
+        self.sdk, self.pause = sdk or load.connect(balancer), load.pause
         self.numbers = itertools.count()
         self.turns = itertools.cycle(random.sample(load.shards, len(load.shards)))
         self.after = dict.fromkeys(load.hashes, 0)

@@ -1,10 +1,13 @@
 """Each check of the judge rejects a false response, and accepts the true one that resembles it."""
 
+import itertools
 import unittest
 
+from . import pairwise
 from .cells import check_coverage
 from .history import Call, Error, History, Page, Stored
 from .judge import THROTTLED, Judge
+from .offered import shortfalls
 
 A, B = Stored("shard", 1, "a"), Stored("shard", 2, "b")
 UNKNOWN = Error("InternalFailure", "")
@@ -63,6 +66,30 @@ class JudgeTest(unittest.TestCase):
 
     def test_no_fault_can_be_left_out(self) -> None:
         with self.assertRaisesRegex(SystemExit, r"no cell.*\['flood'\]"):
-            check_coverage("Commands:\n  kill   Kill\n  flood  Flood\n  heal   End\n\nOptions:\n", [])
+            check_coverage(
+                "Commands:\n  kill   Kill\n  flood  Flood\n  heal   End\n\nOptions:\n", []
+            )
         with self.assertRaisesRegex(SystemExit, "does not list"):
             check_coverage("help in another format", ["one/kill"])
+
+
+class SweepTest(unittest.TestCase):
+    def test_a_shard_must_take_nine_in_ten_puts_and_no_call_may_fail(self) -> None:
+        def problems(taken: int, *others: Call) -> list[str]:
+            calls = [put(20, a=A) for _ in range(taken)]
+            return list(shortfalls(History([*calls, *others]), ["shard"], 15, 25))
+
+        self.assertEqual(problems(72), [])
+        self.assertEqual(problems(71), ["shard took 71 of 80 puts"])
+        self.assertEqual(problems(71, put(5, a=A)), ["shard took 71 of 80 puts"])
+        self.assertEqual(problems(72, put(5, UNKNOWN)), [])
+        self.assertEqual(len(problems(72, put(20, UNKNOWN))), 1)
+
+    def test_a_pairwise_selection_is_small_and_has_every_pair(self) -> None:
+        cells = {"".join(it): it for it in itertools.product("ab", "cd", "ef", "ghi")}
+        chosen = [cells[name] for name in pairwise.select(cells)]
+
+        self.assertLess(len(chosen), len(cells) / 2)
+        for values in cells.values():
+            for pair in itertools.combinations(values, 2):
+                self.assertTrue(any(set(pair) <= set(it) for it in chosen), pair)

@@ -15,6 +15,7 @@ from .cluster import EXITED, ZONES, Cluster, wait, within
 from .faults import Scene
 from .history import Call, Error, History
 from .judge import Judge, has_failed
+from .offered import GRACE, HEALTHY, OfferedLoad, median_poll_ms, shortfalls
 
 # How much longer a fault lasts if some client has not been served, or has not left its node.
 PATIENCE = 20
@@ -30,6 +31,10 @@ class Row:
     failed_records: int = 0
     false_responses: int = 0
     longest_wait: float = 0
+    # In a sweep: the median time of a poll after the grace.
+    poll_ms: float | None = None
+    # With `--baseline`, whether a row that has failed passes with that binary.
+    baseline_passes: bool | None = None
     # The row passes if this is empty.
     problems: list[str] = field(default_factory=list)
 
@@ -79,6 +84,26 @@ def endure(cell: Cell, scene: Scene, rows: dict[str, Row]) -> None:
     note("The cluster has recovered.")
 
 
+def endure_at_healthy_nodes(cell: Cell, scene: Scene, row: Row) -> None:
+    """Makes the fault of a sweep, and judges the time between the grace and the healing."""
+    note(f"Injecting the fault: one is {scene.one.name}, and the other is {scene.other.name}.")
+    with cell.fault(scene):
+        note("The fault is active.")
+        begin = time.monotonic() + GRACE
+        time.sleep(max(scene.seconds, GRACE + 1))
+        end = time.monotonic()
+        note("Healing the fault.")
+
+    history = scene.load.histories[HEALTHY]
+    row.poll_ms = median_poll_ms(history, begin, end)
+    if cell.serving:
+        row.problems += shortfalls(history, scene.load.shards, begin, end)
+
+    scene.cluster.wait_until_ready()
+    wait_for_clients(scene.load)
+    note("The cluster has recovered.")
+
+
 def score(row: Row, history: History, judge: Judge, is_flawless: bool) -> None:
     found: dict[str, list[str]] = defaultdict(list)
 
@@ -120,7 +145,11 @@ def run_cell(
         cluster.start(flags, older)
     note("Starting the clients.")
     nodes = cluster.nodes
-    load = Load(cell.balancers, cell.nodes, cell.visitors, cell.rate, cell.record_bytes)
+    load: Load
+    if HEALTHY in cell.balancers:
+        load = OfferedLoad([it for it in nodes[:3] if it.zone != zone], cell.nodes)
+    else:
+        load = Load(cell.balancers, cell.nodes, cell.visitors, cell.rate, cell.record_bytes)
     if cell.has_javascript:
         load.add_javascript()
     load.start()
@@ -132,7 +161,11 @@ def run_cell(
         targets = links if all_links else random.sample(links, cell.links)
     try:
         for one, other in targets:
-            endure(cell, Scene(cluster, load, one, other, cell.seconds), rows)
+            scene = Scene(cluster, load, one, other, cell.seconds)
+            if HEALTHY in rows:
+                endure_at_healthy_nodes(cell, scene, rows[HEALTHY])
+            else:
+                endure(cell, scene, rows)
         judge = Judge(load.finish(), load.histories.values(), cell.excused)
     finally:
         with (logs / "calls.jsonl").open("w") as file:
