@@ -201,6 +201,7 @@ mod tests {
             parents: vec![],
             open: true,
         };
+
         for (event, text) in [
             (
                 Event::Begin { format: 1, stream: "orders".to_owned() },

@@ -177,6 +177,7 @@ impl From<NodeStatus> for Node {
             log_bytes,
             is_leaving: leaving,
         } = node;
+
         let durability = alive.then(|| Durability::from_wire(&durability));
         let storage = storage.map(|storage| Storage {
             free_bytes: storage.free_bytes,
@@ -184,6 +185,7 @@ impl From<NodeStatus> for Node {
             reserve_bytes: storage.reserve_bytes,
             low: storage.low,
         });
+
         Node {
             id,
             az,

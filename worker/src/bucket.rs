@@ -129,6 +129,7 @@ fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Re
             .flatten()
             .filter(is_old)
             .for_each(|it| drop(fs::remove_file(it.path())));
+
         let disk = rustix::fs::statvfs(&dir)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize)
             < reserve_bytes.saturating_add(body.len() as u64)
@@ -138,11 +139,13 @@ fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Re
                 "less than {mib} MiB would be free (disk_reserve_mib)"
             )));
         }
+
         let partial = partial.join(format!("{:032x}", rand::random::<u128>()));
         durable::write_via(&partial, &dir.join(name), body, 0o666, |from, to| {
             fs::rename(from, to)
         })?;
     }
+
     // Also if the file exists: the worker that wrote it, or its directories, may have died before
     // this.
     dir.ancestors()

@@ -91,6 +91,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     screen::log::start();
     let mut signals = StopSignals::listen()?;
     let client = args.endpoints.client()?;
+
     let program = Program {
         command: args.command,
         directory: ".".into(),
@@ -108,6 +109,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         function_arn: format!("arn:aws:lambda:{region}:{account}:function:{}", args.group),
     };
     function.warm_up(region).await.context("the handler does not start")?;
+
     let rules = Rules {
         unpacks: args.unpack,
         filters: args.filter,
@@ -120,20 +122,24 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let sink = args
         .on_failure
         .map(|root| Sink::Bucket(Bucket::Directory { root, prefix: String::new(), reserve_bytes }));
+
     let mut options = GroupOptions::default();
     options.start = args.from.0;
     options.batch_window = args.batch_window.unwrap_or_default();
     options.batch_records_max = args.batch_size.into();
     options.batch_bytes_max = mapping::BATCH_BYTES_MAX;
     options.member_name = format!("consume-{}", std::process::id());
+
     let explain = |error| explain(error, &args.endpoints);
     resolve_and_say(&client, &args.stream).await.map_err(explain)?;
     let member = client.group_with(&args.stream, &args.group, options).await.map_err(explain)?;
     screen::say(format!("tristream: joined the group {}; Ctrl-C leaves it", args.group));
+
     let lanes = (1, args.batch_size.into());
     let handler = Handler { function: function.into(), source, rules, sink, lanes };
     let progress = Progress::new(&args.group);
     let outcome = runner::run(member, Arc::new(handler), &progress, signals.next()).await;
+
     let report = progress.report();
     screen::say(format!(
         "tristream: {} records handled, {} set aside, {} filtered, {} discarded",

@@ -64,6 +64,7 @@ impl Order {
             stop.cancelled().await;
             return Ok(());
         }
+
         settings
             .catalog
             .check(&job.names().map_err(unsupported)?)
@@ -71,6 +72,7 @@ impl Order {
         if !self.denial.is_empty() {
             return Err(Trouble::new("Role.AccessDenied", &self.denial));
         }
+
         let role = plan.roles(&settings.catalog).map(|(reader, _)| reader.to_owned());
         let client = self.client(role.as_deref()).map_err(of_cluster)?;
         let stream = self.own(job.stream.clone());
@@ -78,6 +80,7 @@ impl Order {
         options.start = Start::Timestamp(job.start().unwrap_or(job.created));
         options.clock = Some(tristream_cli::when::now);
         options.member_name = format!("worker-{}", std::process::id());
+
         let unlisted = || Trouble::new("Worker.NotListed", "a name is not listed");
         let work: Arc<dyn Work> = match plan {
             Plan::Mapping(mapping) => Arc::new(
@@ -103,6 +106,7 @@ impl Order {
                 }
             }
         };
+
         // A channel must not read a later stream of the same name, not even one that appears while
         // it joins.
         let describe = || async {
@@ -114,6 +118,7 @@ impl Order {
                 _ => Ok(found),
             }
         };
+
         let join = async {
             let shards = describe().await?.map.open().count().max(1);
             options.batch_bytes_max =
@@ -126,6 +131,7 @@ impl Order {
         let Some(member) = stop.run_until_cancelled(Box::pin(join)).await else { return Ok(()) };
         let (member, shards) = member.map_err(of_cluster)?;
         progress.set_failing(false);
+
         // The size of the batches depends on the number of shards, so the job starts over when that
         // has doubled.
         let has_grown = async {

@@ -90,6 +90,7 @@ impl Query {
             .kill_on_drop(true)
             .spawn()
             .context("cannot start the process for the query")?;
+
         let (input, output) = child.stdin.take().zip(child.stdout.take()).context("no pipes")?;
         let send = async {
             let mut input = BufWriter::new(input);
@@ -102,6 +103,7 @@ impl Query {
             }
             input.flush().await
         };
+
         let receive = async {
             let mut lines = BufReader::new(output).lines();
             let mut results = Vec::<Values>::new();
@@ -110,6 +112,7 @@ impl Query {
             }
             anyhow::Ok(results)
         };
+
         // If sending fails, the child's status says why.
         let (_, results) = tokio::join!(send, receive);
         let mut results = results?;
@@ -119,6 +122,7 @@ impl Query {
             status.success() || excess.is_some(),
             "the process for the query has ended ({status})"
         );
+
         if results.is_empty() {
             bail!("MetadataExtractionQuery cannot be compiled: {}", excess.unwrap_or_default());
         }

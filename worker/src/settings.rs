@@ -149,6 +149,7 @@ impl Settings {
             let why = error.message().split(['"', '\n']).next().unwrap_or_default();
             anyhow!("line {}: {why}", before.filter(|byte| *byte == b'\n').count() + 1)
         })?;
+
         let path = std::path::absolute(path)?;
         let home = path.parent().unwrap_or(&path);
         let reserve_bytes =
@@ -174,6 +175,7 @@ impl Settings {
                 .collect(),
             schemas: file.tables.keys().cloned().collect(),
         };
+
         Ok(Settings {
             catalog,
             buckets: section("buckets", file.buckets, |name, it| {

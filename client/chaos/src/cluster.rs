@@ -140,6 +140,7 @@ impl Cluster {
         self.version = status.cluster_version;
         self.id = status.cluster.clone();
         self.durability = Durability::from_wire(&status.durability);
+
         for node in &self.nodes {
             let name = &node.name;
             let token = self.token.as_deref();
@@ -155,10 +156,12 @@ impl Cluster {
                      run --rm chaos`)"
                 )
             })?;
+
             if !injects {
                 self.lists_faults |= status == 200;
                 continue;
             }
+
             let why = body["error"].as_str().map_or_else(|| body.to_string(), str::to_owned);
             ensure!(
                 !tristream_cli::are_faults_disabled(&body),
@@ -174,6 +177,7 @@ impl Cluster {
                  --token, or use a key with the permission tristream:Faults)"
             );
         }
+
         Ok(())
     }
 

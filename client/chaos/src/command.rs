@@ -154,9 +154,11 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         arguments.faults_only || minutes <= LOAD_MINUTES_MAX,
         "--minutes is at most {LOAD_MINUTES_MAX} without --faults-only"
     );
+
     let seed = arguments.seed.or(script.as_ref().and_then(|script| script.seed));
     let seed = seed.unwrap_or_else(|| rand::random::<u32>().into());
     let length = MINUTE.mul_f64(minutes);
+
     let mut signals = StopSignals::listen()?;
     let accepts = if arguments.load_only { "" } else { " and accepts faults" };
     screen::say(format!("checking that the cluster is healthy{accepts}"));
@@ -164,6 +166,7 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         cluster = connect(arguments, script.as_ref()) => cluster.context(UNCHANGED)?,
         () = signals.next() => return Ok(INTERRUPTED.into()),
     };
+
     let nodes = cluster.nodes.len();
     let durability = cluster.durability;
     let load =
@@ -171,6 +174,7 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let load = load.transpose().context(UNCHANGED)?;
     screen::say(format!("{nodes} nodes, durability {durability}, seed {seed}"));
     mention_leftovers(&cluster).await;
+
     let mut watch = None;
     if let Some(stream) = &arguments.watch {
         let begun = Watch::begin(&cluster, stream).await;
@@ -179,12 +183,14 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if arguments.faults_only && script.as_ref().is_some_and(Script::has_expectations) {
         screen::say("the scenario's expectations are not checked with --faults-only");
     }
+
     let mut run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
     run.recover_within = load.as_ref().map(|_| arguments.recover_within.unwrap_or(RECOVER_WITHIN));
     run.allows_deaths = arguments.allow_deaths || arguments.load_only;
     if matches!(run.plan, Plan::Random) && load.is_some() {
         run.announce_power_loss().await.context(UNCHANGED)?;
     }
+
     let stop = run.stop.clone();
     let abandoned = async {
         signals.next().await;
@@ -200,10 +206,12 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             screen::say(format!("to delete the table, {}", how_to_delete_table(stream)));
         }
     };
+
     let finished = async {
         if let Some(load) = &load {
             return run.under_load(load, cluster.producers()?).await;
         }
+
         let faults = Box::pin(async {
             let mut outcome = run.without_load().await;
             outcome.not_healed = failure(run.recover().await);
@@ -216,15 +224,18 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
                 None => faults.await,
             }
         });
+
         let path = arguments.history.as_deref();
         let stream = arguments.watch.as_ref();
         let outcome = fault_log::during(&run, path, stream, watched).await.context(UNCHANGED)?;
         Ok(Report { history: arguments.history.clone(), ..Report::of(&run, outcome) })
     };
+
     let report = tokio::select! {
         report = Box::pin(finished) => report?,
         () = abandoned => return Ok(INTERRUPTED.into()),
     };
+
     report.history.iter().chain(&report.report).for_each(|path| hand_over(path));
     report.print(arguments.json)?;
     Ok(if report.is_clean() {
@@ -338,6 +349,7 @@ fn load(
     let beside = || report.with_file_name(format!("{stream}.jsonl"));
     let history = arguments.history.clone().unwrap_or_else(beside);
     ensure!(history != report, "--history and --report must name different files");
+
     for path in [&report, &history] {
         let is_new = path.symlink_metadata().is_err();
         File::options().append(true).create(true).open(path).with_context(|| {
@@ -347,6 +359,7 @@ fn load(
             fs::remove_file(path)?;
         }
     }
+
     let mut command = format!("tristream chaos --seed {seed}");
     command.extend(arguments.minutes.map(|minutes| format!(" --minutes {minutes}")));
     command.extend(arguments.scenario.iter().map(|name| format!(" --scenario {name}")));
@@ -354,17 +367,20 @@ fn load(
         .extend(arguments.recover_within.map(|it| format!(" --recover-within {}s", it.as_secs())));
     command.extend(arguments.allow_deaths.then_some(" --allow-deaths"));
     command.extend(arguments.load_only.then_some(" --load-only"));
+
     let mut load = Load::new(stream.parse()?, history, command);
     load.keeps_reports = arguments.report.is_none();
     let length = length + script.map(Script::length).unwrap_or_default();
     let slower = |pause: Duration| pause.mul_f64(length.div_duration_f64(FULL_PACE_MAX).max(1.0));
     load.pace.pause = slower(load.pace.pause);
     load.reshard_pause = script.is_none().then(|| slower(Duration::from_secs(3)));
+
     if arguments.load_only {
         // Each node should lead a shard when it fails, and no pause should be that of a reshard.
         load.shards = load.shards.max(nodes.try_into()?);
         load.reshard_pause = None;
     }
+
     load.keeps_history = arguments.history.is_some();
     load.report = Some(report);
     Ok(load)

@@ -22,17 +22,20 @@ impl Run<'_> {
     ) -> anyhow::Result<Report> {
         let client = &self.cluster.client;
         let stream = &load.stream;
+
         // The report counts from its first note, and so shows the same times as the narration.
         self.enter("start");
         let created = client.create_stream(stream, Some(load.shards.into())).await;
         created.with_context(|| format!("cannot create the stream {stream}"))?;
         self.stream = Some(stream.clone());
+
         let ran = tokio::select! {
             ran = Box::pin(self.phases(load, clients)) => ran,
             Err(error) = leaders::of_stream(self.cluster, stream, &self.history, &self.leaders) => {
                 Err(error)
             }
         };
+
         let ran = ran.map(|outcome| {
             self.say("checking every record");
             let is_read = outcome.is_read;
@@ -40,6 +43,7 @@ impl Run<'_> {
             report.save(&self, load, is_read);
             report
         });
+
         let is_evidence = ran.as_ref().is_ok_and(Report::has_evidence);
         let deleted = if is_evidence {
             Err(anyhow!("it shows a violation"))

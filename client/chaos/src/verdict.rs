@@ -147,6 +147,7 @@ impl Report {
                     .then(|| format!("\"{what}\" had no effect, and tested nothing")),
             );
         }
+
         Report {
             seed,
             storm_ms: 0,

@@ -125,6 +125,7 @@ fn check(files: &[Vec<Place>], paths: &[PathBuf]) -> anyhow::Result<String> {
             ),
         }
     }
+
     let mut streams: Vec<&str> = streams.into_iter().collect();
     streams.sort_unstable();
     match streams[..] {
@@ -165,6 +166,7 @@ impl fmt::Display for Place {
             let cut: String = text.chars().take(SHOWN_MAX).collect();
             format!("{cut:?}{}", if cut.len() < text.len() { "..." } else { "" })
         };
+
         write!(f, "{} ", self.line.by)?;
         match &self.line.event {
             Event::Begin { stream, .. } => write!(f, "begins, stream {stream}"),

@@ -84,6 +84,7 @@ impl Proof {
         let run = Timeline::new(recording);
         let nodes = nodes::Nodes::of(&run);
         let shards = shards::of(&run, &nodes);
+
         let mut promises = verdicts::of(&run, judgement);
         let survival = promises.iter().find(|it| it.finding.promise == wording::SURVIVE);
         let logs = survival.and_then(|it| logs::Logs::of(&it.finding, &run));
@@ -92,12 +93,14 @@ impl Proof {
             let acker = logs.map(|logs| logs.before.leader.as_str());
             promise.story = story::of(&promise.finding, acker, &run, &nodes, &shards);
         }
+
         let calls = calls::Calls::of(&run, &verdicts::accused(&promises));
         let head = head::Head::of(&run, judgement);
         let faults = fault_count::of(&run, &nodes.faults);
         let mut verdict = verdicts::sentence(&promises, &head, faults);
         let mut clean =
             head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
+
         let application = Trial::of(recording, judgement, all_processed);
         if let Some(trial) = &application {
             if clean && head.acked == 0 {
@@ -118,6 +121,7 @@ impl Proof {
             }
             clean &= trial.mistakes.is_empty();
         }
+
         let length = run.length;
         let latencies = latency::of(&run);
         let readers = readers::of(&run);

@@ -73,6 +73,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Some(dir) = &args.dir else {
         return point::run(&args.endpoints, args.json).await.map(|()| ExitCode::SUCCESS);
     };
+
     let ((manifest, complete), added_bytes) = if args.verify {
         (verify(dir)?, None)
     } else {
@@ -90,10 +91,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let added_bytes = manifest.bytes_beyond(previous.as_ref());
         ((manifest, writer.complete), Some(added_bytes))
     };
+
     let dir = dir.display();
     let begun = when::show(manifest.begun);
     let bytes = manifest.bytes();
     let Manifest { cluster, shards, secret_id, .. } = &manifest;
+
     if args.json {
         let summary = json!({
             "cluster": cluster,
@@ -120,10 +123,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             "{dir} holds {part}cluster {cluster} as of {begun}: {shards} shards, {bytes}, {outcome}"
         ))?;
     }
+
     remind_of_secret(secret_id.as_ref());
     for (name, why) in manifest.named_gaps() {
         screen::say(format!("INCOMPLETE {name}: {why}"));
     }
+
     let kept = complete.map_or("no complete backup".to_owned(), |it| {
         format!("the complete backup of {} too", when::show(it.begun))
     });

@@ -63,16 +63,20 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let name = node.name();
     let az = node.az.as_str();
     let client = waiting.client.clone();
+
     let set = async |time| {
         client.drain(NodeId(id), time).await.map_err(|error| explain(error, &args.endpoints))
     };
     let not_drained = |error| anyhow!("{name} was not drained: {error:#}");
+
     if !args.end {
         let others = waiting.until(|earlier, now| obstacle(earlier, now, az));
         others.await.map_err(not_drained)?;
     }
+
     check_supported(&waiting.node(name)?, args.end)?;
     set(if args.end { Duration::ZERO } else { args.time }).await?;
+
     let mut seconds = 0;
     if !args.end {
         let handed_over = waiting.until(|earlier, now| {
@@ -87,6 +91,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         seconds = waiting.node(name)?.drained_seconds;
     }
+
     screen::line(match (args.json, args.end) {
         (true, _) => {
             json!({ "node": id, "name": name, "az": az, "drained_seconds": seconds }).to_string()

@@ -233,10 +233,12 @@ impl What {
         fn timed<'a>(fault: &str, az: &'a [String], last: u64) -> (&'a [String], Value) {
             (az, json!({ "fault": fault, "for_ms": last }))
         }
+
         fn calls<'a>(fault: &str, calls: &'a Calls) -> (&'a [String], Value) {
             let Calls { stream, share, az, last } = calls;
             (az, json!({ "fault": fault, "stream": stream, "share": share, "for_ms": last }))
         }
+
         let one = std::slice::from_ref;
         Some(match self {
             What::Pause(Nodes { data_dir, .. })
@@ -387,11 +389,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if matches!(what, What::HoldParent) {
         return own_halt::hold_parent().await;
     }
+
     let token = token.read()?;
     let admin = Admin::new(&endpoints, token.clone());
     if let Some((names, order)) = what.order(&endpoints.endpoints) {
         return Box::pin(remote::inject(&admin, names, order, json)).await;
     }
+
     let done = match what {
         What::Partition(between) => transport::partition(&admin, between).await?,
         What::Delay { between, by, jitter } => {
@@ -430,6 +434,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         _ => unreachable!("`What::order` covers the other commands"),
     };
+
     done.iter().try_for_each(|done| done.print(json))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -97,6 +97,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         set.map_err(|error| waiting.explain(error, &args.endpoints))?;
         waiting.status.move_bytes_per_second = rate.map_or(0, NonZeroU64::get);
     }
+
     if args.wait {
         let obstacle = |earlier: &Status, now: &Status| match &now.moves {
             Some(moves) => Ok(Some(progress(now, moves).join("\n"))),
@@ -105,6 +106,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         };
         waiting.until(obstacle).await?;
     }
+
     let status = &waiting.status;
     if args.json {
         let rate = NonZeroU64::new(status.move_bytes_per_second);
@@ -115,6 +117,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         screen::line(json.to_string())?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let mut lines = match &status.moves {
         Some(moves) => progress(status, moves),
         None if args.wait && has_grown(status) => {
@@ -123,6 +126,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         None if args.wait => vec!["all nodes have every replica and have caught up".to_owned()],
         None => vec!["no replicas are being moved".to_owned()],
     };
+
     let silent = status.nodes.iter().filter(|node| !node.alive);
     lines.extend(
         silent.map(|node| format!("{} does not respond, or has not joined yet", node.name())),

@@ -121,6 +121,7 @@ async fn put_one(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
         recording.shards(&*describe(client, args).await?)?;
         recording.invoke(1, &record)?;
     }
+
     let outcome = async {
         if recording.is_none() {
             crate::stream::say_meant(
@@ -131,6 +132,7 @@ async fn put_one(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
         client.put(&args.stream, record).await
     };
     let outcome = outcome.await;
+
     if let Some(recording) = &mut recording {
         recording.outcome(1, &outcome)?;
     }
@@ -138,6 +140,7 @@ async fn put_one(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
         let fate = fate(&error);
         anyhow!("{fate}: {:#}", explain(error, &args.endpoints))
     })?;
+
     if args.json {
         let shard = number.shard.to_string();
         let number = number.to_string();
@@ -201,6 +204,7 @@ async fn send_all(
     // No bound of its own is needed: the producer bounds the bytes of the records that wait.
     let mut waiting = Waiting::new();
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
+
     let read = loop {
         let item = tokio::select! {
             biased;
@@ -214,6 +218,7 @@ async fn send_all(
             }
             item = input.next() => item,
         };
+
         let (number, bytes, content) = match item {
             Ok(Some(Item::Record { line, bytes, content })) => (line, bytes, content),
             Ok(Some(Item::Note(note))) => {
@@ -223,6 +228,7 @@ async fn send_all(
             Ok(None) => break Ok(()),
             Err(error) => break Err(error),
         };
+
         match content.and_then(|content| args.record(content)) {
             Err(reason) => ledger.unsent(number, bytes, reason),
             Ok(record) => {
@@ -234,6 +240,7 @@ async fn send_all(
             }
         }
     };
+
     while let Some(outcome) = waiting.next().await {
         ledger.account(outcome);
     }

@@ -143,6 +143,7 @@ fn describe(plan: &RecoverResponse) -> String {
         };
         format!("  {stream} {shard}: {lost}{}{warning}", if warning.is_empty() { "" } else { "; " })
     };
+
     let mut lines = vec!["May be lost:".to_owned()];
     lines.extend(plan.shards.iter().map(shard));
     if plan.metadata_lost_majority {
@@ -161,6 +162,7 @@ fn describe(plan: &RecoverResponse) -> String {
     if lines.len() == 1 {
         lines.push("  Nothing.".to_owned());
     }
+
     lines.push(format!(
         "Open shards that are sealed and continue in a child: {}",
         plan.sealed_shards

@@ -73,8 +73,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
              cluster's secrets directory with --secrets DIR"
         );
     }
+
     let known = dir.as_deref().map(secrets::find).transpose()?.flatten();
     let mut state = args.describe(known.as_ref()).await?;
+
     let mut advice = String::new();
     if !args.status {
         let peers = state.nodes.iter().filter(|node| !node.peer.is_empty());
@@ -82,6 +84,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         if known.is_none() || args.rotate || args.retire {
             crate::reach::any(&Vec::from_iter(peers)).await?;
         }
+
         let dir = dir.context("specify a directory for the cluster's secret with --secrets DIR")?;
         let goal = match args {
             Args { rotate: true, .. } => Goal::Rotated,
@@ -91,11 +94,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         };
         rules::check(goal, &state, known.as_ref())?;
         state = args.reach(goal, &dir, &state).await?;
+
         let text = "All nodes of a cluster have this secret, so it is never again sent to an unverified node.\n";
         // The directory may be read-only, if someone else has put the secret there.
         let _ = durable::write(&dir.join(IN_USE), text.as_bytes(), 0o666);
         advice = report::next_steps(goal, &state, &dir);
     }
+
     screen::line(if args.json {
         report::as_json(&state).to_string()
     } else {

@@ -80,6 +80,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
             Err(error) => return Err(explain_status(error, &args.endpoints)),
         };
+
         screen::line(if clear { format!("{CLEAR}{text}") } else { text })?;
         if !args.watch {
             return Ok(ExitCode::SUCCESS);
@@ -123,9 +124,11 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
     if let ms @ 1.. = status.zone_delay_ms {
         lines.push(format!("the zones are {ms} ms apart in each direction (--zone-delay-ms)"));
     }
+
     lines.push(String::new());
     lines.extend(bold_head(&nodes::table(status), colours));
     lines.extend(archive(status));
+
     if let Some(moving) = &status.moves {
         // These moves leave every group its three copies.
         let is_routine = |it: &wire::MoveRoute| matches!(&*it.reason, "balance" | "removal");
@@ -134,6 +137,7 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
         lines.extend(moves::progress(status, moving).into_iter().map(paint));
         lines.extend(moves::limit(status));
     }
+
     lines.extend(status.nodes.iter().filter(|node| node.drained_seconds > 0).map(|node| {
         format!("{} is drained for another {}", node.name(), when::lasting(node.drained_seconds))
     }));
@@ -142,10 +146,12 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
     lines.extend(full.map(|line| colours.bad(&line)));
     lines.extend(status.nodes.iter().flat_map(warnings).map(|line| colours.bad(&line)));
     lines.extend(health_changes(status));
+
     lines.push(String::new());
     lines.extend(bold_head(&groups(status, &names), colours));
     let hot = status.groups.iter().filter_map(hot_key);
     lines.extend(hot.map(|line| colours.bad(&line)));
+
     for (name, words) in faults {
         lines.extend(words.iter().map(|words| colours.bad(&format!("fault at {name}: {words}"))));
     }

@@ -183,6 +183,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     {
         resolve_and_say(&client, name).await.map_err(|it| explain(it, &args.endpoints))?;
     }
+
     let done = match args.command {
         Command::Create(args) => create::run(&client, args).await,
         Command::Settings(args) => settings::run(&client, args).await,
@@ -206,6 +207,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Mode { name, mode, flags } => change::mode(&client, &name, mode, flags).await,
         Command::Delete { name } => delete(&client, &name).await,
     };
+
     match done {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) => match error.downcast::<Error>() {
@@ -260,10 +262,12 @@ async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
         screen::line(json!({ "streams": streams }).to_string())?;
         return Ok(());
     }
+
     if streams.is_empty() {
         screen::say("no streams yet: create one with `tristream stream create NAME`");
         return Ok(());
     }
+
     let heads = [
         ("STREAM", Align::Left),
         ("STATUS", Align::Left),
@@ -279,6 +283,7 @@ async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
             when::show(stream.created),
         ]);
     }
+
     print(&table, Colours::of_stdout())
 }
 

@@ -120,16 +120,19 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(name) = &args.group {
         return Box::pin(group::run(&client, &args, name)).await;
     }
+
     let explain = |error| explain(error, &args.endpoints);
     if matches!(args.from, StartArg(Start::At(_) | Start::After(_))) && args.shard.len() != 1 {
         bail!("a sequence number belongs to one shard: specify the shard with --shard");
     }
+
     crate::resolve_and_say(&client, &args.stream).await.map_err(explain)?;
     let mut history = History::begin(&client, &args).await?;
     let mut stop_at = None;
     if args.no_follow {
         stop_at = Some(StopAt::find(&client, &args).await.map_err(explain)?);
     }
+
     let mut records = open(&client, &args).await.map_err(explain)?;
     let mut show = Show::of(&args);
     let mut warned = Warned::default();
@@ -143,10 +146,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
             Err(error) => return Err(explain(error)),
         };
+
         warned.event(&event);
         while let Some(gap) = records.take_gap() {
             screen::say(format!("tristream: {gap}"));
         }
+
         if stop_at.as_ref().is_none_or(|stop_at| stop_at.wants(&event)) {
             for record in &event.records {
                 history.observed(record)?;
@@ -159,6 +164,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 })?;
             }
         }
+
         history.end(&event, stop_at.as_ref()).await?;
         if let Some(end) = event.end.as_ref().filter(|_| !args.shard.is_empty()) {
             screen::say(end_message(event.shard, end));
@@ -167,6 +173,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
     }
+
     if args.shard.is_empty() {
         return Err(anyhow!("no shard of {} is left to read", args.stream));
     }

@@ -123,6 +123,7 @@ mod tests {
         ] {
             assert_eq!(parse(text, now), Some(Timestamp(millis)), "{text}");
         }
+
         for bad in [
             "",
             "m",

@@ -94,6 +94,7 @@ impl Failure {
         let says = |signs: &[&str]| signs.iter().any(|sign| words.contains(sign));
         let element = |tag| Some(body.split_once(tag)?.1.split_once('<')?.0);
         let code = element("<Code>").unwrap_or_default();
+
         let kind = match (status.as_u16(), code) {
             (412, _) => Kind::Exists,
             (416, _) => Kind::TooShort,
@@ -112,6 +113,7 @@ impl Failure {
             (300..=405, _) => Kind::Refused,
             _ => Kind::Transient,
         };
+
         // The other elements can quote the session token.
         let told = Vec::from_iter(["<Code>", "<Message>"].into_iter().filter_map(element));
         let told = if told.is_empty() { vec![body.trim()] } else { told };

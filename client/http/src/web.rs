@@ -111,12 +111,14 @@ impl Web {
         let mut host = authority.rsplit('@').next().unwrap_or_default().to_owned();
         let progress = Progress::new(limits.time);
         let body = reqwest::Body::wrap(Upload::new(body, progress.clone()));
+
         let prepared = self.prepare(Request::from_parts(parts, body), &host, limits);
         if self.proxy.is_some() {
             host += " through the proxy";
         }
         let (client, request) =
             prepared.map_err(|error| FetchError::Unreachable(host.clone(), error))?;
+
         let exchange = async {
             // A query may hold a secret.
             let response = client.execute(request).await.map_err(reqwest::Error::without_url)?;
@@ -129,12 +131,14 @@ impl Web {
             });
             Ok(Response::from_parts(head, collect(body, limits.body_bytes).await?))
         };
+
         let stalled = || Err(anyhow!("the request timed out without progress"));
         let result = if limits.is_total {
             limits.in_time(exchange).await
         } else {
             progress.watch(exchange).await.unwrap_or_else(stalled)
         };
+
         result.map_err(|error| {
             let cause = anyhow::Error::msg(error.root_cause().to_string());
             if error.downcast_ref().is_some_and(reqwest::Error::is_connect) {
@@ -155,15 +159,18 @@ impl Web {
         request.headers_mut().entry(HOST).or_insert(HeaderValue::from_str(host)?);
         let request = reqwest::Request::try_from(request)?;
         ensure!(is_http(request.url()), "the URL must use http or https");
+
         if let Some(client) = self.pool.as_ref().and_then(|pool| pool.get()) {
             return Ok((client.clone(), request));
         }
+
         let is_tls = self.proxy.iter().chain([request.url()]).any(|url| url.scheme() == "https");
         let tls = match &self.tls {
             Some(tls) => tls.clone(),
             None if is_tls => trust::shared()?,
             None => trust::only(&[])?,
         };
+
         let mut client = Client::builder()
             .tls_backend_preconfigured(ClientConfig::clone(&tls))
             .no_proxy()
@@ -181,6 +188,7 @@ impl Web {
         // whatever its limits.
         #[cfg(target_os = "linux")]
         let client = client.tcp_user_timeout(None);
+
         let client = client.build()?;
         let shared = self.pool.as_ref().map(|pool| pool.get_or_init(|| client.clone()).clone());
         Ok((shared.unwrap_or(client), request))

@@ -237,6 +237,7 @@ impl Action {
             }
             _ => None,
         };
+
         let is_fault = after.faults > before.faults;
         let cue = match (self, before.callers[0], stream(&after.view).reshards.last()) {
             (Action::Reshard, _, Some(it)) => {
@@ -255,6 +256,7 @@ impl Action {
             ) if !is_fault => Cue::None,
             _ => Cue::TooFine,
         };
+
         let phases = after.groups().map(|group| phase(group)).collect();
         Step { sentence: self.sentence(after), cue, shard, is_fault, phases }
     }

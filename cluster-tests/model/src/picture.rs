@@ -20,10 +20,12 @@ pub fn picture(steps: &[Step], breach: &str) -> String {
         format!(r#"<text class="{class}" x="{x}" y="{}">{words}</text>"#, y + 4)
     };
     let line = |class: &str, path: String| format!(r#"<path class="{class}" d="M{path}"/>"#);
+
     let left = x(Some(shards)) - 30;
     let bottom = ROW * (steps.len() + 2);
     let width = left + SENTENCE_WIDTH;
     let height = bottom + 2 * ROW;
+
     let mut parts = vec![
         format!(
             r#"<svg xmlns="http://www.w3.org/2000/svg" class="steps" viewBox="0 0 {width} {height}" width="{width}" role="img">"#
@@ -35,6 +37,7 @@ pub fn picture(steps: &[Step], breach: &str) -> String {
         text("bad", left, bottom, breach),
     ];
     parts.extend((0..shards).map(|it| text("lane", x(Some(it)), ROW, &format!("shard {it}"))));
+
     for (number, step) in (1..).zip(steps) {
         let y = ROW * (number + 1);
         let class = if step.is_fault { "bad" } else { "" };
@@ -45,6 +48,7 @@ pub fn picture(steps: &[Step], breach: &str) -> String {
         parts.push(format!(r#"<circle class="{class}" cx="{}" cy="{y}" r="7"/>"#, x(step.shard)));
         parts.push(text(class, left, y, &format!("{number}. {}", step.sentence)));
     }
+
     for (x, phase) in [(20, "open"), (110, "sealed"), (210, "waiting")] {
         parts.push(line(phase, format!("{x} {}h24", bottom + ROW)));
         parts.push(text("", x + 32, bottom + ROW, phase));

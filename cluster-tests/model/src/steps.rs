@@ -167,6 +167,7 @@ impl World {
             state.groups[shard_of(shard.group)]
                 .get_or_insert_with(|| self.known.new_groups.get((view, shard.id), open));
         }
+
         for reshard in stream(&view).reshards.iter().map(|it| it.id()) {
             let drives =
                 |it: &_| matches!(it, Some(Caller::Controller(it)) if it.reshard == reshard);
@@ -178,6 +179,7 @@ impl World {
                 );
             }
         }
+
         state.callers.sort_unstable_by_key(|caller| match caller {
             Some(Caller::Controller(it)) => (0, it.number()),
             Some(Caller::Deposed(it)) => (1, it.number()),

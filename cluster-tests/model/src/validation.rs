@@ -157,10 +157,12 @@ impl<'a> Run<'a> {
             }
             _ => None,
         };
+
         if let Some(action) = action {
             require(*outcome == expected, "the model has another outcome")?;
             self.count(action, after.is_some());
         }
+
         let Some(view) = after.filter(|_| *outcome == expected) else { return Ok(()) };
         for stream in view.streams.values() {
             for listed in stream.all_shards() {
@@ -189,6 +191,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
+
         self.view = view;
         Ok(())
     }
@@ -234,10 +237,12 @@ impl<'a> Run<'a> {
         self.elect(id, (at.term, at.node))?;
         let Shard { group, child_in, .. } = self.shard(id)?;
         require(at.index == group.log.len() as u64, "the log has a gap")?;
+
         let Some((command, outcome)) = entry else {
             group.apply(None);
             return Ok(());
         };
+
         let expected;
         if is_proposed(command) {
             require(group.in_flight.first() == Some(command), "another entry is next")?;
@@ -258,6 +263,7 @@ impl<'a> Run<'a> {
         } else {
             expected = group.apply(Some(command.clone()));
         }
+
         require(
             expected.map(Outcome::Shard).as_ref() == Some(outcome),
             "the model has another outcome",

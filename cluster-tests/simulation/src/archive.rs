@@ -170,16 +170,19 @@ impl Cluster {
         if self.now < archive.looked + LOOK_PAUSE_MS && !recovery_begins {
             return;
         }
+
         archive.bucket.lock().advance(self.now);
         let windows = Vec::from_iter(self.places.iter().map(|place| place.window()));
         let view = windows.iter().filter_map(|it| it.view()).max_by_key(|view| view.applied);
         let view = view.unwrap_or_default();
         let phase = board.phase();
         archive.bucket.lock().slows_points = phase == Phase::Audit;
+
         let shards = view.stream(&board.stream).map_or(&[][..], |stream| stream.map.shards());
         for shard in shards {
             archive.shards.entry(shard.group.0).or_insert_with(|| shard.id.to_string());
         }
+
         let mut changed = archive.note_changes(phase);
         archive.check_objects_of_points(!changed.is_empty());
         for (GroupId(group), status) in windows.iter().flat_map(|window| window.replicas()) {
@@ -189,12 +192,14 @@ impl Cluster {
                 changed.insert(group);
             }
         }
+
         if recovery_begins {
             let may_lose_keys = may_fall_back && self.places[0].secrets.get().is_some();
             let last = |group| Some((group, *archive.indexes(group).last()?));
             let all = shards.iter().filter(|_| !may_lose_keys).filter_map(|it| last(it.group.0));
             archive.salvageable = Some(all.collect());
         }
+
         board.with_history(|history| {
             archive.note_records(history, self.now);
             // In between it is not known which records a recovery was allowed to lose.
@@ -217,6 +222,7 @@ impl Archive {
         let mut bucket = self.bucket.lock();
         let mut shrunk = BTreeSet::new();
         let name = |during, after| if phase == Phase::Storm { during } else { after };
+
         for change in std::mem::take(&mut bucket.changes) {
             match change {
                 Change::Created { key, body, is_late } => {
@@ -227,6 +233,7 @@ impl Archive {
                         bucket
                             .count(name("archive_uploads_under_faults", "archive_uploads_in_calm"));
                     }
+
                     let Some((prefix, time)) = key.split_once("/points/") else { continue };
                     let (Ok(content), Ok(running_ms)) =
                         (points::decode(&key, &body), time[..16].parse())
@@ -234,6 +241,7 @@ impl Archive {
                         bucket.breach(COMPLETE, format!("{key} cannot be read"));
                         continue;
                     };
+
                     // A former leader may be delayed between the commit of a point's name and its
                     // PUT.
                     let is_overtaken =
@@ -248,9 +256,11 @@ impl Archive {
                             keys.filter(|it| point.gives_up(it) && !self.deleted.contains(*it));
                         self.garbage = Some(keys.cloned().collect());
                     }
+
                     self.points.insert(key, point);
                     bucket.count(name("archive_points_under_faults", "archive_points_in_calm"));
                 }
+
                 Change::Deleted(key) => {
                     if let Some((_, group, _)) = parse(&key) {
                         self.objects.entry(group).or_default().remove(&key);
@@ -265,6 +275,7 @@ impl Archive {
                 }
             }
         }
+
         shrunk
     }
 

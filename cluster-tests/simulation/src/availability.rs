@@ -38,9 +38,11 @@ pub(super) fn check(
     if began_older && !views.any(|view| view.cluster_version == NEWEST) {
         return Ok(());
     }
+
     let zone = faulty_zone(cluster);
     cluster.mend_all_but(zone);
     let begun = cluster.now();
+
     // The nodes that have yet to serve, each with the time since which it has had to.
     let members = cluster.growth.present().filter(|node| cluster.growth.stays(*node));
     let mut waiting: BTreeMap<usize, u64> = members.map(|node| (node, begun)).collect();
@@ -49,12 +51,14 @@ pub(super) fn check(
     let is_equal = cluster.links.is_limited_everywhere()
         && cluster.replacement.node().or(cluster.growth.lost()).is_none()
         && waiting.keys().all(|node| node % 3 != zone || cluster.runs(*node));
+
     probes.begin(waiting.keys().copied());
     let mut goals = Goals::default();
     while !waiting.is_empty() {
         step(cluster)?;
         let now = cluster.now();
         check_metadata(cluster, probes, waiting.keys().copied(), &mut goals);
+
         let is_last = now > begun + HEALTH_WAIT_MS && waiting.keys().all(|node| node % 3 == zone);
         waiting.retain(|&node, since| {
             if probes.is_served(node) {
@@ -63,10 +67,12 @@ pub(super) fn check(
                 cluster.count("nodes_served_with_a_cut_link", is_cut.into());
                 return false;
             }
+
             if node % 3 == zone && !is_equal && probes.healthy_at(node).is_none() {
                 *since = now;
                 return !is_last;
             }
+
             let is_late = now > *since + SERVED_MAX_MS;
             if is_late {
                 let name = name(node);
@@ -80,6 +86,7 @@ pub(super) fn check(
             !is_late
         });
     }
+
     cluster.count("ms_with_lasting_faults", cluster.now() - begun);
     probes.end();
     Ok(())

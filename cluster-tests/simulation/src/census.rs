@@ -160,6 +160,7 @@ impl Cluster {
         let now = history.events().len();
         let views: Vec<_> = self.windows().filter_map(|window| window.view()).collect();
         let Observer { moves, sizes, newest_mover, .. } = &mut self.observer;
+
         for (at, node, group, status) in &replicas {
             if let Some(to_it) = moves.get_mut(&(*node, *group)) {
                 to_it.held = to_it.held.max(status.last_index);
@@ -170,6 +171,7 @@ impl Cluster {
                 *newest_mover = *at;
             }
         }
+
         let memberships =
             replicas.iter().map(|(_, _, group, it)| ("a membership", *group, &it.members[..]));
         let listings = views.iter().flat_map(|view| view.groups());
@@ -182,6 +184,7 @@ impl Cluster {
                 else {
                     continue;
                 };
+
                 if !called_by.contains(&by) {
                     called_by.push(by);
                     let committed = *committed;
@@ -212,6 +215,7 @@ impl Cluster {
         let seen = self.replicas();
         let metadata = seen.iter().filter(|(_, _, id, _)| *id == GroupId::META);
         let newest = metadata.map(|(.., status)| status).max_by_key(|status| status.committed);
+
         // In a grown cluster every node has the metadata, and only the membership says which three
         // vote.
         let is_grown = !view.layout.is_empty();
@@ -220,6 +224,7 @@ impl Cluster {
             None => (1..=3).map(|founder| view.in_place_of(NodeId(founder))).collect(),
         };
         voters.retain(|node| !view.layout.removed.contains(node));
+
         let groups = view.groups().map(|(group, nodes)| (group, nodes.to_vec()));
         let census = |(group, listed): (GroupId, Vec<NodeId>)| {
             let learns = |node: &NodeId| is_grown && group.is_meta() && !listed.contains(node);
@@ -237,6 +242,7 @@ impl Cluster {
             let replicas = replicas.collect();
             Census { group, listed, replicas }
         };
+
         groups.chain([(GroupId::META, voters)]).map(census).collect()
     }
 

@@ -142,6 +142,7 @@ pub(super) async fn reader(board: Arc<Board>) -> turmoil::Result {
             Err(_) => sleep(PAUSE).await,
         }
     };
+
     while board.phase() < Phase::Done {
         match timeout(PAUSE, consumer.next()).await {
             Ok(Some(Ok(event))) => {
@@ -165,6 +166,7 @@ pub(super) async fn reader(board: Arc<Board>) -> turmoil::Result {
             Err(_) => {}
         }
     }
+
     Ok(())
 }
 
@@ -196,6 +198,7 @@ pub(super) async fn auditor(board: Arc<Board>, reads_max: usize) -> turmoil::Res
     let description = settled(&client, &board).await;
     board.count("shards", description.map.shards().len() as u64);
     board.push(Event::Map(description.map.shards().iter().map(ShardSeen::from).collect()));
+
     let replicas = description.map.shards().iter().flat_map(|it| [0, 1, 2].map(|zone| (it, zone)));
     let client = &client;
     let board = &*board;
@@ -206,17 +209,20 @@ pub(super) async fn auditor(board: Arc<Board>, reads_max: usize) -> turmoil::Res
         board.wait_for(format!("{} of {az}, up to {upto}", shard.id));
         (shard, az, read_replica(client, board, zone, shard, ends.as_ref()).await)
     });
+
     let mut reads = futures::stream::iter(reads).buffered(reads_max);
     while let Some((shard, az, records)) = reads.next().await {
         let Some(records) = records else { continue };
         records.into_iter().for_each(|record| board.push(Event::Read(az, record)));
         board.push(Event::ReadAll(az, shard.id.to_string()));
     }
+
     if board.expires() {
         board.wait_for("the last list of shards".to_owned());
         let stream = described(client, board).await;
         board.push(Event::Map(stream.map.shards().iter().map(ShardSeen::from).collect()));
     }
+
     board.wait_for("the status of the cluster".to_owned());
     let status = loop {
         match client.cluster_status().await {
@@ -227,6 +233,7 @@ pub(super) async fn auditor(board: Arc<Board>, reads_max: usize) -> turmoil::Res
     board.count("cluster_version_raised", u64::from(status.cluster_version > 1));
     board.count("dormant_groups", status.dormant_groups.len() as u64);
     board.count("terms", status.groups.iter().map(|group| group.term).sum());
+
     // The readers end with the audit, and a page of tiny archived blocks has only a few records.
     while (reads_max > 1 || board.has_archive.get().is_some())
         && let Some(unread) = board.owed_by(super::recoverer::NAME)

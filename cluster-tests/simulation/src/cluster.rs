@@ -157,6 +157,7 @@ impl Cluster {
         let mut random = SmallRng::seed_from_u64(seed ^ 0xc1);
         let latency_max = Duration::from_millis(random.random_range(2..30));
         let sync_max = Duration::from_millis(SYNC_MAX_MS[random.random_range(0..4)]);
+
         let mut builder = turmoil::Builder::new();
         builder
             .rng_seed(seed)
@@ -168,6 +169,7 @@ impl Cluster {
         if random.random() {
             builder.enable_random_order();
         }
+
         // Small, so that segments fill and cold reads happen.
         let tail_bytes = [64 << 10, 1 << 20, 128 << 20][random.random_range(0..3)];
         let log = Log {
@@ -176,6 +178,7 @@ impl Cluster {
             reserve_bytes: Some(RESERVE_BYTES),
             ..Log::default()
         };
+
         let mut cluster = Cluster {
             sim: builder.build(),
             places: Vec::new(),
@@ -202,6 +205,7 @@ impl Cluster {
             violations: Vec::new(),
             onlooker: None,
         };
+
         (0..nodes).for_each(|node| cluster.add_place(node, seed, log.clone(), retention_seconds));
         cluster
     }
@@ -406,6 +410,7 @@ impl Cluster {
             (state.ended.take(), state.excuses.clone(), state.back_after_stop)
         };
         let Some(ended) = ended else { return };
+
         match ended {
             Ended::Stopped => self.count("stops_to_the_end", 1),
             Ended::Failed(reason) | Ended::NotStarted(reason)
@@ -438,6 +443,7 @@ impl Cluster {
                 self.violate(format!("{} did not start: {reason}", name(node)));
             }
         }
+
         let by_itself = self.random.random_range(20..1_000);
         self.process_crash(node, back_after.unwrap_or(by_itself));
     }
@@ -466,8 +472,10 @@ impl Cluster {
         let nodes = self.places.len();
         let is_everywhere = self.links.is_limited_everywhere();
         let is_inside = |host: usize| !is_everywhere && host < nodes && host % 3 == zone;
+
         self.armed.clear();
         self.places.iter().for_each(|place| place.traps.clear());
+
         for ((at, number), undo) in std::mem::take(&mut self.undo) {
             let stays = match undo {
                 Undo::Limit(fault) => Some(fault.is_everywhere() || fault.ends().any(is_inside)),
@@ -484,6 +492,7 @@ impl Cluster {
                 (_, Some(false)) => self.undo(undo),
             }
         }
+
         for ((from, to), until) in std::mem::take(&mut self.cuts) {
             if is_inside(from) || is_inside(to) {
                 self.cuts.insert((from, to), until);
@@ -491,6 +500,7 @@ impl Cluster {
                 self.sim.repair_oneway(self.host(from), self.host(to))
             }
         }
+
         (0..nodes).filter(|node| !is_inside(*node)).for_each(|node| self.heal_disk(node));
     }
 

@@ -146,6 +146,7 @@ fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
         complain(&format!("no end after {patience} s: a task runs on and on"));
         std::process::exit(3);
     });
+
     let report = crate::run(Settings {
         seed: arguments.seed,
         storm_ms: arguments.run.seconds()? * 1000,
@@ -180,6 +181,7 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
     let script = arguments.run.script()?.unwrap_or_default();
     let from = arguments.from.or(script.seed).unwrap_or(1);
     let seeds = arguments.seeds.or(script.seeds).unwrap_or(1);
+
     for (option, path) in [("log", &arguments.run.log), ("history", &arguments.run.history)] {
         let Some(path) = path else { continue };
         // Of a search for a planted bug, one seed after the other, the file of the last one stays.
@@ -195,6 +197,7 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
     if arguments.run.log.is_some() && arguments.run.log == arguments.run.history {
         bail!("--log and --history are the same file");
     }
+
     let kept = arguments.run.retention_seconds(from)?;
     if let (Some(_), Some(seconds)) = (&arguments.run.history, kept) {
         complain(&format!(
@@ -202,6 +205,7 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
              them, and may call lost what has expired"
         ));
     }
+
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let jobs = arguments.jobs.unwrap_or(cores).max(1);
     let end = from.checked_add(seeds).context("seeds end at 2^64")?;
@@ -210,6 +214,7 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
     let sum = Mutex::new(Sum::default());
     let begin = Instant::now();
     let enough = AtomicBool::new(false);
+
     thread::scope(|scope| {
         let work = || -> anyhow::Result<()> {
             loop {
@@ -229,16 +234,19 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
                 }
             }
         };
+
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         workers.into_iter().try_for_each(|worker| match worker.join() {
             Ok(outcome) => outcome,
             Err(_) => bail!("a worker panicked"),
         })
     })?;
+
     let sum = sum.into_inner().unwrap_or_else(|broken| broken.into_inner());
     let broken = broken.into_inner().unwrap_or_else(|broken| broken.into_inner());
     let shrunk = shrinking::tell(&broken, arguments)?;
     let missing = if arguments.is_to_cover(seeds) { arguments.missing(&sum) } else { Vec::new() };
+
     if arguments.json {
         say(&serde_json::to_string(&sum)?)?;
     } else if !arguments.until_broken {
@@ -248,6 +256,7 @@ fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
         let last = from + sum.seeds.saturating_sub(1);
         tristream_chaos::report::mention(pages::write(path, last, &arguments.run, shrunk.as_ref()));
     }
+
     if !missing.is_empty() {
         complain(&format!("never happened: {}", missing.join(", ")));
     }

@@ -33,6 +33,7 @@ pub(super) async fn write_and_read(seed: u64, board: Arc<Board>) -> turmoil::Res
     let key = PartitionKey::new("k").ok_or("not a key")?;
     let mut made = 0u64;
     let mut acked = BTreeMap::<_, VecDeque<_>>::new();
+
     // Gives the error of a record that was not acked.
     let mut put = async |hashes: &[HashKey]| {
         let record = |hash: &HashKey| {
@@ -58,16 +59,19 @@ pub(super) async fn write_and_read(seed: u64, board: Arc<Board>) -> turmoil::Res
         }
         all
     };
+
     while board.phase() < Phase::Audit {
         let _ = put(&[(); BATCH].map(|()| HashKey(random.random()))).await;
         sleep(PAUSE).await;
     }
+
     board.wait_for(format!("a put to each shard of {STREAM}, and its records"));
     let each: Vec<HashKey> =
         client.describe_stream(&stream).await?.map.open().map(|shard| shard.range.first).collect();
     for hashes in each.chunks(100) {
         put(hashes).await?;
     }
+
     let mut consumer = client.consumer(&stream, Start::TrimHorizon).await?;
     while acked.values().any(|left| !left.is_empty()) {
         for record in consumer.next().await.ok_or("the reader was left without shards")??.records {

@@ -158,6 +158,7 @@ pub(super) fn add_to(events: &mut Vec<Event>, seed: u64, span_ms: u64) {
     if !random.random_ratio(1, 3) || events.iter().any(replaces) {
         return;
     }
+
     events.retain(|event| !matches!(event.fault, Fault::Rot { .. }));
     let file = match random.random_range(0..14) {
         // Only these seeds have a secret.
@@ -167,11 +168,13 @@ pub(super) fn add_to(events: &mut Vec<Event>, seed: u64, span_ms: u64) {
         8 | 9 => Identity,
         other => [SpareSegment, Marks, Ages, Watermark][other - 10],
     };
+
     let from = if random.random_ratio(1, 5) { 0 } else { random.random_range(0..1000) };
     let harms = [Harm::Truncate(from), Harm::ZeroFrom(from), Harm::ZeroSector(from), Harm::Delete];
     let harm = harms[random.random_range(0..4)];
     let node = random.random_range(0..3);
     let at = random.random_range(span_ms * 4 / 10..=span_ms * 7 / 10);
+
     if random.random() {
         let step = random.random_range(1..3);
         let lag = random.random_range(at / 4..=at);
@@ -180,6 +183,7 @@ pub(super) fn add_to(events: &mut Vec<Event>, seed: u64, span_ms: u64) {
         events.push(Event { at: at - lag, fault: crash(step, lag) });
         events.push(Event { at, fault: crash(3 - step, random.random_range(1_500..4_000)) });
     }
+
     let power_loss = random.random_ratio(1, 4);
     let back_after = back_after(random) / 4;
     let damage = Fault::DamagedFile { node, file, harm, power_loss, back_after };

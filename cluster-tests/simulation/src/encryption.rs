@@ -107,6 +107,7 @@ pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
     let mut doubt_until = Instant::now();
     // Without a secret a start only notes the setting, and promises nothing.
     let notes_early = random.random_ratio(1, 5);
+
     while board.phase() < Phase::Audit {
         let has_secret = board.secrecy().has_secret;
         let stops = is_on && random.random_ratio(1, 3);
@@ -114,10 +115,12 @@ pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
             sleep(RETRY_PAUSE).await;
             continue;
         }
+
         board.secrecy().was_noted |= !has_secret;
         if stops {
             board.secrecy().from = None;
         }
+
         let operation = if stops { "StopStreamEncryption" } else { "StartStreamEncryption" };
         let began = Instant::now();
         let answer = call(random.random_range(0..3), operation, &body, None);
@@ -145,6 +148,7 @@ pub(super) async fn run(seed: u64, board: Arc<Board>) -> turmoil::Result {
             Ok(status) => return Err(format!("{operation} returned {status}").into()),
         }
     }
+
     Ok(())
 }
 

@@ -424,12 +424,14 @@ fn replacements(seed: u64, span_ms: u64, mut node: usize) -> Vec<Event> {
     let random = &mut SmallRng::seed_from_u64(seed ^ 0x1057);
     let part = (span_ms / 10).max(1);
     let mut events = Vec::new();
+
     if random.random_ratio(1, 6) {
         let node = random.random_range(0..3);
         let age = random.random_range(100..2_000);
         let fault = Fault::SecondCopy { node, age };
         events.push(Event { at: random.random_range(0..6 * part), fault });
     }
+
     let rounds = [0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2][random.random_range(0..12)];
     let mut at = random.random_range(0..3 * part);
     for round in 0..rounds {
@@ -438,6 +440,7 @@ fn replacements(seed: u64, span_ms: u64, mut node: usize) -> Vec<Event> {
             faults.push(Fault::Wait { until: Milestone::Whole });
             node = (node + random.random_range(1..3)) % 3;
         }
+
         let age = random.random_range(200..3_000);
         let back_after = back_after(random);
         faults.push(if random.random() {
@@ -447,12 +450,14 @@ fn replacements(seed: u64, span_ms: u64, mut node: usize) -> Vec<Event> {
         });
         (0..random.random_range(0..4)).for_each(|_| faults.extend(crashes_in_move(random)));
         events.extend(faults.into_iter().map(|fault| Event { at, fault }));
+
         // The second wait is for the successor of a successor.
         for pause in [0..part, part..2 * part] {
             at += random.random_range(pause);
             events.push(Event { at, fault: Fault::Wait { until: Milestone::Admitted } });
         }
     }
+
     events
 }
 

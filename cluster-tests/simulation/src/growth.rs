@@ -204,6 +204,7 @@ impl Cluster {
         let knows_itself = |own: Arc<View>| own.layout.nodes.contains_key(&id);
         let is_silent = || view.node(id).is_some_and(|row| row.health == Health::Silent);
         let standing = self.growth.standings[node];
+
         match standing {
             Standing::Absent | Standing::Removed => {}
             // A recovery that did not reach the empty node has removed the lost one, and the empty

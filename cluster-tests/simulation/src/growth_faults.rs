@@ -23,6 +23,7 @@ pub fn with_growth(
     if count <= 3 {
         return events;
     }
+
     let mut any_in = |zone: usize| zone + 3 * random.random_range(0..(count - zone).div_ceil(3));
     // Only one disk at a time may be damaged.
     let fragile = [0, 1, 2].map(&mut any_in);
@@ -33,12 +34,14 @@ pub fn with_growth(
             *node = if damages { fragile[*node] } else { any_in(*node) };
         }
     }
+
     let part = (span_ms / 10).max(1);
     for node in first..count {
         let at = random.random_range(0..2 * part);
         events.push(Event { at, fault: Fault::AddNode { node } });
     }
     events.push(Event { at: 3 * part, fault: Fault::Wait { until: Milestone::Admitted } });
+
     let mut staying: Vec<usize> = (0..count).collect();
     for _ in 0..random.random_range(1..=(count - 3).min(3)) {
         let has_another =
@@ -49,6 +52,7 @@ pub fn with_growth(
         let at = random.random_range(4 * part..9 * part);
         events.extend(departure(random, node).map(|fault| Event { at, fault }));
     }
+
     events.sort_by_key(|event| event.at);
     events
 }
@@ -65,12 +69,14 @@ pub fn with_recovery(seed: u64, span_ms: u64) -> Vec<Event> {
     let spared = random.random_range(0..3);
     let step = random.random_range(1..3);
     let mut at = random.random_range(span_ms / 6..=span_ms / 2);
+
     let mut events: Vec<_> = (3..count).map(|node| (0, Fault::AddNode { node })).collect();
     events.push((0, Fault::Wait { until: Milestone::Admitted }));
     if count > 3 {
         events.push((0, Fault::Wait { until: Milestone::Moving }));
         at = if random.random() { at } else { random.random_range(0..300) };
     }
+
     if random.random_ratio(2, 3) {
         let lasts = random.random_range(0..=at);
         let lag = |node| match random.random_range(0..3) {
@@ -80,10 +86,12 @@ pub fn with_recovery(seed: u64, span_ms: u64) -> Vec<Event> {
         };
         events.extend((spared..count).step_by(3).map(lag).map(|fault| (at - lasts, fault)));
     }
+
     let mut zones = vec![(spared + step) % 3, (spared + 3 - step) % 3];
     zones.extend((spared + 3 < count && random.random_ratio(1, 4)).then_some(spared));
     events.push((at, Fault::LostMajority { zones, waiting: random.random_range(0..3) }));
     events.push((at, Fault::Wait { until: Milestone::Recovering }));
+
     for _ in 0..random.random_range(0..=span_ms / 600) {
         let mut fault = draw(random);
         fault.targets().into_iter().for_each(|node| *node = random.random_range(0..count));
@@ -92,6 +100,7 @@ pub fn with_recovery(seed: u64, span_ms: u64) -> Vec<Event> {
             events.push((random.random_range(times), fault));
         }
     }
+
     events.sort_by_key(|(at, _)| *at);
     events.into_iter().map(|(at, fault)| Event { at, fault }).collect()
 }

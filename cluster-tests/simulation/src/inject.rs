@@ -125,6 +125,7 @@ impl Cluster {
             }
             of_disk => self.inflict_on_disk(&of_disk),
         };
+
         if hit {
             self.count(&format!("fault_{}", fault.kind()), 1);
         }
@@ -277,6 +278,7 @@ impl Cluster {
         if self.damaged().any(|other| other != node) || self.places[node].has_a_strange_disk() {
             return false;
         }
+
         let disk = self.places[node].disk().restarted();
         let mut segments = disk.list(Path::new(LOG_DIR)).unwrap_or_default();
         segments.sort();
@@ -287,10 +289,12 @@ impl Cluster {
             let found = rot::rottable(number, &bytes);
             (!found.payloads.is_empty()).then_some((path, found))
         };
+
         let mut sealed: Vec<_> = segments.iter().filter_map(rottable).collect();
         if sealed.is_empty() {
             return false;
         }
+
         self.rotten = Some(node);
         let (path, found) = sealed.swap_remove(self.random.random_range(0..sealed.len()));
         let is_of_footer = *self.footers_rot.get_or_insert_with(|| self.random.random_bool(0.2));
@@ -299,6 +303,7 @@ impl Cluster {
             (false, true) => found.footer,
             (false, false) => found.heads,
         };
+
         for _ in 0..bits {
             let place = places[self.random.random_range(0..places.len())].clone();
             let flipped = disk.rot(&path, place, 1, self.random.random());

@@ -69,6 +69,7 @@ pub(super) async fn reader(seed: u64, board: Arc<Board>) -> turmoil::Result {
     // would break the order.
     let mut passed: BTreeSet<String> = BTreeSet::new();
     let mut round = 0u64;
+
     while board.phase() < Phase::Done {
         if round.is_multiple_of(LISTING_ROUNDS) {
             let node = random.random_range(0..3);
@@ -84,12 +85,14 @@ pub(super) async fn reader(seed: u64, board: Arc<Board>) -> turmoil::Result {
                 }
             }
         }
+
         round += 1;
         let ended = places.iter().filter(|place| place.ended).map(|place| place.shard.clone());
         let ended: BTreeSet<String> = ended.chain(passed.iter().cloned()).collect();
         let is_due = |place: &&mut Place| {
             !place.ended && place.parents.iter().all(|parent| ended.contains(parent))
         };
+
         for place in places.iter_mut().filter(is_due) {
             let node = random.random_range(0..3);
             match place.iterator.take() {
@@ -99,6 +102,7 @@ pub(super) async fn reader(seed: u64, board: Arc<Board>) -> turmoil::Result {
                 Some(iterator) => place.read(node, iterator, &board).await?,
             }
         }
+
         sleep(PAUSE).await;
     }
     Ok(())
@@ -198,6 +202,7 @@ impl Place {
         let answer = call(node, "GetRecords", &body, None).await;
         let stale = matches!(&answer, Ok(answer) if answer.header(STALE).is_some());
         board.count("stale_pages", u64::from(stale));
+
         if board.clocks_were_set() && matches!(&answer, Ok(answer) if names(answer, EXPIRED)) {
             // Goes on with a new iterator behind the last record, as every client must.
             board.count("iterators_expired", 1);
@@ -207,6 +212,7 @@ impl Place {
             self.iterator = Some(from);
             return Ok(());
         };
+
         let records = answer["Records"].as_array().context("an answer without records")?;
         for record in records {
             let position = position(Some(&self.shard), record)?;
@@ -217,11 +223,13 @@ impl Place {
             board.push(Event::Read(READER, Stored { position, key, data: data.into() }));
         }
         board.count("records_read_by_iterator", records.len() as u64);
+
         self.iterator = answer["NextShardIterator"].as_str().map(str::to_owned);
         let children = answer["ChildShards"].as_array().map_or(0, Vec::len);
         if self.iterator.is_some() == (children > 0) {
             bail!("{children} children, and the next iterator {:?}", self.iterator);
         }
+
         if answer["MillisBehindLatest"] == 0 {
             let shard = self.shard.clone();
             let upto = self.last.clone();

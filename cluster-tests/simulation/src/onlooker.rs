@@ -72,13 +72,16 @@ impl Cluster {
             board.aside(Note::Watching { zones });
             onlooker.down.resize(self.places.len(), false);
         }
+
         if onlooker.phase.replace(phase) != Some(phase) {
             name(phase).into_iter().for_each(|name| board.aside(Note::Phase { name: name.into() }));
         }
+
         let is_over = |(until, _): &mut (u64, String)| *until <= self.now || phase > Phase::Storm;
         for (_, id) in onlooker.lasting.extract_if(.., is_over) {
             board.aside(Note::FaultEnds { id });
         }
+
         let states = self.replacement.words().into_iter().zip(["replacement", "second copy"]);
         for ((now, id), shown) in states.zip(&mut onlooker.shown).filter(|(it, was)| it.0 != **was)
         {
@@ -96,6 +99,7 @@ impl Cluster {
                 });
             }
         }
+
         let mut sights: Vec<Sight> = Vec::new();
         for (node, (place, was_down)) in self.places.iter().zip(&mut onlooker.down).enumerate() {
             let state = place.state.lock();
@@ -103,6 +107,7 @@ impl Cluster {
             if state.lives == 0 {
                 continue;
             }
+
             let id = zone.to_owned();
             match (std::mem::replace(was_down, !state.running), state.running) {
                 (false, false) => {
@@ -121,11 +126,13 @@ impl Cluster {
                 (true, false) => {}
             }
         }
+
         for (node, place) in self.places.iter().enumerate() {
             if !onlooker.down[node] {
                 onlooker.note_logs(names::name(node), &place.window(), board);
             }
         }
+
         let views = self.places.iter().filter_map(|place| place.state.lock().window.view());
         let newer = views.filter(|view| view.applied > onlooker.moves.0 && !view.layout.is_empty());
         if let Some(view) = newer.max_by_key(|view| view.applied) {
@@ -134,6 +141,7 @@ impl Cluster {
                 board.aside(Note::Moves { routes });
             }
         }
+
         let notes = onlooker.changes.notes(&sights.iter().collect::<Vec<_>>());
         notes.into_iter().for_each(|note| board.aside(note));
     }
@@ -194,6 +202,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
     let on =
         |kind, node, lasts, what: &str| (kind, vec![node], lasts, format!("{} {what}", host(node)));
     let toward = |peer: Option<usize>| peer.map_or("its peers", host);
+
     Some(match *fault {
         Fault::PowerLoss { .. }
         | Fault::PowerLossUnsynced { .. }

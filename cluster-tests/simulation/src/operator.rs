@@ -85,6 +85,7 @@ async fn cycle(
         &mut asked.is_doubtful,
     )
     .await?;
+
     let asked = &asked.shards;
     board.operator_waits_for(format!("{name} to be active"));
     let incarnation = loop {
@@ -101,6 +102,7 @@ async fn cycle(
             _ => sleep(PAUSE).await,
         }
     };
+
     board.operator_waits_for(format!("a put to {name}"));
     let record = Record {
         partition_key: PartitionKey::new("k").ok_or_else(|| Error::Invalid("key".to_owned()))?,
@@ -113,9 +115,11 @@ async fn cycle(
         // Often enough for an upload, which must then be deleted.
         sleep(Duration::from_millis(600)).await;
     }
+
     board.operator_waits_for(format!("the deletion of {name}"));
     let is_gone = |error: &Error| matches!(error, Error::StreamNotFound(_));
     insist(|| client.delete_stream(name), is_gone, &mut false).await?;
+
     board.operator_waits_for(format!("{name} to be gone"));
     loop {
         match client.describe_stream(name).await {
@@ -130,6 +134,7 @@ async fn cycle(
         }
         sleep(PAUSE).await;
     }
+
     board.operator_waits_for("nothing".to_owned());
     Ok(())
 }

@@ -264,14 +264,17 @@ impl Place {
             entropy: SeededEntropy::new(self.seed.wrapping_mul(1_000_003).wrapping_add(process)),
             failpoints: self.traps.clone(),
         };
+
         let archive = self.archive.get().filter(|_| !self.awaits_archive());
         let options = node::Options::core_only().with_archive(archive.map(|it| it.0.of(process)));
         let node = match Node::start_with(self.config(), world, options).await {
             Ok(node) => node,
             Err(error) => return Ended::NotStarted(format!("{error:#}")),
         };
+
         self.metrics.lock().push(node.metrics());
         self.state.lock().window = node.window();
+
         let failure = tokio::select! {
             biased;
             reason = node.failure() => Some(reason),
@@ -316,6 +319,7 @@ impl Place {
             peer: peer_address(node),
             kinesis: kinesis_address(node),
         };
+
         let Flags { join, rejoin } = *self.flags.lock();
         Config {
             az: AZS[self.node % 3].to_owned(),

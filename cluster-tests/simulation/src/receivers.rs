@@ -142,6 +142,7 @@ impl Clients {
                 self.records.borrow_mut().insert(data.clone(), record);
                 json!({ "PartitionKey": data, "Data": data })
             }));
+
             let response = self
                 .call("PutRecords", &json!({ "StreamName": "tasks", "Records": entries }))
                 .await;
@@ -153,6 +154,7 @@ impl Clients {
             }
             sleep(Duration::from_millis(self.below(500))).await;
         }
+
         let is_open =
             |it: &&Record| it.is_stored && it.acknowledged.is_none() && it.sent.elapsed() < kept;
         let first_open =
@@ -162,6 +164,7 @@ impl Clients {
                 .owe(CREATED, format!("a record of the queue that was received {receives} times"));
             self.pause().await;
         }
+
         self.board.settle(CREATED);
         Ok(())
     }
@@ -269,6 +272,7 @@ impl Record {
             returned: Instant::now(),
             hidden_until: called + SECOND,
         };
+
         ensure!(
             self.acknowledged.is_none_or(|at| at >= called),
             "{PROMISE}: {response} was acknowledged before"
@@ -277,6 +281,7 @@ impl Record {
             is_dead == (count > RECEIVES_MAX),
             "{PROMISE}: {response} came from the wrong operation"
         );
+
         for (other_count, other) in &self.deliveries {
             let is_same = ["RecordId", "FirstReceiveTimestamp"]
                 .iter()
@@ -292,6 +297,7 @@ impl Record {
                 "{PROMISE}: {later:?} came before the deadline of {earlier:?}"
             );
         }
+
         self.deliveries.insert(count, new);
         self.is_stored = true;
         Ok(())

@@ -111,6 +111,7 @@ pub(super) async fn run(board: Arc<Board>) -> turmoil::Result {
     if board.recovery().stage == Stage::Whole {
         return Ok(());
     }
+
     let mut plans = Vec::new();
     for turn in 0.. {
         sleep(PAUSE).await;
@@ -119,6 +120,7 @@ pub(super) async fn run(board: Arc<Board>) -> turmoil::Result {
         board.recovery().waits_for = format!("{error:#}");
         board.recovery().is_replacing |= error.to_string().contains(NEEDLESS);
     }
+
     board.recovery().stage = Stage::Over;
     board.owe(NAME, "a put to every stream".to_owned());
     sleep(PAUSE).await;
@@ -127,6 +129,7 @@ pub(super) async fn run(board: Arc<Board>) -> turmoil::Result {
         board.owe(NAME, format!("a put to every stream: {error:#}"));
         sleep(PAUSE).await;
     }
+
     board.reached(Phase::Audit).await;
     // Only the native consumer finds its way back from the children of a lost reshard.
     for reader in [clients::LIVE, kinesis::READER, fan_out::READER] {
@@ -138,6 +141,7 @@ pub(super) async fn run(board: Arc<Board>) -> turmoil::Result {
             sleep(5 * PAUSE).await;
         }
     }
+
     board.settle(NAME);
     Ok(())
 }
@@ -178,12 +182,14 @@ fn note_outcome(board: &Board, plans: &[RecoverResponse]) -> bool {
     let streams = before.stream(&board.stream).zip(after.stream(&board.stream));
     let Some((plan, (before, after))) = plans.last().zip(streams) else { return false };
     tracing::info!(?plan, "recovered");
+
     let shards = before.map.shards().iter().filter(|_| plan.metadata_lost_majority);
     let gone: Vec<_> =
         shards.filter(|it| after.all_shards().all(|kept| kept.id != it.id)).collect();
     let keys = &before.settings.data_keys.all;
     let kept = &after.settings.data_keys.all;
     let has_lost_key = plan.metadata_lost_majority && keys.iter().any(|key| !kept.contains(key));
+
     board.count("recoveries", 1);
     board.count(
         "recoveries_from_archive",
@@ -194,6 +200,7 @@ fn note_outcome(board: &Board, plans: &[RecoverResponse]) -> bool {
     board.count("recoveries_of_metadata", plan.metadata_lost_majority.into());
     board.count("recoveries_that_lost_a_key", has_lost_key.into());
     board.count("recoveries_that_lost_shards", (!gone.is_empty()).into());
+
     board.change_history(|history| {
         let Some(recovery) = &mut history.recovery else { return };
         recovery.announced.extend(gone.iter().map(|shard| shard.id.to_string()));

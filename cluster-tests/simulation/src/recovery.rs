@@ -128,6 +128,7 @@ impl Cluster {
         if !self.recovery.is_planned {
             return;
         }
+
         let views: Vec<_> =
             self.growth.present().map(|it| self.places[it].window().view()).collect();
         let newest =
@@ -136,10 +137,12 @@ impl Cluster {
             self.recovery.view = newest.clone();
             self.recovery.listed.extend(listed(&newest));
         }
+
         let Recovery { lost, survivors, .. } = &self.recovery;
         let fences = |view: &View| lost.iter().all(|(_, id, _)| view.in_place_of(*id) != *id);
         let mut call = board.recovery();
         call.is_fenced = fences(&self.recovery.view);
+
         match (self.recovery.stage, call.stage) {
             (Stage::Lost, Stage::Whole) => {
                 call.lost = lost.iter().map(|it| name(it.0).to_owned()).collect();
@@ -175,6 +178,7 @@ impl Cluster {
             }
             _ => {}
         }
+
         self.recovery.stage = call.stage;
     }
 

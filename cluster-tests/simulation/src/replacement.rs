@@ -281,6 +281,7 @@ impl Cluster {
             }
             _ => {}
         }
+
         let Some(Twin { of, running: Some((host, place)) }) = &self.replacement.twin else {
             return;
         };
@@ -289,6 +290,7 @@ impl Cluster {
         if ended.is_none() && self.is_known_as_outdated(of) {
             return;
         }
+
         self.sim.crash(host.as_str());
         self.replacement.twin = None;
         if let Some(Ended::Failed(reason) | Ended::NotStarted(reason)) = ended {

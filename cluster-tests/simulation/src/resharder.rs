@@ -52,6 +52,7 @@ pub(super) async fn resharder(seed: u64, board: Arc<Board>) -> turmoil::Result {
             sleep(PAUSE).await;
         }
     }
+
     for change in 0.. {
         let in_calm = board.phase() == Phase::Calm;
         if change < CHANGES_MAX || in_calm {
@@ -74,6 +75,7 @@ pub(super) async fn resharder(seed: u64, board: Arc<Board>) -> turmoil::Result {
         }
         sleep(Duration::from_millis(random.random_range(0..2_500))).await;
     }
+
     probe(&mut random, &board).await?;
     board.probed_in_calm();
     Ok(())

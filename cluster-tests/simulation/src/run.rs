@@ -207,6 +207,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.follows_the_model() {
         tristream_model::record_events();
     }
+
     let board = Board::new(seed, settings.retention_seconds, settings.scripted_shards)?;
     let heard = board.clone();
     let tell = Arc::new(move |zone, copy: &_| heard.note_copy(zone, copy));
@@ -218,6 +219,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.recovers() {
         super::names::publish(settings.places());
     }
+
     let level = settings.durability.unwrap_or_default();
     for place in &cluster.places {
         place.durability.get_or_init(|| level);
@@ -228,17 +230,20 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     }
     let is_watched = settings.history.is_some() || settings.durability.is_some();
     cluster.onlooker = is_watched.then(Onlooker::default);
+
     let mut clients = all_clients(settings, &board);
     clients.extend(cluster.add_archive(settings, &board));
     let probes = settings.checks_availability().then(Arc::<Probes>::default);
     clients.extend(probes.clone().map(|it| probes::run(it, board.clone()).boxed_local()));
     cluster.add_clients(clients);
+
     let mut violations = Vec::new();
     let mut fault_notes = Vec::new();
     if let Err(error) = phases(settings, &mut cluster, &board, probes.as_deref(), &mut fault_notes)
     {
         violations.push(error);
     }
+
     // Without an audit, the checks would know no shard's range or parents.
     if board.phase() < Phase::Audit {
         let views = cluster.places.iter().filter_map(|place| place.window().view());
@@ -247,6 +252,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
             board.push(history::Event::Map(stream.map.shards().iter().map(Into::into).collect()));
         }
     }
+
     cluster.report_archive();
     violations.append(&mut cluster.violations);
     violations.append(&mut panics.lock());
@@ -258,6 +264,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.plant.is_none() && trace.has_diverged() {
         violations.push("histories_differ between a replica and its leader".to_owned());
     }
+
     let verdicts = board.change_history(|history| match history.recovery {
         _ if violations.iter().any(|it| it == FOUND) => Vec::new(),
         Some(_) => promises::after_recovery::verdicts(history, verdicts),
@@ -269,12 +276,14 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.history.is_some() {
         board.change_history(|history| note_the_end(history, &verdicts, &violations));
     }
+
     let broken: Vec<Verdict> = verdicts.into_iter().filter(is_violation).collect();
     violations.extend(broken.iter().map(ToString::to_string));
     let stories = match broken[..] {
         [] => Vec::new(),
         _ => board.with_history(|history| stories(history, &fault_notes, &broken, &cluster)),
     };
+
     let mut coverage = cluster.coverage();
     coverage.extend(board.counts());
     coverage.extend(board.secrecy().coverage());
@@ -286,9 +295,11 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if let Some(Plant::Node(_)) = settings.plant {
         coverage.insert("planted_reached".to_owned(), planted::reached());
     }
+
     if let Some(path) = &settings.history {
         board.with_history(|history| record(history, &fault_notes, path))?;
     }
+
     let simulated_ms = cluster.now();
     drop(cluster);
     match settings.follows_the_model().then(tristream_model::validate) {
@@ -299,6 +310,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
         Some(Err(why)) => violations.push(format!("follows_the_model BROKEN: {why}")),
         None => coverage.extend([("model_seeds_skipped".to_owned(), 1)]),
     }
+
     let (hash, log_lines) = trace.sum();
     let hash = format!("{hash:016x}");
     Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage, losses })
@@ -316,6 +328,7 @@ fn phases(
     if !until(cluster, FORMING_MAX_MS, board, formed)? {
         return Err(format!("no cluster and stream within {FORMING_MAX_MS} ms"));
     }
+
     if let Some(mount) = cluster.places[0].secrets.get() {
         encryption::write_secret(mount).map_err(|error| format!("no secret file: {error}"))?;
         // In the other seeds the cluster is secured under faults.
@@ -323,6 +336,7 @@ fn phases(
             until(cluster, ENCRYPTED_MAX_MS, board, |_| board.secrecy().from.is_some())?;
         }
     }
+
     if settings.recovers() {
         // Any founder may be the only survivor.
         let knows = |view: Arc<View>| {
@@ -332,10 +346,12 @@ fn phases(
             |it: &Cluster| (0..3).all(|node| it.places[node].window().view().is_some_and(knows));
         until(cluster, FORMING_MAX_MS, board, all_know)?;
     }
+
     // In the other seeds the queue is created under faults.
     if settings.has_queue() && !settings.seed.is_multiple_of(7) {
         until(cluster, FORMING_MAX_MS, board, |_| board.counts().contains_key(receivers::CREATED))?;
     }
+
     for node in AZS.len()..settings.nodes {
         cluster.add_node(node);
     }
@@ -344,11 +360,13 @@ fn phases(
     if let Some(why) = unadmitted(cluster) {
         return Err(format!("no cluster of {} nodes: {why}", settings.nodes));
     }
+
     if settings.plant == Some(Plant::DisksLie) {
         cluster.let_disks_lie();
     }
     until(cluster, FORMING_MAX_MS, board, |it| !it.is_beginning_archive())?;
     cluster.turn_archive_on();
+
     let mut begin = cluster.now();
     let last = settings.script.last().map_or(0, |event| event.at);
     let mut events = settings.script.iter().peekable();
@@ -362,6 +380,7 @@ fn phases(
                 begin += cluster.now() - paused;
                 continue;
             }
+
             let fault = cluster.aim(event.fault.clone());
             let after = board.with_history(|history| history.events().len());
             let at = Duration::from_millis(cluster.now());
@@ -370,6 +389,7 @@ fn phases(
             if let Fault::ClockJumpEverywhere { .. } = event.fault {
                 board.clocks_are_set();
             }
+
             let hit = cluster.inflict(&fault, board);
             cluster.look_at(&fault, hit, board);
             let paused = cluster.now();
@@ -378,6 +398,7 @@ fn phases(
         }
         step(cluster, board)?;
     }
+
     let archive = cluster.archive.as_ref().filter(|_| settings.plant.is_some());
     if archive.is_some_and(|archive| !archive.bucket.lock().breaches.is_empty()) {
         return Err(FOUND.to_owned());
@@ -387,6 +408,7 @@ fn phases(
             step(cluster, board)
         })?;
     }
+
     cluster.mend();
     let unrecovered = |_: &Cluster| {
         let call = board.recovery();
@@ -395,6 +417,7 @@ fn phases(
     if settings.recovers() && !hope(cluster, board, RECOVERED, REPLACED_MAX_MS, unrecovered)? {
         return Ok(());
     }
+
     board.enter(Phase::Calm);
     until(cluster, CALM_MIN_MS, board, |_| false)?;
     let unreplaced = |cluster: &Cluster| cluster.awaits(Milestone::Whole);
@@ -415,6 +438,7 @@ fn phases(
             hope(cluster, board, ARCHIVED, SERVED_MAX_MS, |it| it.archive.as_ref()?.owed.clone())?;
         }
     }
+
     let is_whole =
         |it: &Cluster| it.census().iter().all(|group| three_copies_again::flaw(group).is_none());
     until(cluster, CENSUS_MAX_MS, board, is_whole)?;

@@ -126,6 +126,7 @@ impl Script {
         {
             let _ = writeln!(text, "  \"{name}\": {},", serde_json::to_string(word)?);
         }
+
         let numbers = [
             ("seed", self.seed),
             ("seeds", self.seeds),
@@ -137,6 +138,7 @@ impl Script {
         for (name, number) in numbers.into_iter().filter_map(|(name, n)| Some((name, n?))) {
             let _ = writeln!(text, "  \"{name}\": {number},");
         }
+
         if !self.older.is_empty() {
             let _ = writeln!(text, "  \"older\": {},", serde_json::to_string(&self.older)?);
         }
@@ -147,6 +149,7 @@ impl Script {
             let model = serde_json::to_string_pretty(model)?.replace('\n', "\n  ");
             let _ = writeln!(text, "  \"model\": {model},");
         }
+
         let events = self.events.iter().map(serde_json::to_string);
         let events = events.collect::<Result<Vec<_>, _>>()?;
         let _ = if events.is_empty() {

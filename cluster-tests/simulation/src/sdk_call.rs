@@ -59,6 +59,7 @@ impl<'a> SdkCall<'a> {
             }
             entry
         };
+
         let (operation, body) = match &batch[..] {
             [(_, key, data)] => {
                 let mut body = entry(key, data);
@@ -74,6 +75,7 @@ impl<'a> SdkCall<'a> {
                 ("PutRecords", json!({ "StreamName": board.stream.as_str(), "Records": entries }))
             }
         };
+
         let invocation = format!("{:032x}", random.random::<u128>());
         let (attempts, outcomes, may_be_stored, is_stored) = Default::default();
         SdkCall {

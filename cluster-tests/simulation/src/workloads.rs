@@ -32,6 +32,7 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         founder = crowd::create(shards).and_then(|()| founder).boxed_local();
         auditor = crowd::write_and_read(seed, board.clone()).and_then(|()| auditor).boxed_local();
     }
+
     let mut all = vec![founder];
     for number in 0..PRODUCERS {
         all.push(clients::producer(number, seed, board.clone()).boxed_local());
@@ -40,6 +41,7 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
     for number in 0..=lossy {
         all.push(sdk_producers::producer(number, seed, board.clone()).boxed_local());
     }
+
     if settings
         .script
         .iter()
@@ -50,9 +52,11 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
     if settings.script.iter().any(|it| matches!(it.fault, Fault::Backlog { .. })) {
         all.push(backlog::producer(board.clone()).boxed_local());
     }
+
     if settings.recovers() {
         return all.into_iter().chain([auditor]).chain(recovery_clients(settings, board)).collect();
     }
+
     all.push(clients::reader(board.clone()).boxed_local());
     all.push(operator::operator(seed, 0, board.clone()).boxed_local());
     all.push(resharder::resharder(seed, board.clone()).boxed_local());
@@ -61,12 +65,14 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
     all.push(fan_out::reader(seed, board.clone()).boxed_local());
     all.push(shared(board, async move |it| iterators::run(seed, it).await));
     all.push(auditor);
+
     if settings.places() > AZS.len() {
         all.push(operator::remover(board.clone()).boxed_local());
     }
     if board.expires() {
         all.extend((0..3).map(|node| surveyor::surveyor(node, board.clone()).boxed_local()));
     }
+
     all.extend(settings.workloads.iter().filter_map(|workload| match workload {
         Workload::Queue => {
             settings.has_queue().then(|| {

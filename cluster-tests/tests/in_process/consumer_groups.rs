@@ -145,6 +145,7 @@ async fn an_heir_repeats_the_batch_of_a_fenced_member(cluster: &Cluster) -> anyh
     for data in ["a", "b", "c"] {
         scene.put(data).await?;
     }
+
     // This member's runtime stands still between its batch and its commit.
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     let stream = scene.stream.clone();
@@ -162,15 +163,18 @@ async fn an_heir_repeats_the_batch_of_a_fenced_member(cluster: &Cluster) -> anyh
         })
     });
     let (id, epoch, printed) = first.await?;
+
     let mut heir = scene.join("g", Start::Latest, 1).await?;
     let repeat = next(&mut heir).await?;
     ensure!(
         (repeat.id, &*data(&repeat), &*printed) == (id, "ab", "ab") && repeat.epoch > epoch,
         "{repeat:?}"
     );
+
     resume.send(())?;
     let late = tokio::task::spawn_blocking(|| stalled.join()).await?.ok().context("a panic")??;
     ensure!(late == Commit::Fenced, "{late:?}");
+
     drop(repeat);
     let again = next(&mut heir).await?;
     ensure!(again.id == id, "a dropped batch is handed out again: {again:?}");
@@ -192,6 +196,7 @@ async fn a_step_is_repeatable_and_needs_the_current_epoch(cluster: &Cluster) -> 
     let join = wire::GroupJoin { stream, incarnation, group, member, instance: None, start };
     let lease = timeout(PATIENCE, first_lease(cluster, &join)).await??;
     let node = stub(cluster, 0).await?;
+
     let step = async |from: &wire::BatchBounds, step: Step| {
         let wire::GroupJoin { stream, group, member, .. } = join.clone();
         let epoch = lease.epoch;
@@ -214,15 +219,18 @@ async fn a_step_is_repeatable_and_needs_the_current_epoch(cluster: &Cluster) -> 
             None => Ok(!response.is_fenced),
         }
     };
+
     let unread = lease.bounds.clone().context("no bounds")?;
     let fixed = wire::BatchBounds { upto: a.clone(), count: 1, ..unread.clone() };
     let second = wire::BatchBounds { position: a, upto: b.clone(), count: 1 };
     let done = wire::BatchBounds { position: b, ..Default::default() };
+
     ensure!(step(&unread, Step::Advance(done.clone())).await.is_err(), "it skips records");
     for (from, to) in [(&unread, &fixed), (&unread, &fixed), (&fixed, &second), (&fixed, &second)] {
         ensure!(step(from, Step::Advance(to.clone())).await?, "{to:?}");
     }
     ensure!(!step(&unread, Step::Advance(fixed)).await?, "a late step goes back");
+
     let mut heir = scene.join("g", Start::Latest, 9).await?;
     let repeat = next(&mut heir).await?;
     ensure!(data(&repeat) == "b", "{repeat:?}");
@@ -289,6 +297,7 @@ async fn members_share_evenly_and_write_nothing_while_idle(
         })
         .await?;
     }
+
     let written = async || Some(scene.client.cluster_status().await.ok()?.tables?.committed);
     wait_until("the tables are quiet", async || {
         let before = written().await;
@@ -296,6 +305,7 @@ async fn members_share_evenly_and_write_nothing_while_idle(
         before.is_some() && before == written().await
     })
     .await?;
+
     // With fewer subscriptions than shards, the shards take turns.
     drop(members);
     let few = cluster.client(&[0, 1, 2], Options { subscriptions_max: 3, ..Options::default() })?;

@@ -23,6 +23,7 @@ async fn a_new_cluster_serves_only_with_the_newest_version() -> anyhow::Result<(
     let is_founded =
         async || std::fs::read_to_string(&identity).is_ok_and(|it| it.contains("az-c"));
     wait_until("the founding", is_founded).await?;
+
     // The version rises only with all three nodes, and the third one is late.
     cluster.wires().isolate(2);
     let first = cluster.kinesis(0);
@@ -41,11 +42,13 @@ async fn a_new_cluster_serves_only_with_the_newest_version() -> anyhow::Result<(
         cluster.wires().rejoin(2);
         Ok(())
     };
+
     let ready = async {
         cluster.wait_ready(&[0]).await?;
         let version = admin::view(first).await?.cluster_version;
         ensure!(version == Some(NEWEST), "ready with the cluster version {version:?}");
         Ok(())
     };
+
     tokio::try_join!(late, ready).map(drop)
 }

@@ -78,6 +78,7 @@ async fn clients_that_go_away_leave_no_gap_and_no_leak() -> anyhow::Result<()> {
     cluster.create_stream(STREAM, 1).await?;
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
     let follower = (leader + 1) % 3;
+
     for round in 0..60 {
         let mut gone = Vec::new();
         for seat in [leader, follower] {
@@ -96,12 +97,14 @@ async fn clients_that_go_away_leave_no_gap_and_no_leak() -> anyhow::Result<()> {
         tokio::time::sleep(Duration::from_micros(200 * (round % 10))).await;
         drop(gone);
     }
+
     // More bytes than may wait for a shard, so that the test fails if the calls above still count.
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     for number in 0..50 {
         let data = Bytes::from(format!("stay/{number}"));
         put(&client, STREAM, "stay", data).await?;
     }
+
     let mut first = Vec::new();
     wait_until("all replicas show the same", async || {
         let mut all = Vec::new();
@@ -115,6 +118,7 @@ async fn clients_that_go_away_leave_no_gap_and_no_leak() -> anyhow::Result<()> {
         all[0] == all[1] && all[1] == all[2]
     })
     .await?;
+
     for key in ["stay".to_owned(), format!("gone-{leader}"), format!("gone-{follower}")] {
         let counts = first.iter().filter(|record| record.key == key);
         let counts: Vec<u64> = counts

@@ -165,6 +165,7 @@ async fn links_that_break_all_the_time_lose_and_repeat_nothing() -> anyhow::Resu
         .map(|seat| Load::start_at(cluster.kinesis(seat), STREAM, &format!("r{seat}"), 3))
         .collect();
     load.wait_acked(20).await?;
+
     for round in 0..40 {
         let (a, b) = [(0, 1), (1, 2), (0, 2)][round % 3];
         cluster.wires().cut(a, b);
@@ -172,6 +173,7 @@ async fn links_that_break_all_the_time_lose_and_repeat_nothing() -> anyhow::Resu
         cluster.wires().heal(a, b);
         tokio::time::sleep(Duration::from_millis([50, 0, 150][round % 3])).await;
     }
+
     load.wait_acked(100).await.context("healed")?;
     let mut attempts = load.finish().await?;
     for load in routed {
@@ -182,6 +184,7 @@ async fn links_that_break_all_the_time_lose_and_repeat_nothing() -> anyhow::Resu
         let read = read_whole(cluster.kinesis(seat), STREAM).await?;
         judge(&attempts, &read).with_context(|| format!("as node {seat} reads"))?;
     }
+
     // Replication to every peer resumes by itself, also for a stream without puts.
     cluster.create_stream("later", 3).await?;
     wait_until("every replica has the new stream", async || {

@@ -56,6 +56,7 @@ async fn no_replica_is_reopened_after_a_burst_and_a_subscriber_misses_nothing() 
         client.subscribe(&STREAM.parse()?, ShardId::from(0), Start::TrimHorizon).await?;
     let renewals =
         async |seat| admin::metric(cluster.kinesis(seat), "tristream_renewals_total").await;
+
     let mut stored = Vec::new();
     let mut pushed = Vec::new();
     for _ in 0..2 {
@@ -70,6 +71,7 @@ async fn no_replica_is_reopened_after_a_burst_and_a_subscriber_misses_nothing() 
         ensure!(pushed == stored, "pushed {pushed:?}, stored {stored:?}");
         sleep(Duration::from_millis(1_500)).await;
     }
+
     for seat in 0..3 {
         ensure!(renewals(seat).await? == 0.0);
         let read = read_whole(cluster.kinesis(seat), STREAM).await?;

@@ -152,6 +152,7 @@ async fn readers_of_all_nodes_share_the_limit_and_metrics_tell_what_was_refused(
         "StreamName": STREAM, "ShardId": "0", "ShardIteratorType": "TRIM_HORIZON"
     });
     let iterator = ask(0, "GetShardIterator", first).await?.body["ShardIterator"].clone();
+
     let begun = Instant::now();
     let mut answered = 0;
     let mut refused = 0;
@@ -167,9 +168,11 @@ async fn readers_of_all_nodes_share_the_limit_and_metrics_tell_what_was_refused(
             }
         }
     }
+
     // A second's worth at once, and one more as soon as any of it is paid for.
     let most = 2.0 + begun.elapsed().as_secs_f64();
     ensure!((1.0..=most).contains(&f64::from(answered)), "{answered} in {most} s");
+
     let mut told = 0;
     let metric = format!(
         "tristream_shard_read_provisioned_throughput_exceeded_total{{stream=\"{STREAM}\",shard=\"shardId-000000000000\"}} "

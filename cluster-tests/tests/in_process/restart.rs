@@ -17,6 +17,7 @@ async fn restarts_and_crashes_under_load_lose_nothing() -> anyhow::Result<()> {
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     let load = Load::start(&client, STREAM, "w", 8);
     load.wait_acked(100).await?;
+
     // One after the other, stopped or crashed, with the load going on.
     for seat in 0..3 {
         cluster.stop(seat).await?;
@@ -28,6 +29,7 @@ async fn restarts_and_crashes_under_load_lose_nothing() -> anyhow::Result<()> {
         cluster.run(seat).await?;
         cluster.wait_ready(&[seat]).await?;
     }
+
     // All nodes die at once, just after a stream was created.
     cluster.create_stream("late", 1).await?;
     for seat in 0..3 {
@@ -38,6 +40,7 @@ async fn restarts_and_crashes_under_load_lose_nothing() -> anyhow::Result<()> {
     }
     cluster.wait_ready(&[0, 1, 2]).await?;
     load.wait_acked(50).await.context("after all were gone")?;
+
     let attempts = load.finish().await?;
     for seat in 0..3 {
         judge(&attempts, &read_whole(cluster.kinesis(seat), STREAM).await?)

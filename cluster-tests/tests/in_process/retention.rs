@@ -80,11 +80,13 @@ async fn expired_records_are_gone_for_readers_and_from_the_disks() -> anyhow::Re
     let begin =
         json!({ "StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON" });
     let old = iterator(&cluster, 0, begin.clone()).await?;
+
     for seat in 0..3 {
         wait_until("all records have expired", async || is_empty(&cluster, seat).await).await?;
         // Of 6 MiB of records only metadata and a few small entries stay.
         wait_until("the log has shrunk", async || log_bytes(&cluster, seat) < 3 << 20).await?;
     }
+
     // An iterator older than the trim still works and finds new records.
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     for (seat, iterator) in [(0, old.clone()), (1, iterator(&cluster, 1, begin).await?), (2, old)] {
@@ -104,12 +106,14 @@ async fn expired_records_are_gone_for_readers_and_from_the_disks() -> anyhow::Re
         let is_new = |record: &Value| record["Data"].as_str().is_some_and(|data| data.len() < 100);
         ensure!(shown.iter().all(is_new), "node {seat} shows something old");
     }
+
     // `ListShards` shows the same starting sequence number as before.
     let ask = json!({ "StreamName": STREAM });
     let listed = kinesis(cluster.kinesis(0), "ListShards", &ask, LIMIT).await?;
     let starting = &listed.body["Shards"][0]["SequenceNumberRange"]["StartingSequenceNumber"];
     let expected = stream.map.shards()[0].starting_sequence_number().to_string();
     ensure!(*starting == json!(expected), "{starting}, not {expected}");
+
     // Expired records do not come back after a restart.
     for seat in 0..3 {
         cluster.crash(seat).await?;
@@ -150,6 +154,7 @@ async fn a_node_that_was_away_for_longer_catches_up_by_a_checkpoint() -> anyhow:
     cluster.create_stream(STREAM, 2).await?;
     let away = (cluster.leader(&[0, 1, 2], STREAM).await? + 1) % 3;
     let rest: Vec<usize> = (0..3).filter(|seat| *seat != away).collect();
+
     fill(&cluster, "before").await?;
     cluster.crash(away).await?;
     fill(&cluster, "meanwhile").await?;
@@ -158,11 +163,13 @@ async fn a_node_that_was_away_for_longer_catches_up_by_a_checkpoint() -> anyhow:
             .await?;
         wait_until("none of it is shown", async || is_empty(&cluster, seat).await).await?;
     }
+
     let client = cluster.client(&rest, Options::default())?;
     let load = Load::start(&client, STREAM, "w", 4);
     load.wait_acked(50).await?;
     cluster.run(away).await?;
     cluster.wait_ready(&[away]).await?;
+
     // It takes over what the others still have, and nothing else.
     wait_until("it shows no more than the others", async || {
         let read = read_all(cluster.kinesis(away), STREAM).await;
@@ -174,6 +181,7 @@ async fn a_node_that_was_away_for_longer_catches_up_by_a_checkpoint() -> anyhow:
     let attempts = load.finish().await?;
     check_prefix(&attempts, &read_whole(cluster.kinesis(away), STREAM).await?)
         .context("as the one that was away reads")?;
+
     for &seat in &rest {
         let mut agree = Ok(false);
         wait_until("both show some records", async || {
@@ -189,6 +197,7 @@ async fn a_node_that_was_away_for_longer_catches_up_by_a_checkpoint() -> anyhow:
         .await?;
         agree.with_context(|| format!("node {seat}"))?;
     }
+
     // It can lead and knows which calls were stored: the others die one by one.
     wait_until("its log has shrunk", async || log_bytes(&cluster, away) < 6 << 20).await?;
     cluster.crash(rest[0]).await?;
@@ -206,6 +215,7 @@ async fn puts_and_reshards_go_on_while_records_expire() -> anyhow::Result<()> {
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     let load = Load::start(&client, STREAM, "w", 4);
     let name = STREAM.parse()?;
+
     for count in [4, 2, 3] {
         let body = json!({ "StreamName": STREAM, "TargetShardCount": count,
             "ScalingType": "UNIFORM_SCALING" });
@@ -225,6 +235,7 @@ async fn puts_and_reshards_go_on_while_records_expire() -> anyhow::Result<()> {
         })
         .await?;
     }
+
     // A closed shard is removed once all of its records have expired, not before.
     wait_until("only open shards are left", async || {
         client.describe_stream(&name).await.is_ok_and(|stream| stream.map.shards().len() == 3)
@@ -281,6 +292,7 @@ async fn a_retention_that_changes_holds_for_what_is_stored() -> anyhow::Result<(
         }
         anyhow::Ok(())
     };
+
     put_both(STREAM).await?;
     change("IncreaseStreamRetentionPeriod", 8_760).await?;
     // A merge closes both shards, which have all the records.
@@ -292,6 +304,7 @@ async fn a_retention_that_changes_holds_for_what_is_stored() -> anyhow::Result<(
         client.describe_stream(&name).await.is_ok_and(|stream| stream.map.open().count() == 1)
     })
     .await?;
+
     // Records of another stream are stored later and expire before.
     cluster.create_stream("short", 1).await?;
     put_both("short").await?;
@@ -301,6 +314,7 @@ async fn a_retention_that_changes_holds_for_what_is_stored() -> anyhow::Result<(
         })
         .await?;
     }
+
     let body = json!({ "StreamName": STREAM });
     let listed = kinesis(cluster.kinesis(0), "ListShards", &body, LIMIT).await?;
     let shards = listed.body["Shards"].as_array().context("no shards")?;
@@ -309,6 +323,7 @@ async fn a_retention_that_changes_holds_for_what_is_stored() -> anyhow::Result<(
         let shown = shown(&cluster, seat, shards).await?;
         ensure!(shown == 8, "node {seat} shows {shown} records");
     }
+
     change("DecreaseStreamRetentionPeriod", 24).await?;
     for seat in 0..3 {
         wait_until("all have expired", async || is_empty(&cluster, seat).await).await?;

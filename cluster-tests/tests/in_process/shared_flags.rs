@@ -53,6 +53,7 @@ async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Resul
     let set = "SECRETS CA SECRET_FILE UP_DIR DATA_DIR AZ FAULT_TOKEN SECURE JOIN STREAMS TLS_NAMES";
     // Compose passes a variable that is not set as an empty one.
     let optional = "SECRETS CA SECURE JOIN STREAMS TLS_NAMES ALLOW_ORIGIN";
+
     let mut failures = Vec::new();
     for (words, described) in &commands {
         let samples = |chosen: fn(&clap::Arg) -> bool| {
@@ -64,6 +65,7 @@ async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Resul
             _ => samples(clap::Arg::is_required_set),
         };
         let shared = samples(clap::Arg::is_global_set);
+
         for (flags, variables, value) in
             [(&shared[..], "", ""), (&[], set, "a"), (&[], optional, "")]
         {
@@ -77,6 +79,7 @@ async fn every_command_accepts_every_shared_flag_and_variable() -> anyhow::Resul
             }
         }
     }
+
     ensure!(commands.len() > 60 && failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }

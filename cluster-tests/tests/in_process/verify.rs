@@ -17,6 +17,7 @@ fn recording(folder: &Path, seen: bool) -> String {
         }
         line
     };
+
     let shard = json!({"shard": "s0", "range": ["0", u128::MAX.to_string()], "open": true});
     let mut lines = vec![
         with("begin", "put-1", json!({"format": 1, "stream": "orders"})),
@@ -37,6 +38,7 @@ fn recording(folder: &Path, seen: bool) -> String {
         lines.push(with("observed", "tail-1", record));
     }
     lines.push(with("observed_all", "tail-1", json!({"shard": "s0"})));
+
     let path = folder.join(format!("{seen}.jsonl"));
     let text: Vec<String> = lines.iter().map(Value::to_string).collect();
     std::fs::write(&path, text.join("\n")).unwrap();

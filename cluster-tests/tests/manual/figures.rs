@@ -106,6 +106,7 @@ fn limits_are_those_of_the_code() {
         ("HTTP body", vec![size(http.body_bytes_max)]),
         ("gRPC message", vec![size(limits::GRPC_MESSAGE_BYTES_MAX)]),
     ];
+
     let rows = rows_of_limits();
     let mut wrong = Vec::new();
     for (what, figures) in expected {

@@ -75,11 +75,13 @@ async fn take(lesson: &Page, (says, pictures, shows): Teaches, redraw: bool) -> 
     let kinesis = cluster.kinesis("az-a")?;
     let ports =
         format!("export TRISTREAM_ENDPOINTS={peers} AWS_ENDPOINT_URL_KINESIS=http://{kinesis}");
+
     let name = lesson.path.display();
     let script = script_of(lesson, is_script).with_context(|| format!("{name} has no block"))?;
     let script = script.replace("tristream durability", TWO_CLUSTERS);
     let printed = run(&format!("{ports}\n{script}"), &cluster, None, folder.path()).await;
     let printed = printed.with_context(|| cluster.last_words())?;
+
     ensure!(says.iter().all(|words| printed.contains(words)), "{name} does not print {says:?}");
     if script.contains("ordering.sh") {
         ensure!(verdicts(&printed) == VERDICTS, "{name} gives {}", verdicts(&printed));
@@ -88,6 +90,7 @@ async fn take(lesson: &Page, (says, pictures, shows): Teaches, redraw: bool) -> 
     if is_shortened {
         check_costs(&printed)?;
     }
+
     for picture in pictures {
         ensure!(lesson.text.contains(&format!("]({picture})")), "{name} does not show {picture}");
         let drawn = std::fs::read_to_string(folder.path().join(picture))?;

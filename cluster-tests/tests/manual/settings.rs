@@ -194,6 +194,7 @@ fn key_faults(page: &Page) -> Vec<String> {
     let least = keys.keys().fold(example, |settings, key| {
         Some(with(&settings, key, None)).filter(|less| read(less).is_some()).unwrap_or(settings)
     });
+
     for (key, optional) in &keys {
         let found: Vec<&str> = rows
             .iter()
@@ -204,6 +205,7 @@ fn key_faults(page: &Page) -> Vec<String> {
             faults.push(format!("{key} is in {} rows", found.len()));
             continue;
         };
+
         let required = read(&with(&least, key, None)).is_none();
         let value = literal(told).and_then(|text| {
             toml::from_str::<toml::Table>(&format!("value = {text}")).ok()?.remove("value")
@@ -217,6 +219,7 @@ fn key_faults(page: &Page) -> Vec<String> {
             faults.push(format!("the default of {key} is not {told}"));
         }
     }
+
     let unknown = rows.iter().filter(|[cell, _]| !keys.contains_key(literal(cell).unwrap_or("")));
     faults.extend(unknown.map(|[cell, _]| format!("the settings have no key {cell}")));
     faults

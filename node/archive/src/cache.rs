@@ -280,6 +280,7 @@ impl Archive {
         if let Some(fetch) = locked.touch(&key, |item| item.need = item.need.max(need)) {
             return fetch;
         }
+
         let (sender, receiver) = oneshot::channel();
         let dropped = |_| {
             Err(Error::Unavailable(
@@ -290,12 +291,14 @@ impl Archive {
         if locked.fetches >= FETCHES_MAX {
             return fetch;
         }
+
         let block = place.as_ref().map(|(_, it, at)| it.fields.blocks[*at]).unwrap_or_default();
         let cost = block.raw_bytes as usize;
         let used = Instant::now();
         let item = Item { fetch: fetch.clone(), place, cost, need, used, is_kept: false };
         locked.insert(key.clone(), item);
         drop(locked);
+
         let lru = lru.clone();
         let budget = self.0.cache.fetches.clone();
         // Fetches get memory in the order of their requests, so those behind this one have not
@@ -311,8 +314,10 @@ impl Archive {
                     return;
                 }
             };
+
             lru.lock().touch(&key, |item| (item.cost, item.need) = (cost, item.need.max(need)));
             let _ = sender.send(Ok(Arc::new(loaded)));
+
             // Until the cache has room, the item is read from the memory of its fetch, which holds
             // back further fetches. A small one holds more than its size, so that the memory runs
             // out before `FETCHES_MAX` is reached.
@@ -323,6 +328,7 @@ impl Archive {
                 sleep(ROOM_CHECK).await;
             }
         });
+
         fetch
     }
 }

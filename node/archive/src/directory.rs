@@ -92,6 +92,7 @@ fn create(root: &Path, key: &str, body: &[u8], progress: &Progress) -> io::Resul
     if rest == "marker" {
         unless(ErrorKind::AlreadyExists, fs::create_dir(&prefix))?;
     }
+
     let draft = prefix.join(format!("{DRAFT}{:016x}", OsEntropy.u64()));
     let publish = || {
         let mut file = File::create_new(&draft)?;
@@ -104,15 +105,18 @@ fn create(root: &Path, key: &str, body: &[u8], progress: &Progress) -> io::Resul
             file.write_all(piece)?;
         }
         file.sync_all()?;
+
         for (end, _) in rest.match_indices('/') {
             unless(ErrorKind::AlreadyExists, fs::create_dir(prefix.join(&rest[..end])))?;
         }
         // Unlike a rename, a link never overwrites.
         unless(ErrorKind::AlreadyExists, fs::hard_link(&draft, &path))
     };
+
     let published = if path.exists() { Ok(None) } else { publish() };
     let _ = fs::remove_file(&draft);
     let is_new = published?.is_some();
+
     // Also if it existed: its writer may have died before this.
     let mut dirs = path.ancestors().skip(1).take(key.split('/').count());
     dirs.try_for_each(|dir| File::open(dir)?.sync_all())?;

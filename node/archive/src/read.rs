@@ -243,6 +243,7 @@ impl Objects<'_> {
         let mut low = span.first;
         let mut high = span.next;
         let mut found = Ok(None);
+
         // A reader usually continues in or after a block that it has used, which saves the
         // bisection.
         let near = match target {
@@ -253,9 +254,11 @@ impl Objects<'_> {
         let ended = near().find(|it| matches!(target, Target::Index(at) if at == it.1.end()));
         let head = ended.map_or(Head::IfWhole, |it| it.1.next_head());
         let guesses = Vec::from_iter(near().map(|it| it.0).chain(ended.map(|it| it.0 + 1)));
+
         'search: while low < high {
             let guess = guesses.iter().copied().find(|it| (low..high).contains(it));
             let middle = guess.unwrap_or_else(|| roundest(low, high));
+
             let mut unreadable = None;
             for number in middle..high.min(middle + UNREADABLE_MAX) {
                 let known = near().find(|it| it.0 == number).map(|it| it.1.clone());
@@ -271,6 +274,7 @@ impl Objects<'_> {
                     }
                     header => header?,
                 };
+
                 let at = header.fields.blocks.partition_point(|block| target.follows(block));
                 if number + 1 == span.next && header.end() < span.end {
                     return Err(damaged(&key(number), "it ends too early"));
@@ -283,6 +287,7 @@ impl Objects<'_> {
                 found = Ok(Some((number, header, at)));
                 break;
             }
+
             high = middle;
             found = unreadable.map_or(found, Err);
         }

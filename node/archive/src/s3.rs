@@ -61,6 +61,7 @@ impl S3 {
         };
         ensure!(is_name(bucket), "{bucket:?} is not the name of a bucket");
         ensure!(is_name(region), "{region:?} is not the name of a region");
+
         let source = match credentials {
             Credentials::Key(id, secret, token) => Source::fixed(Key::new(id, secret, token)?),
             Credentials::WebIdentity(arn, file, sts) => {
@@ -69,6 +70,7 @@ impl S3 {
             }
             Credentials::Renewing(source) => source,
         };
+
         let mut builder = s3::builder(transport(&source, STALL_TIME))
             .with_bucket_name(bucket)
             .with_region(region)
@@ -83,6 +85,7 @@ impl S3 {
             ensure!(is_plain, "the endpoint must have the form http://HOST:PORT or https://HOST");
             builder = builder.with_endpoint(endpoint.trim_end_matches('/'));
         }
+
         Ok(S3 {
             store: builder.clone().build()?,
             builder,

@@ -75,6 +75,7 @@ impl Archive {
         };
         let Ok(names) = self.own_points(prefix, state).await? else { return Ok(()) };
         let newest = self.point(prefix, &state.newest).await?;
+
         let mut owned = Vec::new();
         let mut refusal = Ok(());
         for former in state.adopted.iter().rev() {
@@ -87,8 +88,10 @@ impl Archive {
             }
             owned.push(former);
         }
+
         let unreleased = self.unreleased(state).await?;
         owned.retain(|former| !unreleased.contains(former));
+
         // The point at which the history begins stays, so one within the history is complete
         // however late it arrives.
         let limit = now.checked_sub(self.settings().history.as_millis() as u64);
@@ -99,6 +102,7 @@ impl Archive {
             let names = self.points(former).await?;
             self.delete_all(names.iter().map(|name| points::key(former, name)).collect()).await?;
         }
+
         let oldest = if planted!(DeleteByNewestManifest) { &state.newest } else { oldest };
         let oldest = self.point(prefix, oldest).await?;
         for within in Vec::from_iter(owned.iter().map(|it| it.as_str()).chain([prefix])) {
@@ -114,6 +118,7 @@ impl Archive {
                 {
                     self.delete_objects(within, group, next..u64::MAX).await?;
                 }
+
                 let done = swept.entry(place).or_default();
                 if *done < first || first == u64::MAX {
                     self.delete_objects(within, group, 0..first).await?;
@@ -121,6 +126,7 @@ impl Archive {
                 }
             }
         }
+
         swept.retain(|_, done| *done < u64::MAX);
         refusal
     }

@@ -316,6 +316,7 @@ proptest! {
             let mut cluster = 0;
             let mut kept = 0;
             let mut prefixes = Vec::new();
+
             for (step, (is_recovery, is_released)) in (1..).zip(steps) {
                 let former = state.prefix.clone().unwrap();
                 write(&archive, &mut state, 0, point(&former, 0)).await;
@@ -329,10 +330,12 @@ proptest! {
                 let suffix = if is_recovery { format!("-{step:08x}") } else { String::new() };
                 state = State { prefix: Some(format!("cluster-{cluster}{suffix}")), ..state.succeeded(true) };
             }
+
             for _ in 0..2 {
                 write(&archive, &mut state, 500, point("none", 0)).await;
             }
             archive.sweep(&state, &mut sweep::Swept::new()).await.unwrap();
+
             assert_eq!(archive.unreleased(&state).await.unwrap(), prefixes[..kept]);
             for (at, prefix) in prefixes.iter().enumerate() {
                 let has_object = store.objects.lock().contains_key(&format!("{prefix}/11/0/0"));

@@ -69,10 +69,12 @@ pub fn read(
                 }
             },
         };
+
         if *is_required {
             checks.required(&path, &value);
         }
         object.extend(value.map(|value| ((*name).to_owned(), value)));
     }
+
     Ok(object.into())
 }

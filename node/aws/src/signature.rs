@@ -58,6 +58,7 @@ impl<'a> Signature<'a> {
                 echo(&fields.credential)
             )));
         }
+
         // A repeated name would also let a small request expand into a huge canonical request.
         let names = &fields.signed_headers;
         if !names.split(';').is_sorted_by(|a, b| a < b)
@@ -65,6 +66,7 @@ impl<'a> Signature<'a> {
         {
             return Err(incomplete("SignedHeaders must be lowercase, sorted and distinct."));
         }
+
         if let (Source::Date, Some(time)) = (fields.source, http_time(&fields.time)) {
             fields.time = Cow::Owned(format_time(time));
         }
@@ -76,6 +78,7 @@ impl<'a> Signature<'a> {
         })?;
         let lifetime = fields.expires.as_deref().map_or(Ok(SKEW_MAX), lifetime)?;
         let signature = Signature { parts, fields, time, lifetime };
+
         // The server routes a request by its `Credential`, which therefore must be the one that is
         // verified.
         let [access_key, _, region, service, _] = signature.credential();

@@ -263,6 +263,7 @@ impl Metrics {
             zone_delay_seconds: Gauge::default(),
             reported: cloudwatch::Reported::default(),
         };
+
         metrics.register();
         metrics.begin_at_zero();
         metrics

@@ -81,6 +81,7 @@ impl Console {
         let report =
             |at| if at == me { Some(&own) } else { peers.get(at).and_then(Option::as_deref) };
         let reports: Vec<Option<&Report>> = (0..members.len()).map(report).collect();
+
         let processes = self.parts.processes.get();
         let zones = members.iter().enumerate().map(|(zone, member)| Zone {
             az: member.az.clone(),
@@ -92,6 +93,7 @@ impl Console {
             halted: halts.get(zone).copied().flatten(),
             health: reports[zone].map(|report| report.health.clone()),
         });
+
         let led = leaders(&reports);
         let group = |id| led.get(&id).copied().unwrap_or_else(|| self.group_here(id));
         let now = self.parts.clock.now();
@@ -109,6 +111,7 @@ impl Console {
             shards: stream.map.shards().iter().map(|it| (it.id, group(it.group))).collect(),
             retired: stream.map.shards().iter().filter(is_retired).map(|it| it.id).collect(),
         });
+
         Cluster {
             now,
             me,

@@ -72,16 +72,19 @@ impl Console {
         let log = self.parts.log.group(group);
         let status = groups.status(group)?;
         let members = self.parts.router.members();
+
         // The puts first, so that the log is at least as new as their outcomes.
         let puts = self.probes.lock().of(group);
         let state = log.state();
         // The first attempt fails if the log is truncated in between.
         let (first, ends) = term_ends(&log).or_else(|| term_ends(&log))?;
+
         let committed = state.committed.map(|id| id.index);
         let uncommitted = (committed.map_or(first, |it| it + 1)..).map_while(|it| log.id(it));
         let acknowledged = uncommitted
             .take(UNCOMMITTED_MAX)
             .filter(|id| groups.copies().ack(group, *id).is_some());
+
         let name = |node| members.get(node).map(|member| &member.name);
         let terms =
             ends.iter().map(|id| json!({ "last": Entry::from(*id), "leader": name(id.node) }));

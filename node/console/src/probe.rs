@@ -79,11 +79,13 @@ impl Console {
                 .header(page_token.0, page_token.1);
             return self.pass_on(place, request, json!(probe).to_string(), right).await;
         }
+
         let stream = self.known_stream(&probe.stream)?;
         let shard = stream.map.get(probe.shard).ok_or(router::Error::NoShard(probe.shard))?.clone();
         if self.probes.lock().has(probe.id) {
             return Ok(());
         }
+
         if let Some(for_ms) = probe.cut_off_ms {
             let members = self.parts.router.members();
             let own = self.member(place).az;
@@ -91,6 +93,7 @@ impl Console {
             let order = json!({ "fault": "partition", "az": others, "for_ms": for_ms });
             self.impose(place, &order, right).await?;
         }
+
         let count = if probe.cuts_off() { PUTS_AFTER_CUT } else { 1 };
         let mut previous = None;
         for number in (u64::from(probe.number)..).take(count) {
@@ -99,6 +102,7 @@ impl Console {
             self.probes.lock().add(shard.group, call, probe.id, number);
             let console = self.clone();
             let shard = shard.clone();
+
             let (placed, next) = oneshot::channel();
             let previous = previous.replace(next);
             self.parts.tasks.spawn(Kind::Helper, async move {

@@ -120,8 +120,10 @@ impl Console {
         .skip(skip)
         .take(SHARDS_MAX + 1)
         .collect();
+
         let next = (replicas.len() > SHARDS_MAX).then(|| (skip + SHARDS_MAX).to_string());
         replicas.truncate(SHARDS_MAX);
+
         let mut found = Found { next, ..Found::default() };
         for replica in &replicas {
             let count = ROWS_MAX / replicas.len();

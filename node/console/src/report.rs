@@ -115,6 +115,7 @@ impl Console {
             zone_delay_ms: parts.metrics.zone_delay_ms(),
             local_bytes: parts.router.archive().map(|_| parts.groups.stored_bytes()),
         };
+
         let (led, lags, missing) = self.led_here();
         let moves = parts.router.driven_moves().map(|moves| json!(moves));
         let cluster = parts.router.members().cluster.clone();

@@ -112,6 +112,7 @@ fn batches_and_checkpoints_give_every_replica_the_rows_of_the_leader() {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut ledger = started();
         let mut state = State::default();
+
         for step in 0..400 {
             let queue = after(&mut ledger, step * 100);
             let shard = rng.random_range(0..3);

@@ -33,6 +33,7 @@ impl Alone {
         let entropy = Arc::new(OsEntropy);
         let log = Log::open(config, disk, entropy, tasks.clone(), metrics.clone());
         let log = log.await.expect("the log opens");
+
         let me = Member {
             node: NodeId(1),
             name: "az-a".to_owned(),
@@ -48,6 +49,7 @@ impl Alone {
         };
         let net: Arc<dyn Net> = Arc::new(MemoryNet::default());
         let peers = Peers::new(&net, &members).expect("peers");
+
         let heartbeat = Duration::from_millis(heartbeat_ms);
         let config = Config {
             heartbeat,

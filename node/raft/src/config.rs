@@ -79,6 +79,7 @@ impl Config {
             enable_pre_vote: Some(true),
             ..Default::default()
         };
+
         let config = if self.ticks(id) {
             config
         } else {
@@ -93,6 +94,7 @@ impl Config {
                 ..config
             }
         };
+
         Ok(Arc::new(config.validate().context("settings of Raft")?))
     }
 }

@@ -159,11 +159,13 @@ impl Groups {
             Seed::Incoming if planted!(JoinerFounds) => self.inner.transport.roster.now().ids(),
             Seed::Incoming => Vec::new(),
         };
+
         let registry = &self.inner;
         anyhow::ensure!(!registry.open.read().contains_key(&id), "group {id} is already open");
         let closing = CancellationToken::new();
         registry.opening.lock().insert(id, closing.clone());
         let opening = Opening { registry, id };
+
         let repairing_log = RepairingLog::new(id, registry.repair.clone(), closing.clone());
         let log = repairing_log.log().clone();
         // openraft assumes that everything it reads from the log is durable. If the group was open
@@ -174,6 +176,7 @@ impl Groups {
             .repair_uncommitted()
             .await
             .with_context(|| format!("the log of group {id}"))?;
+
         let driver = StateMachine::restore(shared.clone(), &repairing_log)
             .await
             .with_context(|| format!("restoring the state of group {id}"))?;
@@ -183,6 +186,7 @@ impl Groups {
         let store = LogStore::new(id, repairing_log.clone(), copies, stamp_ms, covered);
         let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
         let floor = floor::of(&log)?;
+
         if planted!(ResumedLeadership)
             && let Some(vote) = vote
             && vote == RaftVote::new_committed(vote.leader_id().term, registry.me.0)
@@ -191,9 +195,11 @@ impl Groups {
             let earlier = RaftVote::new_committed(vote.leader_id().term - 1, registry.me.0);
             log.save_vote(convert::encode_vote_above(&earlier, floor)).await?;
         }
+
         let config = registry.config.openraft(id)?;
         let raft = openraft::Raft::new(registry.me.0, config, factory, store, driver).await;
         let raft = raft.with_context(|| format!("starting group {id}"))?;
+
         // `give_up_opening` no longer finds the group; from here on, the token means that the group
         // closes.
         drop(opening);
@@ -202,6 +208,7 @@ impl Groups {
             let _ = raft.shutdown().await;
             anyhow::bail!("the opening of group {id} was abandoned");
         }
+
         repairing_log.set_open();
         let inner = Arc::new(Inner {
             id,
@@ -232,6 +239,7 @@ impl Groups {
             is_resigning: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
         });
+
         inner.allow_candidacy(!inner.log.is_damaged());
         registry.open.write().insert(id, inner.clone());
         self.spawn_leadership(&inner);

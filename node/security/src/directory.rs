@@ -210,6 +210,7 @@ impl Directory {
                 }
             }
         }
+
         Ok(after)
     }
 

@@ -176,6 +176,7 @@ impl ArchiveFlags {
             );
             return Ok(None);
         };
+
         let store: Arc<dyn Store> = match (self.directory(), url.strip_prefix("s3://")) {
             (Some(dir), _) => Arc::new(Directory::new(dir.to_owned())),
             (_, Some(location)) => {
@@ -189,6 +190,7 @@ impl ArchiveFlags {
                 "the archive must be s3://BUCKET/PREFIX or a directory; --archive-endpoint names the server"
             ),
         };
+
         let time = |name: &str, text: &Option<String>| {
             text.as_deref()
                 .map(when::span)

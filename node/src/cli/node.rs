@@ -151,11 +151,13 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if let Some(Action::Remove(remove)) = args.action.take() {
         return Box::pin(tristream_cli::remove::run(remove)).await;
     }
+
     screen::log::start();
     let mut config = args.settings()?;
     config.memory_limit_bytes =
         config.memory_limit_bytes.or_else(|| default_memory_limit(args.nodes_on_machine));
     raise_descriptors();
+
     // Before anything starts, so that an early signal also stops the node gracefully.
     let mut signals = StopSignals::listen()?;
     // Nothing inside a container can pause its process 1.
@@ -165,12 +167,14 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let Some(halts) = Halts::begin(&args.faults, &mut config, &mut signals).await? else {
         return Ok(ExitCode::SUCCESS);
     };
+
     let data_dir = config.data_dir.clone();
     let allows_faults = config.enable_faults;
     let az = config.az.clone();
     let own = config.own().clone();
     let name = own.name();
     let streams = args.streams.streams();
+
     let (report, reported) = watch::channel(Err("put=no read=no: the node is starting".to_owned()));
     let reported = (!streams.is_empty()).then_some(reported);
     let options = args.proxy.apply(Options::reporting(reported), args.config.as_deref())?;
@@ -179,6 +183,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let options = options.waiting_for_streams(args.streams.wait_for_streams);
     let zone_delay = args.zone_delay.of_node(args.config.as_deref(), allows_faults)?;
     let options = options.with_zone_delay(zone_delay);
+
     let started = tokio::select! {
         started = Node::start_with(config, World::real(), options) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
@@ -187,6 +192,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         Ok(node) => node,
         Err(error) => return args.fail(Stop::of(&error), advise(error, &data_dir)),
     };
+
     node.metrics().register_collector(screen::log::DroppedLines);
     let stopped_by_fault = halts.lend(&node);
     let mut is_fault = false;
@@ -195,6 +201,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     if let Some(siblings) = Siblings::of(&data_dir).filter(|_| allows_faults) {
         node.lend_processes(siblings);
     }
+
     tracing::info!(%az, name, kinesis = %own.kinesis, peer = %own.peer, "node started");
     let ports = [node.kinesis_addr(), node.peer_addr()].map(|port| port.to_string());
     if node.trust().stage() != Stage::Enforced && ports.iter().any(|port| listen::is_exposed(port))
@@ -204,6 +211,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
              secure`"
         );
     }
+
     let failure = tokio::select! {
         reason = node.failure() => Some(reason),
         () = stopped_by_fault => {
@@ -213,6 +221,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         error = streams::create_and_report(&streams, &node, report) => Some(format!("{error:#}")),
         () = signals.next() => None,
     };
+
     tracing::info!(%az, name, "node is stopping");
     let stop = node.stop_reason();
     node.shutdown().await;

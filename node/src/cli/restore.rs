@@ -164,6 +164,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(point) = point.as_ref().filter(|_| args.verify) {
         return verify(point, &args).await;
     }
+
     let given = args.data_dir.unwrap_or_else(|| "tristream-data".into());
     let secrets = args.secret_file.as_deref().map(read_secrets).transpose()?;
     let up_secrets = args.az.is_none().then(|| given.join(UP_SECRETS));
@@ -171,6 +172,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let is_free = !dir.join(secrets::SECRET).exists() || read_secrets(dir)? == *secrets;
         ensure!(is_free, "{} holds another secret: move it away", dir.display());
     }
+
     let (dir, az, next) = match args.az.as_deref() {
         Some(az) => {
             let next = format!(
@@ -186,6 +188,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             (given.join(UP_ZONES[0]), UP_ZONES[0], next)
         }
     };
+
     let now = SystemClock.now();
     let choice = restore::Choice { point, accepts_partial: args.partial, adopts: args.adopt };
     let restoring = restore::run_newest(&args.source, choice, secrets.as_ref(), &dir, az, now);
@@ -196,10 +199,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
         secrets::ensure_with(dir, secrets)?;
     }
+
     if args.json {
         screen::line(serde_json::to_string(&outcome).context("cannot encode the report")?)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     report.shards.iter().try_for_each(|shard| screen::line(describe(shard)))?;
     screen::say(format!("Restored {} shards. {}", report.shards.len(), report.may_be_lost));
     let incomplete = report.shards.iter().filter(|shard| shard.incomplete.is_some()).count();
@@ -218,6 +223,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(id) = report.secret_id.as_ref().filter(|_| up_secrets.is_none()) {
         screen::say(format!("The cluster is secured: all three nodes need the secret {id}."));
     }
+
     screen::say(format!("The data begins a new cluster. {next}."));
     Ok(ExitCode::SUCCESS)
 }

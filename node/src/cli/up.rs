@@ -158,6 +158,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             ));
         }
     }
+
     let layout = Layout::find(
         &args.data_dir,
         args.nodes,
@@ -172,6 +173,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         bail!("the cluster has no node {name}: correct --rejoin. If it was removed, {ADD_AGAIN}");
     }
     layout.check_free()?;
+
     let lacking = arrival::notice(&layout.places, args.rejoin.as_deref())?;
     let configs = Vec::from_iter(layout.places.iter().map(|place| place.config.as_path()));
     let archive = args.archive.of_cluster(&configs).await?;
@@ -179,6 +181,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     for place in &layout.places {
         zone_delay = args.zone_delay.of_node(Some(&place.config), layout.allows_faults(place)?)?;
     }
+
     layout.write()?;
     args.zone_delay.save(&layout.dir)?;
     if let ms @ 1.. = zone_delay.as_millis() {
@@ -190,6 +193,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             .filter_map(|config| config.parent())
             .try_for_each(|dir| archive.save(dir))?;
     }
+
     if let Some(notice) = layout.change_notice() {
         screen::say(format!("tristream: {notice}"));
     }
@@ -199,6 +203,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             layout.places.len()
         ));
     }
+
     let tls = TlsPorts::prepare(&layout, args.listen, args.tls_port, args.tls_names.names())?;
     let endpoint = Endpoint::open(&layout, args.endpoint_port).await?;
     let folders = || layout.places.iter().filter_map(|place| place.config.parent());
@@ -206,6 +211,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         security::ensure(&layout.dir.join(security::UP_SECRETS), folders())?;
     }
     let is_secure = args.secure || folders().any(security::is_enforced);
+
     if let Some(mut notice) = lacking {
         let flags = advice::client_flags(&layout, &layout.places, is_secure);
         if !flags.is_empty() {
@@ -216,6 +222,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(warning) = layout.exposure_warning()?.filter(|_| !is_secure) {
         screen::say(format!("tristream: {warning}"));
     }
+
     let _pid_file = PidFile::write_up(&layout.dir)
         .with_context(|| format!("cannot write to {}", layout.dir.display()))?;
     let mut revive = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
@@ -226,6 +233,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         outcome = up.watch(args.respawn, &mut revive, worker.as_mut()) => outcome,
         () = signals.next() => Ok(()),
     };
+
     if outcome.is_ok() {
         screen::say("tristream: stopping the nodes");
     }

@@ -126,18 +126,21 @@ async fn only_cluster(archive: &Archive) -> anyhow::Result<String> {
         !names.iter().any(|it| it == "marker"),
         "this is the prefix of one cluster: name its parent, and add --cluster"
     );
+
     let mut all = Vec::new();
     let mut found = Vec::new();
     for prefix in names.into_iter().filter(|name| name != "lost+found") {
         let newest = patiently(|| archive.points(&prefix)).await?.pop();
         all.extend(newest.map(|newest| (prefix, newest)));
     }
+
     for (prefix, newest) in &all {
         let adopters = adopters(archive, prefix).await?;
         if !all.iter().any(|(other, _)| adopters.contains(other)) {
             found.push((prefix.clone(), newest));
         }
     }
+
     if found.len() > 1 {
         let mut list = String::new();
         for (prefix, newest) in found {
@@ -151,5 +154,6 @@ async fn only_cluster(archive: &Archive) -> anyhow::Result<String> {
         }
         bail!("it holds several clusters, so choose one:{list}");
     }
+
     Ok(found.pop().context("it holds no restore point")?.0)
 }

@@ -194,6 +194,7 @@ async fn write_directory(
             "Old records stay in the archive, so every new node needs --archive. {owner}"
         ));
     }
+
     check_secret(&old, secrets)?;
     if old.shared.is_none() {
         tracing::warn!(
@@ -203,6 +204,7 @@ async fn write_directory(
     }
     let (rows, tables_incomplete) =
         source.tables(&old).await.context("cannot read the lease tables")?;
+
     let voters = plan::voters(&old);
     let disk = Arc::new(RealDisk);
     check_unused(dir)?;
@@ -216,6 +218,7 @@ async fn write_directory(
         ..Identity::new(az, &OsEntropy)
     };
     folder.save(&identity).await?;
+
     let draft = dir.join(LOG_DRAFT);
     let unwritable = || format!("cannot write {}", draft.display());
     if draft.exists() {
@@ -225,6 +228,7 @@ async fn write_directory(
     let _ = disk.remove(&dir.join("ages"));
     let ages = Ages::open(disk.clone(), dir).await;
     let log = open_log(draft.clone(), disk.clone(), tasks).await.with_context(unwritable)?;
+
     let streams = old.streams.values().filter(|stream| stream.status != StreamStatus::Deleting);
     let streams: Vec<&Stream> = streams.map(|stream| &**stream).collect();
     let progress = Progress::new("shards", streams.iter().flat_map(|it| it.all_shards()).count());
@@ -233,9 +237,11 @@ async fn write_directory(
     let closed = restore.log.close().await.with_context(unwritable);
     let shards = shards.and_then(|shards| closed.map(|()| shards));
     let (shards, rewound_groups) = shards.inspect_err(|_| drop(std::fs::remove_dir_all(&draft)))?;
+
     restore.ages.begin().await.context("cannot write the ages of records")?;
     disk.rename(&draft, &dir.join(LOG)).with_context(unwritable)?;
     disk.sync_dir(dir).await.with_context(unwritable)?;
+
     let secret_id = old.security.secret_id().map(str::to_owned);
     let report = Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete, secret_id };
     Ok(Outcome { report, rewound_groups, warnings })
@@ -317,6 +323,7 @@ impl Restore<'_> {
             opened.extend(second.map(|second| (child.id, second)));
         }
         let mut stream = plan::settle(old, &opened)?;
+
         let mut shards = BTreeMap::new();
         let mut ends = BTreeMap::new();
         for shard in stream.map.shards() {
@@ -337,18 +344,21 @@ impl Restore<'_> {
             shards.insert(shard.id, restored);
             ends.insert(shard.id, copied.sealed);
         }
+
         let used = self.source.takeover().and_then(|it| it.used.get(&stream.name).copied());
         let takeover::Used { next_shard, creation_second } = used.unwrap_or_default();
         stream.next_shard = stream.next_shard.max(next_shard);
         let seconds = ends.values().map(|end| end.closed_second).chain([creation_second]);
         let second = plan::creation_second(seconds, self.now);
         plan::continue_in_children(&mut stream, second, self.voters, view)?;
+
         for child in stream.map.open() {
             let parent = child.parents[0];
             let log = self.log.group(child.group);
             rebuild::begin(child, ends[&parent].last_arrival, log, self.voters).await?;
             shards.entry(parent).and_modify(|it| it.continues_in = Some(child.id.to_string()));
         }
+
         view.streams.insert(stream.name.clone(), Arc::new(stream));
         Ok(shards.into_values().collect())
     }

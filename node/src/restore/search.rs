@@ -31,6 +31,7 @@ pub(super) async fn last_before<F: Future<Output = Result<RestorePoint>>>(
     let mut left = Vec::from_iter(0..count);
     let mut found = None;
     let mut is_ordered = true;
+
     while let Some(&newest) = left.last() {
         let at = if is_ordered && !times.is_empty() { left[left.len() / 2] } else { newest };
         left.retain(|it| *it != at);
@@ -43,6 +44,7 @@ pub(super) async fn last_before<F: Future<Output = Result<RestorePoint>>>(
             }
             point => point?,
         };
+
         times.insert(at, point.begun_ms);
         if is_ordered && !times.values().is_sorted() {
             left = (0..count).collect();
@@ -54,6 +56,7 @@ pub(super) async fn last_before<F: Future<Output = Result<RestorePoint>>>(
             left.retain(|it| *it < at);
         }
     }
+
     let after = found.as_ref().map_or(0, |(at, _)| at + 1);
     let (next, next_ms) = times.split_off(&after).pop_first().unzip();
     let damaged = damaged.range(after..next.unwrap_or(count)).map(|(_, why)| why.clone()).collect();

@@ -196,6 +196,7 @@ impl Source {
                     .map(|why| format!("A newer restore point was passed over: {why}.")),
             );
         }
+
         if let Source::Backup(backup) = self {
             time = match backup.gap(GroupId::META).or(backup.gap(GroupId::TABLES)) {
                 Some(_) => "the last change that this backup holds".to_owned(),
@@ -211,6 +212,7 @@ impl Source {
                  restores.".to_owned()
             }));
         }
+
         warnings.push(format!(
             "Deliveries, mappings and consumers continue from their checkpoints as of {time}. Records that were \
              buffered or unread then may be delivered twice, also under new object names and batch ids."

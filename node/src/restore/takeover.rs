@@ -50,6 +50,7 @@ impl Takeover {
                 "the cluster {owner} has adopted {prefix}. To replace it, stop it for good and add --discard {owner}, \
                  which gives up the records that only it has. To leave it alone, omit --adopt"
             );
+
             // The newest adopter with a point knows the order, and the prefixes that are not on
             // this chain.
             let mut earlier = Vec::new();
@@ -65,9 +66,11 @@ impl Takeover {
                 }
             }
         }
+
         if let Some(other) = named.iter().find(|it| !all.contains(it)) {
             bail!("the cluster {other} has not adopted this restore point: omit --discard {other}");
         }
+
         let mut takeover = Takeover { discarded: all.split_off(known), used: BTreeMap::new() };
         for prefix in &takeover.discarded {
             let Some(view) = newest_view(archive, prefix).await? else { continue };

@@ -114,6 +114,7 @@ async fn every_remaining_point_can_be_adopted_and_the_rest_is_cleaned_up() {
         let archive = Archive::new(settings, None, Tasks::new());
         let has = |key: &String| dir.path().join(key).exists();
         let has_point = |it: &Cluster| has(&format!("{}/points/{}", it.prefix(), it.state.newest));
+
         // The position of a point in `points` is its time.
         let mut live = Cluster::begin(State::default(), vec![], "c0".into());
         let mut points = vec![];
@@ -122,6 +123,7 @@ async fn every_remaining_point_can_be_adopted_and_the_rest_is_cleaned_up() {
                 live.run(&archive, hours, points.len() as u64).await;
                 points.push(live.clone());
             }
+
             let owner = live.prefix();
             let is_recovery = rng.random_bool(0.25);
             // A recovery can precede the first sweep.
@@ -135,6 +137,7 @@ async fn every_remaining_point_can_be_adopted_and_the_rest_is_cleaned_up() {
                 live = Cluster::begin(live.state.succeeded(true), live.spans, prefix);
                 continue;
             }
+
             let (wanted, time) = *kept.choose(&mut rng).unwrap();
             let cluster = rng.random_bool(0.5).then(|| wanted.prefix());
             let mut point =
@@ -146,12 +149,14 @@ async fn every_remaining_point_can_be_adopted_and_the_rest_is_cleaned_up() {
             state.adopted.extend(point.takeover.discarded);
             live = Cluster::begin(state, wanted.spans.clone(), format!("c{step}"));
         }
+
         for prefix in &live.state.adopted {
             std::fs::write(dir.path().join(prefix).join("released"), "").unwrap();
         }
         live.run(&archive, 1, 100).await;
         live.run(&archive, 25, 101).await;
         live.sweep(&archive).await;
+
         assert!(live.keys().iter().all(has), "seed {seed}");
         for old in &points {
             let is_used = live.spans.iter().any(|span| span.prefix == old.prefix());

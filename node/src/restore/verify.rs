@@ -40,10 +40,12 @@ impl Point {
         if done > 0 {
             screen::say(format!("Continuing after {done} of {count} objects."));
         }
+
         let unfinished = match file {
             Some(_) => "the check did not finish; the same command continues it",
             None => "the check did not finish, so run it again; --progress-file lets it continue",
         };
+
         let progress = Progress::new("objects", count - done);
         let mut reported = Instant::now();
         let mut results = futures::stream::iter(self.keys().filter(|key| earlier(key).is_none()))
@@ -62,6 +64,7 @@ impl Point {
                 }
                 Err(error) => return Err(error).context(unfinished),
             }
+
             done += 1;
             progress.finish_one();
             if reported.elapsed() >= REPORT_PAUSE && !io::stderr().is_terminal() {
@@ -69,6 +72,7 @@ impl Point {
                 reported = Instant::now();
             }
         }
+
         ensure!(
             bad == 0,
             "objects are missing or damaged: {bad}. Put back the ones named above from a copy of the archive"

@@ -78,6 +78,7 @@ fn on_tables(call: &Call) -> Result<Vec<Permission>> {
     if !is_served(operation) || matches!(operation, "ListTables" | "DescribeLimits") {
         return Ok(Vec::new());
     }
+
     let Call { account, region, .. } = call;
     let on = |action: &str, given, suffix: &str| {
         let partition = partition::of(region);
@@ -85,6 +86,7 @@ fn on_tables(call: &Call) -> Result<Vec<Permission>> {
         let arn = format!("arn:{partition}:dynamodb:{region}:{account}:table/{name}{suffix}");
         Ok((action.to_owned(), Some(arn)))
     };
+
     let names: Names = body(call)?;
     match (operation, names.index_name) {
         ("BatchGetItem" | "BatchWriteItem", _) => names

@@ -102,6 +102,7 @@ fn structure(checks: &mut Checks, holder: &str, prefix: &str, value: &Value) {
 fn member(checks: &mut Checks, name: &str, path: &str, value: &Value) {
     let text = value.as_str();
     let number = value.as_i64();
+
     match (name, value) {
         (_, Value::Array(items)) => {
             let (min, max) = match name {

@@ -64,6 +64,7 @@ pub(crate) fn replace<'a>(
     if old == new {
         return written;
     }
+
     let mut change = |key: Vec<u8>, value: Option<Vec<u8>>| {
         written.bytes += key.len() + value.as_ref().map_or(0, Vec::len);
         match value {
@@ -72,6 +73,7 @@ pub(crate) fn replace<'a>(
         }
     };
     change(key.to_vec(), new.map(layout::encode_item));
+
     for index in &table.indexes {
         let [before, after] = [old, new].map(|item| table.index_row(index, item?));
         if before == after {
@@ -87,6 +89,7 @@ pub(crate) fn replace<'a>(
             change(key, Some(value));
         }
     }
+
     let [before, after] = [old, new].map(|item| table.expiry_row(key, item?));
     if before != after {
         before.into_iter().for_each(|key| change(key, None));

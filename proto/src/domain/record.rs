@@ -184,6 +184,7 @@ impl Batch {
         let bytes = self.records.iter().map(each).sum::<usize>() + runs.len() * RUN_BYTES_MAX;
         let bytes = bytes + envelope.map_or(0, |envelope| envelope.len() + Batch::TAG_BYTES);
         let mut out = BytesMut::with_capacity(prefix.len() + HEADER_BYTES + 4 + bytes);
+
         out.put_slice(prefix);
         let format = match envelope {
             Some(_) => FORMAT_ENCRYPTED,
@@ -197,6 +198,7 @@ impl Batch {
             put_runs(&mut out, &runs);
         }
         out.put_slice(envelope.unwrap_or_default());
+
         let records_at = out.len();
         for record in &self.records {
             let mut header = [0; RECORD_HEADER_BYTES];
@@ -210,6 +212,7 @@ impl Batch {
             out.extend_from_slice(&record.partition_key.0);
             out.extend_from_slice(&record.data);
         }
+
         (out, records_at)
     }
 
@@ -327,6 +330,7 @@ fn take_runs(from: &mut impl Buf, count: u32) -> Result<Vec<CallRun>, BatchError
     if from.remaining() < 4 {
         return Err(SHORT);
     }
+
     let length = from.get_u32_le() as usize;
     let Some(rest) = from.remaining().checked_sub(length) else { return Err(SHORT) };
     let mut runs = vec![];
@@ -335,6 +339,7 @@ fn take_runs(from: &mut impl Buf, count: u32) -> Result<Vec<CallRun>, BatchError
         if from.remaining() - rest < 16 + 4 + 2 + 1 {
             return Err(SHORT);
         }
+
         let mut call = CallId([0; 16]);
         from.copy_to_slice(&mut call.0);
         let start = from.get_u32_le();
@@ -353,6 +358,7 @@ fn take_runs(from: &mut impl Buf, count: u32) -> Result<Vec<CallRun>, BatchError
             CONSECUTIVE | LISTED => return Err(SHORT),
             _ => return Err(BatchError("unknown kind of ordinals")),
         };
+
         let begins_after = start >= end;
         end = start.saturating_add(length.into());
         if length == 0 || !begins_after || end > count {
@@ -360,6 +366,7 @@ fn take_runs(from: &mut impl Buf, count: u32) -> Result<Vec<CallRun>, BatchError
         }
         runs.push(CallRun { call, start, ordinals });
     }
+
     if from.remaining() != rest {
         return Err(SHORT);
     }

@@ -101,11 +101,13 @@ impl Config {
             None => None,
         };
         let sts = if role.is_some() { top.url("sts.endpoint")? } else { None };
+
         let is_ignored = |key: &&String| {
             ["cloudwatch.", "assumeRole", "sts.endpoint"].iter().any(|it| key.starts_with(it))
         };
         let ignored: Vec<String> = top.0.keys().filter(is_ignored).cloned().collect();
         top.0.retain(|key, _| !ignored.contains(key));
+
         let credentials = match (top.text("awsAccessKeyId")?, top.text("awsSecretAccessKey")?) {
             (Some(access_key_id), Some(secret_access_key)) => {
                 Some(Credentials { access_key_id, secret_access_key })
@@ -113,12 +115,14 @@ impl Config {
             (None, None) => None,
             _ => bail!("only one of awsAccessKeyId and awsSecretAccessKey is set"),
         };
+
         let kinesis = top.url("kinesis.endpoint")?;
         let firehose = top.url("firehose.endpoint")?;
         let listed: Vec<Value> = top.take("flows")?.unwrap_or_default();
         let state = top.text("checkpointFile")?.map(|it| here.join(format!("{it}.tristream")));
         let mut warnings = Vec::from_iter(top.unknown());
         ensure!(!listed.is_empty(), "`flows` must list at least one flow");
+
         let mut flows = vec![];
         let mut names = BTreeSet::new();
         for (number, flow) in (1..).zip(listed) {
@@ -127,6 +131,7 @@ impl Config {
             warnings.extend(flow.warnings.iter().map(|it| format!("flow {number}: {it}")));
             flows.push(flow);
         }
+
         Ok(Config { flows, kinesis, firehose, credentials, role, sts, ignored, warnings, state })
     }
 }
@@ -176,6 +181,7 @@ impl Flow {
             (None, Some(name)) => Destination::Delivery(name),
             _ => bail!("exactly one of kinesisStream and deliveryStream is required"),
         };
+
         let option = flow.take("partitionKeyOption")?.unwrap_or(KeyOption::Random);
         let truncated_ending = flow.take("truncatedRecordTerminator")?.unwrap_or("\n".to_owned());
         ensure!(truncated_ending.len() <= 1024, "truncatedRecordTerminator is too long");
@@ -187,6 +193,7 @@ impl Flow {
             ending: "\n",
             truncated_ending,
         };
+
         let start = flow.text("multiLineStartPattern")?;
         let start = start.map(|it| dialect::compile(&it, true, &mut warnings));
         let splitter = Splitter {
@@ -194,10 +201,12 @@ impl Flow {
             header_lines: flow.number("skipHeaderLines", 0, 0..=1_000_000)?,
             record_bytes_max: RECORD_BYTES_MAX,
         };
+
         let steps: Vec<Value> = flow.take("dataProcessingOptions")?.unwrap_or_default();
         let steps: anyhow::Result<_> =
             steps.into_iter().map(|it| step(it, &mut warnings)).collect();
         let steps = steps.context("dataProcessingOptions")?;
+
         let position = flow.take("initialPosition")?.unwrap_or(Position::End);
         let mut millis = |key, default| {
             flow.number(key, default, 1..=900_000).map(|it| Duration::from_millis(it as u64))
@@ -206,6 +215,7 @@ impl Flow {
         let poll = millis("minTimeBetweenFilePollsMillis", 100)?;
         let line_wait = flow.number("unfinishedLineWaitMillis", 0, 1..=usize::MAX)?;
         let line_wait = (line_wait > 0).then_some(line_wait as u64);
+
         warnings.extend(flow.unknown());
         Ok(Flow {
             pattern,

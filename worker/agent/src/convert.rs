@@ -121,6 +121,7 @@ impl Step {
                 "logFormat must be COMMONAPACHELOG, COMBINEDAPACHELOG, APACHEERRORLOG or SYSLOG"
             ),
         };
+
         let patterns = match pattern {
             Some(pattern) => {
                 let part = dialect::compile(pattern, false, warnings)?;
@@ -128,6 +129,7 @@ impl Step {
             }
             None => known.iter().map(|it| Regex::new(it)).collect::<Result<_, _>>()?,
         };
+
         let has_known_names = names.is_none();
         let names = names.unwrap_or(known_names.split_whitespace().map(Into::into).collect());
         let groups = patterns[0].captures_len() - 1;
@@ -139,6 +141,7 @@ impl Step {
         }
         let is_taken = names.iter().any(|it| Some(&it.0) == unmatched.as_ref());
         ensure!(!is_taken, "unmatchedFieldName must differ from the names of the other fields");
+
         Ok(Step::Log { names, patterns, unmatched })
     }
 
@@ -164,6 +167,7 @@ impl Step {
                 };
                 Ok((object(names.iter().zip(padded)), fit))
             }
+
             Step::Log { names, patterns, unmatched } => {
                 let groups = patterns.iter().find_map(|pattern| pattern.captures(text));
                 if groups.is_none() && unmatched.is_none() {
@@ -179,6 +183,7 @@ impl Step {
                     fit,
                 ))
             }
+
             Step::Metadata { metadata, has_time } => {
                 let time = has_time.then(|| format!(r#""ts":"{}","#, when::show(Timestamp(now))));
                 let time = time.unwrap_or_default();

@@ -52,6 +52,7 @@ impl Index {
                 && it.cursor.copied.is_some_and(|it| it.0 == old.identity)
         };
         let present = unread.filter(|(_, it)| it.gone.is_none() || is_copy(it));
+
         let candidates = present.filter_map(|(rank, tail)| {
             let is_in_place = tail.path == *from;
             let is_named = is_named_after(&tail.path, from);
@@ -60,6 +61,7 @@ impl Index {
             if !(original.is_truncated || (is_named && is_rotation())) {
                 return None;
             }
+
             let file = tail.file().ok()?;
             let length = tail.cursor.length;
             let (share, bytes) = if old.is_in(&file).ok()? {
@@ -77,12 +79,14 @@ impl Index {
             } else {
                 return None;
             };
+
             let merit = (share, bytes, is_in_place, is_named, Reverse(rank));
             // A header and the first bytes of a line are too little to begin in the middle of that
             // line.
             let is_safe = is_named && !(old.place.is_unended() && length > bytes);
             (is_safe || tail.has_two_lines_within(bytes)).then_some(merit)
         });
+
         candidates.max().map(|(_, bytes, _, _, Reverse(rank))| (rank, bytes))
     }
 

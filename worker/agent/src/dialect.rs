@@ -23,6 +23,7 @@ pub(crate) fn compile(pattern: &str, is_line: bool, warnings: &mut Vec<String>) 
     let mut warn = |what: &str| warnings.push(format!("in {pattern:?}, unlike in Java, {what}"));
     let tokens = Regex::new(TOKEN)?;
     let flags = Regex::new(r"^\?([a-zA-Z]*)(-[a-zA-Z]*)?([:)])")?;
+
     let mut rest = pattern;
     let mut out = String::from(if is_line { "(?R)" } else { "" });
     // Whether the flag `x` is set here, and around each open group.
@@ -30,6 +31,7 @@ pub(crate) fn compile(pattern: &str, is_line: bool, warnings: &mut Vec<String>) 
     let mut outer = vec![];
     let mut class = None::<Vec<&str>>;
     let mut is_repeated = false;
+
     while let Some(token) = tokens.find(rest).map(|it| it.as_str()) {
         let from = rest;
         rest = &rest[token.len()..];
@@ -91,9 +93,11 @@ pub(crate) fn compile(pattern: &str, is_line: bool, warnings: &mut Vec<String>) 
             }
             _ => out += &set(token).map_or_else(|| literal(token), |it| format!("[{it}]")),
         }
+
         let ends_count = || out.trim_end_matches(|it| "0123456789,}".contains(it)).ends_with('{');
         is_repeated = matches!(token, "*" | "+" | "?") || (token == "}" && ends_count());
     }
+
     out.extend(class.map(|_| '['));
     Regex::new(&out).map_err(|error| anyhow!("invalid regular expression {pattern:?}: {error}"))
 }

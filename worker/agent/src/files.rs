@@ -170,6 +170,7 @@ impl Files {
         } else if is_last {
             self.pass_old_files(now);
         }
+
         let mut from = 0;
         let mut windows = 0;
         let mut ending = Pass::Done;
@@ -180,6 +181,7 @@ impl Files {
                 ending = Pass::Waiting;
                 continue;
             }
+
             let original = self.suspects.get(&rank).and_then(|it| self.tails.get(it.as_ref()?));
             let original_length = original.map_or(u64::MAX, |it| it.cursor.length);
             let Some(tail) = self.tails.get_mut(&rank) else { continue };
@@ -206,12 +208,14 @@ impl Files {
                 }
                 None => {}
             }
+
             if tail.cursor.check_header() {
                 let what =
                     "it does not begin with its header after a truncation, so no line is skipped";
                 metrics::report(&self.metrics.doubtful_headers, &tail.path, what);
             }
             let just_rotated = tail.rotated.is_some_and(|it| now < it + ROTATED_WAIT_MILLIS);
+
             let read = tail.read((splitter, &mut self.patience), (now, is_last), take);
             for at in tail.mixed.drain(..) {
                 let what = format!("the record at byte {at} is garbled: it mixes UTF-16 and ASCII");
@@ -224,6 +228,7 @@ impl Files {
                     tail.path.display()
                 ));
             }
+
             if matches!(read, Ok(Read::Drained | Read::Unended | Read::Skipped(_))) {
                 self.active.remove(&rank);
             }
@@ -287,6 +292,7 @@ impl Files {
         self.reported = std::mem::take(&mut self.errors);
         self.touched.extend(self.tails.keys());
         let earlier = self.listing.listed.min(now);
+
         // Only a listing from after a truncation is sure to show the copy. Files that never rest
         // must not stop the others, so the last round goes on regardless.
         for rounds_left in (0..8).rev() {
@@ -295,6 +301,7 @@ impl Files {
             let errors = std::mem::take(&mut self.listing.errors);
             errors.iter().for_each(|(path, error)| self.report(path, error));
             self.locate(now);
+
             if !self.is_stale || rounds_left == 0 {
                 self.discover(at_end, earlier, now);
             }
@@ -311,6 +318,7 @@ impl Files {
                 break;
             }
         }
+
         self.ranks = self.tails.iter().map(|(rank, it)| (it.cursor.identity, *rank)).collect();
         self.active.retain(|rank| self.tails.contains_key(rank));
         // A deleted file cannot be opened again, so a file that has left the pattern keeps its
@@ -354,6 +362,7 @@ impl Files {
                 self.observe(rank, *seen, now);
                 continue;
             }
+
             let former = tail.rotated.is_none().then(|| tail.path.clone());
             let is_wanted = tail.gone.is_none() || self.active.contains(&rank);
             if is_wanted
@@ -362,6 +371,7 @@ impl Files {
             {
                 tail.move_to(&path, now);
             }
+
             tail.gone.get_or_insert(now);
             if let Ok(file) = tail.file().and_then(|it| it.metadata()) {
                 tail.rotate(now);
@@ -371,6 +381,7 @@ impl Files {
                 self.active.remove(&rank);
             }
         }
+
         self.report_unsent(&rotated);
     }
 
@@ -416,12 +427,14 @@ impl Files {
         let ended = BTreeSet::from_iter(ended.map(|(rank, it)| (Reverse(it.cursor.length), *rank)));
         let mut index = None;
         let mut archives = Archives::default();
+
         for (_, rank) in ended {
             let Some(mut old) = self.tails.remove(&rank) else { continue };
             if old.cursor.copied.is_some() && old.is_unread() && copies::is_hidden(&old.path) {
                 // This was a temporary file, and its original is still followed.
                 continue;
             }
+
             let index = index.get_or_insert_with(|| Index::new(&self.tails, Tail::is_unread));
             if let Some((other, shared)) = index.successor(&self.tails, &old)
                 && self
@@ -486,6 +499,7 @@ impl Files {
                 let is_kept = is_lingering || self.active.contains(rank);
                 return !(is_kept || tail.has_writer(&mut self.patience.writers, now));
             }
+
             if tail.changed == 0 && !may_be_hidden && !tail.cursor.is_skipped {
                 // Rotated files get no more lines, and are deleted in the end.
                 let is_rotated = tail.rotated.is_some()
@@ -499,10 +513,12 @@ impl Files {
                 }
                 tail.changed = 1;
             }
+
             // The file may return, as when its file system is mounted late.
             let is_hidden = may_be_hidden && now < since + HIDDEN_MILLIS;
             !(is_hidden || (is_lingering && tail.cursor.unread() == 0))
         });
+
         for (rank, mut tail) in Vec::from_iter(ended) {
             self.lose(&tail.cursor, 0, "has disappeared");
             // Without a handle, a deleted file cannot be told from one that was moved. A compressed
@@ -512,6 +528,7 @@ impl Files {
                 self.departed.insert(rank, tail.cursor);
             }
         }
+
         while self.departed.len() > DEPARTED_MAX {
             self.pass_old_files(now);
             self.touched.extend(self.departed.pop_first().map(|it| it.0));

@@ -98,6 +98,7 @@ impl Flow {
         }
         self.report_restore();
         self.send(sink, once).await?;
+
         let mut oldest = None;
         loop {
             let pass = self.fill(when::now().0, once);
@@ -114,6 +115,7 @@ impl Flow {
                     self.send(sink, once).await?;
                 }
             }
+
             // While batches follow each other, the checkpoint of one acknowledges the one before.
             if is_ending || !is_full {
                 self.settle()?;
@@ -126,6 +128,7 @@ impl Flow {
                 let _ = timeout(pause, stop.changed()).await;
             }
         }
+
         if once {
             for cursor in self.files.unfinished() {
                 let name = &cursor.name;
@@ -134,6 +137,7 @@ impl Flow {
         } else {
             self.state.compact(&self.checkpoint)?;
         }
+
         let name = self.settings.name();
         notice(format!("{name}: {}", self.metrics.summary()));
         ensure!(!once || !self.files.has_errors(), "{name}: some files could not be read");
@@ -152,6 +156,7 @@ impl Flow {
             let report = |counter: &Counter, what: &str| {
                 metrics::report(counter, path, &format!("the record at byte {start} {what}"));
             };
+
             let is_quoted = quoted.as_ref().is_some_and(|it| it.0 == path && it.1.contains(&start));
             if is_quoted && data.iter().fold(false, |is_odd, it| is_odd ^ (*it == b'"')) {
                 *quoted = None;
@@ -161,6 +166,7 @@ impl Flow {
                 );
                 return true;
             }
+
             let mut is_repaired = false;
             let mut fit = None;
             for step in &settings.steps {
@@ -176,6 +182,7 @@ impl Flow {
                     }
                 }
             }
+
             let is_truncated = settings.batch.finish(&mut data);
             let is_taken = buffer.push(&settings.batch, &data, range);
             if is_taken && is_truncated {
@@ -187,6 +194,7 @@ impl Flow {
             if is_taken && is_quoted {
                 report(&metrics.doubtful_rows, "is sent, but may be part of a skipped row");
             }
+
             match fit.filter(|_| is_taken) {
                 Some(Fit::Padded) => {
                     report(&metrics.padded_rows, "has too few fields; the missing ones are null");
@@ -208,6 +216,7 @@ impl Flow {
             }
             is_taken
         };
+
         files.scan(false, now);
         files.read(&settings.splitter, now, is_last, &mut take)
     }

@@ -121,6 +121,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let millis = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         config.flows.iter_mut().for_each(|flow| flow.line_wait = Some(millis));
     }
+
     let directory = state::Directory::lock(args.state_directory(&config, &name)?).await?;
     // A configuration file may also serve a new machine.
     if args.config.is_none() || !directory.is_empty() {
@@ -132,6 +133,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
             );
         }
     }
+
     let mut signals = StopSignals::listen()?;
     let (stop, stopped) = watch::channel(false);
     let (registry, metrics) = metrics::register(&config.flows);
@@ -140,6 +142,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let sink = sink::Sink::new(&config, &settings.destination, &args.endpoints)?;
         flows.push((flow::Flow::open(settings.clone(), &directory, metrics, when::now().0)?, sink));
     }
+
     let mut server = JoinSet::new();
     if let Some(address) = &args.metrics {
         let listener = TcpListener::bind(address).await;
@@ -147,6 +150,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         notice(format!("metrics are at http://{}/metrics", listener.local_addr()?));
         server.spawn(metrics::serve(listener, registry));
     }
+
     notice(format!("checkpoints are in {}", directory.path.display()));
     let mut running = JoinSet::new();
     if let Some(since) = args.resend {
@@ -157,6 +161,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let stopped = stopped.clone();
         running.spawn(async move { Box::pin(flow.run(&sink, once, stopped)).await });
     }
+
     tokio::select! {
         ended = join(&mut running, args.once) => return ended.map(|()| ExitCode::SUCCESS),
         () = signals.next() => stop.send_replace(true),

@@ -86,10 +86,12 @@ impl Sink {
             (Destination::Stream(_), Some(url)) => url.clone(),
             _ => config.firehose.clone().unwrap_or(Uri::from_static(FIREHOSE_DEFAULT)),
         };
+
         if url.scheme_str() == Some("https") {
             // No retry would repair a bad AWS_CA_BUNDLE.
             tristream_cli::http::tls()?;
         }
+
         let aws = Environment::real();
         let region = aws.region().unwrap_or(sigv4::OWN_REGION.into());
         let sts = Sts::beside(&aws, Some(&url.to_string()), &region, Web::default());
@@ -101,6 +103,7 @@ impl Sink {
                 key.map(|key| Source::awaiting(aws, sts, key))
             })?,
         };
+
         if let Some(role) = config.role.clone() {
             let url = config.sts.as_ref().unwrap_or(&url).to_string();
             keys = keys.assuming(role, Sts::at(Some(url), &region, Web::default()));
@@ -183,6 +186,7 @@ async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceN
         say_meant(stream, &client.describe_stream(stream).await?.name);
         is_resolved.store(true, Ordering::Relaxed);
     }
+
     let mut number = None;
     while !unsent.is_empty() {
         let limit = request_bytes.load(Ordering::Relaxed);
@@ -196,6 +200,7 @@ async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceN
         };
         let count = unsent.iter().take_while(fits).count().max(1);
         let outcomes = client.put_batch(stream, unsent[..count].to_vec()).await;
+
         let next = match outcomes.iter().find_map(|it| it.as_ref().err()) {
             Some(Error::Unknown(_) | Error::Unavailable(_)) => bytes.min(limit) / 8,
             Some(_) => limit,
@@ -205,6 +210,7 @@ async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceN
             None => limit,
         };
         request_bytes.store(next.clamp(REQUEST_BYTES_MIN, BATCH_BYTES_TARGET), Ordering::Relaxed);
+
         number = outcomes.iter().flatten().next().copied();
         let mut stored = outcomes.iter().map(Result::is_ok);
         unsent.retain(|_| stored.next() != Some(true));
@@ -229,10 +235,12 @@ impl Http {
         let (parts, body) = self.request(batch, &key).map_err(Failure::Lasting)?.into_parts();
         let response =
             fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
+
         let url = &self.url;
         let status = response.status();
         let reply: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+
         if !status.is_success() {
             let kind = text(&reply["__type"]);
             let message = text(&reply["message"]);
@@ -248,6 +256,7 @@ impl Http {
                     .any(|it| kind.contains(it));
             return Err(if passes { Failure::Passing(error) } else { Failure::Lasting(error) });
         }
+
         let results = reply["Records"].as_array().or(reply["RequestResponses"].as_array());
         let Some(results) = results.filter(|it| it.len() == batch.entries.len()) else {
             return Err(Failure::Lasting(anyhow!("{url} did not return a result for each record")));

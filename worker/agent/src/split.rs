@@ -155,6 +155,7 @@ impl Splitter {
         if hole > 0 && window.encoding == Encoding::Bytes {
             return Some((Place { offset: after(hole), ..place }, None));
         }
+
         let (mut text, mut used, mut within) = self.line(window, 0)?;
         let mut headers = place.headers.unwrap_or(self.header_lines);
         let is_record = match place.within {
@@ -169,6 +170,7 @@ impl Splitter {
             }
             _ => true,
         };
+
         if let Some(start) = self.start.as_ref().filter(|_| is_record) {
             while within == Within::Start {
                 let (line, bytes, next) = match self.line(window, used) {
@@ -187,6 +189,7 @@ impl Splitter {
                 within = next;
             }
         }
+
         let place = Place { offset: after(used), headers: Some(headers), within };
         Some((place, is_record.then_some(text)))
     }

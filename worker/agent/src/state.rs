@@ -142,6 +142,7 @@ impl State {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {name}"))?,
         };
+
         let corrupt =
             || format!("{name} is corrupt; without it, the flow starts over and may repeat lines");
         let mut values = serde_json::Deserializer::from_slice(&bytes).into_iter();
@@ -156,6 +157,7 @@ impl State {
             is_restored,
         } = values.next().with_context(corrupt)?.with_context(corrupt)?;
         ensure!(version == VERSION, "{name} was written by another version of the agent");
+
         let mut rest = &bytes[values.byte_offset()..];
         let ranks = ranks.unwrap_or_else(|| (0..cursors.len() as Rank).collect());
         let mut state = State {
@@ -168,6 +170,7 @@ impl State {
             is_restored,
             appended: since.map(|_| rest.len()),
         };
+
         while !rest.is_empty() {
             let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
             let Some(Ok((changes, pending))) = values.next() else {

@@ -324,6 +324,7 @@ impl Tail {
         {
             return Ok(false);
         }
+
         let file = self.file()?;
         let length = written(&file, known..seen.0.max(known))?;
         let head = read(&file, 0..length.min(HEAD_BYTES))?;
@@ -332,6 +333,7 @@ impl Tail {
             self.is_truncated = true;
             return Ok(true);
         }
+
         let has_grown = length > self.cursor.length;
         let cursor = &mut self.cursor;
         if self.changed == 0 {
@@ -344,6 +346,7 @@ impl Tail {
             // one.
             cursor.rewind();
         }
+
         cursor.head = head;
         cursor.end = Some(end);
         cursor.length = length;
@@ -420,6 +423,7 @@ impl Tail {
         } else if self.is_unfinished && !self.is_finished(patience, time) {
             return Ok(Read::Incomplete);
         }
+
         let file = self.file()?;
         let mut size = WINDOW_BYTES_MIN;
         let offset = data_start(&file, from..length);
@@ -436,6 +440,7 @@ impl Tail {
             if !is_whole || length < offset || !self.cursor.is_in(&file)? {
                 return Ok(Read::Truncated);
             }
+
             let (encoding, mark) = match detected {
                 Ok(detected) => detected,
                 Err(why) => return Ok(Read::Skipped(why)),
@@ -443,6 +448,7 @@ impl Tail {
             self.cursor.former = None;
             self.cursor.is_skipped = false;
             self.cursor.opening = opening;
+
             let is_all = offset + size >= length;
             let is_ended = offset == length || bytes.ends_with(encoding.newline());
             // A writer may have added its last bytes and closed the file since it was observed.
@@ -450,6 +456,7 @@ impl Tail {
                 && (!is_ended || self.is_quiet(time))
                 && ((is_ended && patience.wait.is_none()) || self.is_finished(patience, time))
                 && written(&file, length..file.metadata()?.len())? == length;
+
             let at = |offset: u64| ((offset - start) as usize).min(bytes.len());
             let mut place = self.cursor.place;
             self.nuls += offset - place.offset;
@@ -472,9 +479,11 @@ impl Tail {
                 }
                 place = next;
             }
+
             let hashed = at(place.offset.saturating_sub(BEFORE_BYTES))..at(place.offset);
             self.cursor.before = short_hash(&bytes[hashed]);
             self.cursor.place = place;
+
             if is_refused {
                 return Ok(Read::Refused);
             } else if place.offset > offset && place.is_unended() && is_final {

@@ -78,6 +78,7 @@ impl Catalog {
                 ("tables", &**name, r#"columns = ["NAME string", "COUNT bigint"]"#.to_owned())
             }
         };
+
         let is_bare = key.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
         let key = if is_bare { key.to_owned() } else { format!("{key:?}") };
         let file = &self.file;

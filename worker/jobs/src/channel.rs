@@ -95,6 +95,7 @@ pub fn define(
     if !fields.at(S3).is_set() {
         return Err(fields.at(S3).invalid("is required"));
     }
+
     let name = fields.at("ChannelName").required()?;
     let mut configuration = json!({
         "ChannelId": id,
@@ -119,6 +120,7 @@ pub fn define(
         "StreamCreationTimestamp": created.0,
         "RecordConfiguration": input[STREAMS][0]["RecordConfiguration"],
     }]);
+
     let source = json!({"Incarnation": incarnation.0});
     let destination = DESTINATION.to_owned();
     Ok(Kind::Delivery { source, destination, configuration, encryption: Value::Null })
@@ -183,6 +185,7 @@ pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid>
     let stream = Fields::new(&configuration[STREAMS][0]);
     let storage = fields.at(S3).at(STORAGE);
     let errors = fields.at(S3).at(DEAD_LETTERS);
+
     let last = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
     let source = stream.at("StreamARN").required()?;
     let role = last(fields.at("ServiceExecutionRoleARN").required()?);
@@ -192,6 +195,7 @@ pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid>
         ("channel-id", fields.at("ChannelId").required()?),
         ("stream-name", stream_name.as_str()),
     ];
+
     let compression = storage.at("CompressionType").choice(&["NONE", "GZIP", "ZSTD"])?;
     let extension = match compression {
         "GZIP" => ".gz",
@@ -201,6 +205,7 @@ pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid>
     let class =
         storage.at("StorageClass").choice(&["STANDARD", "INTELLIGENT_TIERING", "GLACIER_IR"])?;
     let format = stream.at("RecordConfiguration").at("RecordFormatType");
+
     let channel = Channel {
         format: format.choice(&["JSON", "STRING", "BYTE_ARRAY"])?,
         compression,
@@ -211,11 +216,13 @@ pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid>
         error_owner: errors.at("ExpectedBucketOwner").required()?.to_owned(),
         error_prefix: Prefix::pair("", errors.at("ErrorOutputPrefix").required()?)?.1,
     };
+
     let key = fields.at("EncryptionConfiguration").at("KeyId");
     if key.text()?.is_some_and(|it| it.ends_with("aws/kinesis")) {
         return Err(key.invalid("must be a customer managed key, not aws/kinesis"));
     }
     let kms_key = key.is_set().then(|| kms_arn(&key)).transpose()?;
+
     let prefix = Prefix::literal(channel.template.fixed_part());
     let delivery = Delivery {
         source: Some((source.to_owned(), role.clone())),

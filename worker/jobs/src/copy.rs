@@ -67,6 +67,7 @@ impl Command {
         let mut delimiter = None;
         let mut is_csv = false;
         let mut json = None;
+
         while let Some(token) = tokens.next() {
             let (Token::Word(option) | Token::Quoted(option)) = token;
             let mut value = || match tokens.next() {
@@ -94,6 +95,7 @@ impl Command {
                 _ => return unsupported(format!("this use of {option} in CopyOptions")),
             }
         }
+
         self.format = match json {
             Some(ignores_case) => Format::Json { ignores_case },
             None if is_csv => Format::Csv(delimiter.unwrap_or(b',')),

@@ -144,12 +144,14 @@ impl Delivery {
         let source = Fields::new(source);
         let fields = Fields::new(&configuration);
         refuse_unsupported(&fields)?;
+
         let own_bucket =
             if kind == "ExtendedS3" { fields.clone() } else { fields.at("S3Configuration") };
         let zone = fields.at("CustomTimeZone");
         let zone = (zone.text()?.unwrap_or("UTC").parse())
             .map_err(|_| zone.invalid("must be a time zone such as Asia/Tokyo"))?;
         let bucket = Bucket::new(&own_bucket, zone)?;
+
         let modes = match kind {
             "ExtendedS3" | "Redshift" => ["Disabled", "Enabled"],
             "Splunk" => ["FailedEventsOnly", "AllEvents"],
@@ -160,12 +162,14 @@ impl Delivery {
             "Enabled" => Some(Bucket::new(&fields.at("S3BackupConfiguration"), zone)?),
             mode => (mode == modes[1]).then(|| bucket.clone()),
         };
+
         let target = Target::new(kind, &fields)?;
         if bucket.is_gzip && matches!(target, Target::Bucket(Some(_))) {
             return Err(own_bucket
                 .at("CompressionFormat")
                 .invalid("must be UNCOMPRESSED for Parquet"));
         }
+
         let hints = if kind == "Redshift" { &own_bucket } else { &fields }.at("BufferingHints");
         let (transform, delimiter) = processors(&fields)?;
         let reader = || Ok((source.at("KinesisStreamARN").required()?.to_owned(), role(&source)?));
@@ -180,6 +184,7 @@ impl Delivery {
             bucket,
             backup,
         };
+
         Extras::of_delivery(kind, &fields)?.check(&delivery, &fields)?;
         Ok(delivery)
     }
@@ -253,6 +258,7 @@ impl Target {
             "ExtendedS3" => {
                 Target::Bucket(parquet(&fields.at("DataFormatConversionConfiguration"))?)
             }
+
             "Redshift" => {
                 let url = fields.at("ClusterJDBCURL");
                 let path =
@@ -408,6 +414,7 @@ fn processors(fields: &Fields<'_>) -> Result<(Option<Transform>, Vec<u8>), Inval
             _ => {}
         }
     }
+
     Ok((transform, delimiter))
 }
 

@@ -144,6 +144,7 @@ pub(crate) fn defaults(kind: &str) -> Value {
             "S3BackupMode": "FailedDocumentsOnly",
         }),
     };
+
     defaults["CloudWatchLoggingOptions"] = json!({"Enabled": false});
     if kind == "ExtendedS3" {
         defaults["S3BackupMode"] = "Disabled".into();

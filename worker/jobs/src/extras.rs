@@ -122,6 +122,7 @@ impl Extras {
             }
             other => return unsupported(format!("the processor {other}")),
         }
+
         Ok(())
     }
 

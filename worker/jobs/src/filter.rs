@@ -78,6 +78,7 @@ impl Filter {
         let values = |name: &str| {
             members.iter().rfind(|it| it.0 == name).map(|it| flat(it.1, 0)).unwrap_or_default()
         };
+
         self.0.iter().all(|term| match term {
             Term::Or(filters) => filters.iter().any(|filter| filter.holds(members)),
             Term::Nested(name, filter) => {
@@ -93,6 +94,7 @@ impl Filter {
                         filter.holds(&inner)
                     })
             }
+
             Term::Leaf(name, tests) => {
                 let mut values = values(name);
                 // An object is no leaf, but a list of objects exists.

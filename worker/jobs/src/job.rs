@@ -282,6 +282,7 @@ impl Plan {
             (role.clone(), "s3:PutObject", job.arn_of("s3", &format!("{bucket}/{prefix}*")))
         };
         let extras = job.extras().unwrap_or_default();
+
         match self {
             Plan::Delivery(delivery) => {
                 let buckets = [&delivery.bucket].into_iter().chain(&delivery.backup);
@@ -298,6 +299,7 @@ impl Plan {
                     .channel
                     .map(|it| put(&None, &it.error_bucket, it.error_prefix.fixed_part()));
                 let puts = puts.chain(errors);
+
                 let deliver = |resource: String| {
                     Some(("tristream:Deliver", job.arn_of("tristream", &resource)))
                 };
@@ -313,6 +315,7 @@ impl Plan {
                     Name::Table(database, table) => deliver(format!("database/{database}/{table}")),
                     Name::Bucket(_) | Name::Schema(_) => None,
                 });
+
                 let keys = [extras.kms_key, extras.backup_kms_key].into_iter().zip(roles.clone());
                 let keys = keys.filter_map(|(key, role)| Some((role, "kms:GenerateDataKey", key?)));
                 puts.chain(others.map(|(action, arn)| (None, action, arn))).chain(keys).collect()

@@ -30,6 +30,7 @@ impl Plan {
                 |kind| within(bucket, prefix.shape(&job.name, &format!("{kind}-failed"), ""));
             Vec::from_iter(ERROR_TYPES.split(' ').map(shape))
         };
+
         let mut all = Vec::new();
         match (self, job.extras().unwrap_or_default().channel) {
             (Plan::Delivery(delivery), Some(channel)) => {
@@ -53,6 +54,7 @@ impl Plan {
             }
             (Plan::Mapping(_), _) => {}
         }
+
         all
     }
 }

@@ -198,6 +198,7 @@ impl Type {
                 }
                 return Ok(format!("[{}]", parts.join(",")));
             }
+
             (Type::Struct(fields), Kind::Object) => {
                 let members = value.members();
                 for (name, kind) in fields {
@@ -210,6 +211,7 @@ impl Type {
                     ));
                 }
             }
+
             (Type::Map(kinds), Kind::Object) => {
                 Type::Json.for_database(value)?;
                 for (key, member) in value.members() {
@@ -225,6 +227,7 @@ impl Type {
                 )?));
             }
         }
+
         Ok(format!("{{{}}}", parts.join(",")))
     }
 
@@ -233,6 +236,7 @@ impl Type {
         let text = whole.trim_ascii();
         let is_text = kind == Kind::String;
         let is_infinite = text.strip_prefix('-').unwrap_or(text).eq_ignore_ascii_case("infinity");
+
         match *self {
             Type::Date | Type::Timestamp(_) | Type::ZonedTimestamp(_) | Type::Interval(_)
                 if is_infinite =>

@@ -32,6 +32,7 @@ impl Results<'_> {
         if let Some(name) = added.iter().find(|name| fields.iter().any(|it| it.0 == **name)) {
             bail!("the result has a column {name}, which every record gets: rename the column");
         }
+
         let id = format!("{group}-{}", window.start);
         let value = |key| {
             let field = fields.iter().find(|(name, _)| name.eq_ignore_ascii_case(key));
@@ -49,6 +50,7 @@ impl Results<'_> {
             None => id.clone(),
         };
         let key: String = key.chars().take(PARTITION_KEY_CHARS_MAX).collect();
+
         let [start, end] = [window.start, window.end].map(|it| when::show(Timestamp(it)));
         // The row stays text, which keeps its numbers exact and its columns in order.
         let data = format!(
@@ -56,6 +58,7 @@ impl Results<'_> {
             Value::from(id),
             row.trim_start().strip_prefix('{').unwrap_or(row),
         );
+
         let call = format!("{instance} {generation} {} {}", window.start, number >> u16::BITS);
         let call = CallId::of_invocation("tristream sql", incarnation, &call, group.as_bytes());
         Ok(Record {

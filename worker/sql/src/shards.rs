@@ -97,6 +97,7 @@ impl Shards {
                 lane.held = Some((event, asked));
                 return Step::Take(records, lane.shard.range);
             }
+
             if let Some(first) = event.records.first() {
                 lane.due = first.arrival;
                 lane.held = Some((event, asked));
@@ -105,11 +106,13 @@ impl Shards {
                 }
                 return Step::Done;
             }
+
             if let Some(end) = event.end {
                 lane.is_ended = true;
                 self.learn(&end.children, end.map_version.0);
                 return Step::Done;
             }
+
             if event.millis_behind == 0 && !event.stale && !lane.is_closed {
                 lane.due = lane.due.max(asked);
             }
@@ -118,6 +121,7 @@ impl Shards {
                 lane.next = lane.next.max(next.counter.min(counter));
             }
         }
+
         let is_reached = match limit {
             Limit::Time(time) => lane.due >= time,
             Limit::Counter(counter) => lane.next >= counter,

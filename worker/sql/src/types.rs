@@ -13,10 +13,12 @@ pub(crate) fn rule(sql: &str) -> Type {
     if let Some(item) = item.unwrap_or(&upper).strip_suffix(" ARRAY").or(item) {
         return Type::List(rule(&sql[..item.len()]).into());
     }
+
     let inner = sql.split_once('(').and_then(|it| it.1.rsplit_once(')'));
     let arguments = inner.map(|it| arguments(it.0)).unwrap_or_default();
     let number = |at: usize| arguments.get(at).and_then(|it| it.trim().parse::<u8>().ok());
     let is_zoned = upper.split_whitespace().any(|word| word == "WITH");
+
     match upper.split(|it: char| it == '(' || it.is_whitespace()).next().unwrap_or_default() {
         "VARCHAR" | "TEXT" | "STRING" | "CHAR" | "CHARACTER" | "BPCHAR" | "NVARCHAR" => Type::Text,
         "TINYINT" | "INT1" => Type::Integer(8),

@@ -38,6 +38,7 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
     if !extras.decompresses && extras.split.is_none() {
         return Part { records: rest.collect(), ..Part::default() };
     }
+
     let mut part = Part::default();
     let mut bytes = 0;
     while bytes < PART_BYTES
@@ -51,6 +52,7 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
                 continue;
             }
         };
+
         match split(extras.split.as_ref(), &texts) {
             Err(why) => part.not_split.push(reject("DeAggregation.Failed", why)),
             Ok(pieces) => {

@@ -69,6 +69,7 @@ pub(super) async fn write(
     let size = |record: &UserRecord| {
         record.data.len().max(REQUEST_BYTES_MAX.div_ceil(REQUEST_RECORDS_MAX))
     };
+
     for run in crate::runs(records, REQUEST_BYTES_MAX, size) {
         // The next one is last.
         let mut parts = vec![run];
@@ -77,6 +78,7 @@ pub(super) async fn write(
             let (outcome, attempts) =
                 persist(protocol, part, part.len() < run.len(), retry_time, turn).await;
             let reject = |record, trouble| Rejected { attempts, ..Rejected::new(record, trouble) };
+
             match outcome {
                 Ok(()) => {}
                 Err(Refusal::TooLarge(_)) if part.len() > 1 => parts.extend(halves(part)),
@@ -205,6 +207,7 @@ impl Post for Http<'_> {
         let part = if is_part { format!(" {}", records.len()) } else { String::new() };
         let id =
             uuid(crate::digest(&format!("{} {}{part}", self.batch.id, first.unwrap_or_default())));
+
         let mut head = Request::post(&self.http.url)
             .header("content-type", "application/json")
             .header("x-amz-firehose-protocol-version", "1.0")
@@ -219,6 +222,7 @@ impl Post for Http<'_> {
             let attributes = json!({"commonAttributes": Map::from_iter(attributes)});
             head = head.header("x-amz-firehose-common-attributes", attributes.to_string());
         }
+
         let is_gzip = self.http.is_gzip;
         let records = records.to_vec();
         let request_id = id.clone();
@@ -233,6 +237,7 @@ impl Post for Http<'_> {
             let body = body.to_string().into_bytes();
             if is_gzip { objects::gzip(&body) } else { body }
         });
+
         let response = exchange(self.server, head, body.await.into(), CODES).await?;
         if accepted(&response, CODES[1])?["requestId"] != id {
             return Err(Refusal::Failed(Trouble::new(

@@ -116,6 +116,7 @@ impl Firehose {
                 _ => return None,
             }),
         };
+
         let objects = |form| Objects::new(job, form, settings);
         let source = delivery.source.map(|(arn, _)| arn);
         let keys = partitions::keys(&delivery.bucket.prefix, KeySource::Function);
@@ -275,12 +276,14 @@ impl Firehose {
                 let object = (objects.key(batch, place, ".parquet"), body);
                 count + self.put(batch, place, object, &rest, turn).await
             }
+
             (Target::Search(index), Server::Url(server)) => {
                 let may_repeat = self.epochs.lock().get(&batch.shard) != Some(&batch.epoch);
                 let rejected =
                     search::write(index, server, &self.job, &records, may_repeat, turn).await;
                 self.set_aside(batch, index.error_type, &rejected, turn).await
             }
+
             (Target::Database(_, command), Server::Database(database)) => {
                 let load = || database.load(&self.job, command, batch, &records, objects);
                 let (rejected, warning) = turn.persist(at, load).await;
@@ -289,16 +292,19 @@ impl Firehose {
                 }
                 report(&rejected, turn)
             }
+
             (Target::Splunk(splunk), Server::Url(server)) => {
                 let post = splunk::Splunk { splunk, server, batch, delimiter: &self.delimiter };
                 let rejected = endpoint::write(&post, &records, turn).await;
                 self.set_aside(batch, "splunk-failed", &rejected, turn).await
             }
+
             (Target::Http(http), Server::Url(server)) => {
                 let post = endpoint::Http { http, server, batch, arn: &self.job.arn };
                 let rejected = endpoint::write(&post, &records, turn).await;
                 self.set_aside(batch, "http-endpoint-failed", &rejected, turn).await
             }
+
             _ => {
                 let object = objects.joined(batch, place, records.clone(), &self.delimiter).await;
                 self.put(batch, place, object, &records, turn).await

@@ -86,6 +86,7 @@ fn write_group(
         let wholes =
             cells().filter_map(|it| if let Cell::Whole(it) = it { Some(*it) } else { None });
         let reals = cells().filter_map(|it| if let Cell::Real(it) = it { Some(*it) } else { None });
+
         macro_rules! put {
             ($writer:expr, $values:expr) => {
                 $writer.write_batch(
@@ -95,6 +96,7 @@ fn write_group(
                 )?
             };
         }
+
         match column.untyped() {
             ColumnWriter::ByteArrayColumnWriter(it) => put!(it, texts.map(ByteArray::from)),
             ColumnWriter::BoolColumnWriter(it) => put!(it, wholes.map(|whole| whole != 0)),

@@ -103,6 +103,7 @@ impl Database {
             let connected = Box::pin(self.connect()).await;
             let (client, mut connection) =
                 connected.map_err(|error| Trouble::new("Redshift.ConnectionFailed", error))?;
+
             let transaction = async {
                 client.batch_execute(PREPARE).await.map_err(refused)?;
                 if self.3.fetch_add(1, Ordering::Relaxed).is_multiple_of(1_024)
@@ -119,16 +120,19 @@ impl Database {
                 }
                 client.batch_execute("COMMIT").await.map(|()| (rejected, warning)).map_err(refused)
             };
+
             let loaded = tokio::select! {
                 biased;
                 loaded = Box::pin(transaction) => loaded,
                 ended = &mut connection => return Err(ended.map_or_else(refused, |()| refused_with("the connection closed"))),
             };
+
             // This says goodbye to the server.
             drop(client);
             let _ = timeout(Duration::from_secs(1), connection).await;
             loaded
         };
+
         progress
             .watch(Box::pin(load))
             .await
@@ -150,6 +154,7 @@ async fn insert(
     if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
         return Ok((Vec::new(), None));
     }
+
     let mut table = Table::read(client, command, truncates_times).await?;
     let mut rejected = Vec::new();
     table.choose_layout(client, job, records).await?;
@@ -157,6 +162,7 @@ async fn insert(
     let mut unexplained = 0;
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
+
     let all = crate::runs(records, INSERT_BYTES_MAX, |record| record.data.len() + 100);
     let mut runs = all.iter();
     let mut witnesses = Vec::from_iter(records);
@@ -164,6 +170,7 @@ async fn insert(
     // Each attempt at the batch tries other witnesses first.
     witnesses.sort_by_cached_key(|_| rand::random::<u32>());
     client.batch_execute("SAVEPOINT batch").await?;
+
     while let Some(&run) = runs.next() {
         let mut rows = Vec::new();
         for record in run {
@@ -174,6 +181,7 @@ async fn insert(
             }
             tokio::task::consume_budget().await;
         }
+
         // Rows that the table refuses or drops are found by halving.
         let mut parts = vec![&rows[..]];
         while let Some(part) = parts.pop() {
@@ -203,6 +211,7 @@ async fn insert(
                 }
                 Err(error) => error,
             };
+
             match (fault(client, &table, part, &error).await?, part) {
                 (Fault::Record, [(record, _)]) => {
                     rejected.push(reject(record, error.message().to_owned()))
@@ -227,6 +236,7 @@ async fn insert(
             }
         }
     }
+
     let why = format!(
         "a trigger or rule of {} redirected or dropped {unexplained} of the rows of batch {}; they \
          count as delivered, so raise an exception in the trigger to set a row aside",
@@ -296,12 +306,14 @@ async fn fault(
     // Values, constraints, the conditions of views, limits and triggers.
     const OF_RECORD: [&str; 5] = ["22", "23", "44", "54", "P0"];
     let is_in = |classes: &[&str]| classes.iter().any(|it| error.code().code().starts_with(it));
+
     if [SqlState::QUERY_CANCELED, SqlState::OUT_OF_MEMORY].contains(error.code()) {
         return Ok(Fault::Size);
     }
     if is_in(&OF_DESTINATION) {
         return Ok(Fault::Destination);
     }
+
     // A trigger may raise any code, and a row security policy shares its code with a missing
     // privilege.
     let is_of_row = matches!(error.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions"));
@@ -317,6 +329,7 @@ async fn fault(
             return Ok(Fault::Destination);
         }
     }
+
     // What also fails without rows is not the record's fault.
     if let [(_, rows)] = part {
         let empty = [(table.insert(&rows[0].omitted), "[]".to_owned())];

@@ -87,6 +87,7 @@ pub(super) async fn write(
     let delivery = crate::digest(&format!("{} {}", job.arn, job.created)) as u64;
     let mut rejected = Vec::new();
     let mut is_iso = false;
+
     for run in crate::runs(records, BULK_BYTES_MAX, |it| it.data.len() + DOCUMENT_OVERHEAD_BYTES) {
         let mut documents = Vec::new();
         for record in run {
@@ -101,6 +102,7 @@ pub(super) async fn write(
                 rejected.push(Rejected::new(record, trouble));
             }
         }
+
         if may_repeat && !is_iso {
             is_iso = turn
                 .persist(run[0].sequence_number, || has_iso_weeks(search, server, &documents))
@@ -111,6 +113,7 @@ pub(super) async fn write(
         }
         store(server, documents, &mut rejected, turn).await;
     }
+
     // The key of the error object depends on the order.
     rejected.sort_by_key(|it| (it.record.sequence_number, it.record.subsequence_number));
     rejected
@@ -157,6 +160,7 @@ async fn store(
             }
             Err(Fault::State(trouble)) => obstacle = Some(trouble),
         }
+
         if let Some(trouble) = obstacle {
             turn.back_off(unsent[0].record.sequence_number, &trouble).await;
         }

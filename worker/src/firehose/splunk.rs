@@ -129,6 +129,7 @@ impl Splunk<'_> {
         if !cookies.is_empty() {
             head = head.header(COOKIE, Vec::from_iter(cookies.values().cloned()).join("; "));
         }
+
         let response =
             exchange(self.server, head, body.into(), ["Splunk.Unreachable", REFUSED]).await?;
         for line in response.headers().get_all(SET_COOKIE) {
@@ -137,6 +138,7 @@ impl Splunk<'_> {
                 cookies.insert(name.trim().to_owned(), pair.trim().to_owned());
             }
         }
+
         // These codes describe the token, the channel or the server, even with the status 400
         // or 500.
         let reply = crate::response::parse(response.body()).unwrap_or_default();

@@ -95,6 +95,7 @@ impl Transformer {
                 }
             }
         }
+
         if !rejected.is_empty() {
             self.function.note_failure();
         }
@@ -126,12 +127,14 @@ impl Transformer {
             }
             json
         };
+
         let mut event = self.event.clone();
         let id =
             crate::digest(&format!("{} {} {}", batch.id, record_id(&records[0]), records.len()));
         event["invocationId"] = uuid(id).into();
         event["records"] = records.iter().map(record).collect();
         let event = Bytes::from(event.to_string());
+
         let mut doubt = Doubt::default();
         loop {
             let invoked =

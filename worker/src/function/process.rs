@@ -72,6 +72,7 @@ impl Process {
             .await
             .context("cannot listen on loopback")?;
         let address = listener.local_addr()?.to_string();
+
         let (name, arguments) = program.command.split_first().context("the command is empty")?;
         let directory = std::path::absolute(&program.directory)?;
         let mut command =
@@ -85,6 +86,7 @@ impl Process {
                 .env("AWS_REGION", region)
                 .env("AWS_DEFAULT_REGION", region);
         }
+
         let began = Instant::now();
         let day = utc(when::now()).format("%Y/%m/%d").to_string();
         let id: u128 = rand::random();
@@ -99,6 +101,7 @@ impl Process {
             defaults.into_iter().chain(arguments.last().map(|it| ("_HANDLER", it.clone())));
         let is_inherited = |name| program.environment.is_none() && std::env::var_os(name).is_some();
         command.envs(defaults.filter(|it| !is_inherited(it.0)));
+
         let mut relays = Vec::new();
         let mut relay = |stream| {
             let (relay, pipe) = Relay::open(stream).context("cannot create a pipe")?;
@@ -108,6 +111,7 @@ impl Process {
         if !program.prints_results {
             command.stdout(relay(Stream::Output)?);
         }
+
         let child = command
             .args(arguments)
             .current_dir(&directory)
@@ -125,6 +129,7 @@ impl Process {
             .spawn()
             .with_context(|| format!("cannot run {name} in {}", directory.display()))?;
         let _guard = group(&child).and_then(guard);
+
         let mut server = JoinSet::new();
         let (sender, calls) = mpsc::channel(1);
         server.spawn(serve(listener, Arc::new(Api { address, calls: sender })));
@@ -138,6 +143,7 @@ impl Process {
             _server: server,
             _relays: relays,
         };
+
         process.next = Some(process.ready().await?);
         process.old_from += AGE_MIN.max(10 * began.elapsed());
         Ok(process)
@@ -170,6 +176,7 @@ impl Process {
                 break;
             }
         }
+
         let failed = |code, why: String| Failure::Error(Trouble::new(code, why));
         let result = async {
             loop {
@@ -184,6 +191,7 @@ impl Process {
                 }
             }
         };
+
         let late = || {
             failed("Lambda.Timeout", format!("the function timed out after {} s", time.as_secs()))
         };

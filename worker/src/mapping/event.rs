@@ -87,6 +87,7 @@ impl Source {
                 "streamArn": self.stream_arn,
             },
         });
+
         if let Some(trouble) = chunk.trouble.as_ref().filter(|_| condition != TOO_OLD) {
             let has_returned = [ITEM_FAILURE, INVALID_RESPONSE].contains(&trouble.code);
             document["responseContext"] = json!({
@@ -100,6 +101,7 @@ impl Source {
         if has_payload {
             document["payload"] = Value::from(String::from_utf8_lossy(&self.event(chunk.records)));
         }
+
         // An error can quote a record. Of the characters that JSON leaves unescaped, SQS refuses
         // these two.
         document.to_string().replace('\u{fffe}', r"\ufffe").replace('\u{ffff}', r"\uffff").into()

@@ -101,12 +101,14 @@ impl Handler {
         // The next one is last.
         let mut chunks: Vec<Chunk<'_>> = events.into_iter().rev().map(Chunk::new).collect();
         let mut doubt = Doubt::default();
+
         while let Some(chunk) = chunks.pop() {
             let (old, chunk) = chunk.without_old(&self.rules, when::now());
             if !old.records.is_empty() {
                 self.give_up(batch, &old, event::TOO_OLD, turn, &mut counts).await;
                 doubt = Doubt::default();
             }
+
             let Some(first) = chunk.records.first() else { continue };
             let invoked = self.function.invoke(
                 &self.source.function_arn,
@@ -127,6 +129,7 @@ impl Handler {
                     continue;
                 }
             };
+
             counts.delivered += failure.as_ref().map_or(chunk.records.len(), |(done, _)| *done);
             let Some((done, trouble)) = failure else { continue };
             self.function.note_failure();
@@ -158,6 +161,7 @@ impl Handler {
         let number = first.sequence_number;
         let id =
             crate::digest(&format!("{} {number} {} {count}", batch.id, first.subsequence_number));
+
         let document = |has_payload| self.source.failure(chunk, condition, id, has_payload);
         match &self.sink {
             None => counts.discarded += count,
@@ -186,6 +190,7 @@ impl Handler {
                 turn.persist(number, put).await;
             }
         }
+
         counts.set_aside += if self.sink.is_some() { count } else { 0 };
         let (code, fate) = match self.sink {
             Some(_) => ("Lambda.RecordsSetAside", "set aside"),

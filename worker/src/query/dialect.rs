@@ -109,6 +109,7 @@ fn regroup(tokens: &mut Vec<Token<&str>>) -> Result<(), String> {
             }
             _ => {}
         }
+
         if operators.contains(&"//") && operators.iter().any(|it| assigns(it)) {
             return Err("`//` beside an assignment needs parentheses".to_owned());
         }

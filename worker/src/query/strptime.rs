@@ -91,6 +91,7 @@ fn directive<'a>(text: &'a str, letter: char, fields: &mut Fields) -> Option<&'a
         }
         _ => return None,
     };
+
     fields.insert(field, value);
     Some(rest)
 }

@@ -170,9 +170,11 @@ impl Crates {
             }
             _ => return,
         };
+
         if !is_built(attributes) {
             return;
         }
+
         let id = format!("{module}::{name}{suffix}");
         let is_public = is_public(visibility, attributes);
         if is_public {

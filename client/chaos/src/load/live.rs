@@ -135,17 +135,20 @@ impl Poller {
         let mut iterator = None;
         let mut upto = None;
         let mut kept = None;
+
         loop {
             let port = &self.ports[turn % self.ports.len()];
             if iterator.is_none() {
                 iterator = iterator_after(port, &self.stream, &shard, upto.as_ref()).await.ok();
             }
+
             let mut records = Vec::new();
             let asked = with(&self.history, |it| it.events().len());
             let response = match &iterator {
                 Some(iterator) => self.get_records(port, &mut kept, iterator).await,
                 None => None,
             };
+
             if response.as_ref().is_some_and(Response::is_throttled) {
                 sleep(THROTTLE_PAUSE.mul_f64(rand::random())).await;
             } else if response
@@ -159,6 +162,7 @@ impl Poller {
                 let events = records.iter().map(|record| Event::Read(self.name, record.clone()));
                 with(&self.history, |history| events.for_each(|event| history.push(event)));
                 upto = records.last().map(|record| record.position.number.clone()).or(upto);
+
                 if response.body["MillisBehindLatest"] == 0 {
                     let tip =
                         Tip { reader: self.name, shard: shard.clone(), asked, upto: upto.clone() };
@@ -168,6 +172,7 @@ impl Poller {
                     return Ok(children);
                 }
             }
+
             turn += usize::from(records.is_empty());
             sleep(self.pause).await;
         }

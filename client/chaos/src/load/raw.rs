@@ -62,6 +62,7 @@ impl Raw {
         let (operation, body) = request(stream, records);
         let invocation = invocation();
         let mut last = Failure { nothing_stored: true, ..Failure::unknown("no attempt") };
+
         for attempt in 1..=self.attempts {
             let counted = format!("attempt={attempt}; max={}", self.attempts);
             let head = port::operation(operation)
@@ -69,6 +70,7 @@ impl Raw {
                 .header("amz-sdk-request", counted);
             let port = &self.ports[self.turn % self.ports.len()];
             let mut next = self.turn + 1;
+
             let sent = match &mut self.style {
                 Style::Plain => port.kinesis(head, &body).await,
                 Style::Balanced => tokio::select! {
@@ -81,6 +83,7 @@ impl Raw {
                 },
                 Style::Sdk { kept, .. } => port.kinesis_over(kept, head, &body).await,
             };
+
             last = match &sent {
                 Ok(answer) if answer.status == 200 => {
                     if let Style::Sdk { retries, .. } = &mut self.style {
@@ -97,9 +100,11 @@ impl Raw {
                 Err(error) if error.is::<NotSent>() => Failure { why: error.to_string(), ..last },
                 Err(error) => Failure::unknown(format!("{error:#}")),
             };
+
             if !last.retryable {
                 break;
             }
+
             self.turn = next;
             let pause = match &mut self.style {
                 Style::Sdk { retries, .. } => retries.pause(attempt, sent.as_ref().ok()),
@@ -108,6 +113,7 @@ impl Raw {
             let Some(pause) = pause else { break };
             tokio::time::sleep(pause).await;
         }
+
         Ok(super::all(records.len(), &last))
     }
 }

@@ -199,12 +199,14 @@ async fn read_shard(
     let mut records = Vec::new();
     let mut empty = 0;
     let mut spent = Duration::ZERO;
+
     loop {
         let asked = Instant::now();
         let response = call(port, "GetRecords", json!({"ShardIterator": iterator})).await?;
         let page = Page::parse(&shard.shard, &response.body)?;
         empty = if page.records.is_empty() { empty + 1 } else { 0 };
         records.extend(page.records);
+
         let Some(next) = page.next else {
             ensure!(!shard.open, "an open shard ends");
             let named: BTreeSet<&String> = page.children.keys().collect();
@@ -212,6 +214,7 @@ async fn read_shard(
             return Ok(records);
         };
         iterator = next;
+
         if empty > 0 {
             let behind = &response.body["MillisBehindLatest"];
             // This reading decides what is lost, so a false lag must not end it. The live readers

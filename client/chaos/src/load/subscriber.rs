@@ -85,16 +85,19 @@ impl Subscriber<'_> {
         let Ok(mut connection) = self.port.connect().await else { return Ok(None) };
         let head = operation("SubscribeToShard");
         let scope = Service::Kinesis.scope();
+
         let asked = with(history, |it| it.events().len());
         let mut heard = Instant::now();
         let begun = self.port.begin(&mut connection, head, scope, input.to_string());
         let Ok(Ok(response)) = timeout(SILENCE, begun).await else { return Ok(None) };
+
         if !response.status().is_success() {
             let Ok(refusal) = Response::read(response).await else { return Ok(None) };
             let passes =
                 matches!(refusal.exception(), "ResourceInUseException" | "LimitExceededException");
             return if passes || refusal.status >= 500 { Ok(None) } else { Err(refusal.error()) };
         }
+
         let mut body = response.into_body();
         let mut buffer = BytesMut::new();
         while let Ok(Some(Ok(frame))) = timeout(SILENCE, body.frame()).await {
@@ -103,6 +106,7 @@ impl Subscriber<'_> {
             if std::mem::replace(&mut heard, Instant::now()).elapsed() > SILENCE {
                 break;
             }
+
             buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
             while let Some(payload) = next_payload(&mut buffer)? {
                 let event: Value = serde_json::from_slice(&payload).unwrap_or_default();
@@ -111,6 +115,7 @@ impl Subscriber<'_> {
                 if event["Records"].is_null() {
                     continue;
                 }
+
                 let Page { records, children, .. } = Page::parse(shard, &event)?;
                 *upto = records.last().map(|it| it.position.number.clone()).or(upto.take());
                 with(history, |it| {
@@ -122,6 +127,7 @@ impl Subscriber<'_> {
                         it.note_pushed_tip(Tip { reader: NAME, shard, asked, upto }, SILENCE);
                     }
                 });
+
                 match event["ContinuationSequenceNumber"].as_str() {
                     Some(next) => {
                         *from = json!({"Type": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": next})
@@ -130,6 +136,7 @@ impl Subscriber<'_> {
                 }
             }
         }
+
         Ok(None)
     }
 }

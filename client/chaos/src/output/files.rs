@@ -62,6 +62,7 @@ impl Report {
             record(run, load, &files[0])?;
         }
         self.history = Some(files[0].clone());
+
         let recording = Recording::read(&files)?;
         let judged = recording.judge(&Settings { all_puts: true, ..Settings::default() })?;
         if !is_read {
@@ -74,12 +75,14 @@ impl Report {
                 }
             }
         }
+
         for Case { promise, stories, .. } in &judged.promises {
             let is_broken = self.promises.iter().any(|it| it.promise == *promise && !it.holds);
             if is_broken && !stories.is_empty() {
                 self.stories.insert(promise, stories.iter().take(STORIES_MAX).cloned().collect());
             }
         }
+
         let proof = Proof::new(&recording, &judged);
         let page = load
             .report

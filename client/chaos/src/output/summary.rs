@@ -33,6 +33,7 @@ impl Report {
                 "{at:>8}  {hit:<3}  {leaders:>11}  {pause:>13}  {wait:>12}  {failed:>12}  {what}"
             ),
         };
+
         let mut rows = Vec::new();
         for (it, window) in self.events.iter().zip(windows(&self.events)) {
             let times = [Some(it.at_ms), it.failover_ms, it.gap_ms.or(it.pause_ms), it.wait_ms];
@@ -44,6 +45,7 @@ impl Report {
             let what = format!("{}{}", it.what, if is_shared { " *" } else { "" });
             rows.push((it.at_ms, row([&at, hit, &leaders, &pause, &wait, &failed, &what])));
         }
+
         for it in &self.foreign_faults {
             let times = [Some(it.at_ms), it.failover_ms, it.gap_ms.or(it.pause_ms), it.wait_ms];
             let [at, leaders, pause, wait] = times.map(time);
@@ -58,6 +60,7 @@ impl Report {
             let hit = if it.silent.is_some() { "yes" } else { "-" };
             rows.push((it.at_ms, row([&at, hit, &leaders, &pause, &wait, &failed, &what])));
         }
+
         rows.sort_by_key(|(at_ms, _)| *at_ms);
         let pause = if self.watch.is_some() { "GAP IN ARRIVALS" } else { "LONGEST PAUSE" };
         writeln!(
@@ -66,6 +69,7 @@ impl Report {
             row(["AT", "HIT", "NEW LEADERS", pause, "LONGEST WAIT", "FAILED CALLS", "FAULT"])
         )?;
         rows.iter().try_for_each(|(_, row)| writeln!(f, "{row}"))?;
+
         if let Some(ms) = self.foreign_faults.iter().filter_map(|it| it.precision_ms).max() {
             writeln!(
                 f,
@@ -97,6 +101,7 @@ impl Report {
                 }
                 None => writeln!(f, "{promise}"),
             }?;
+
             let lines: Vec<String> = match self.stories.get(name) {
                 _ if self.is_explained(name) => continue,
                 Some(stories) => stories.iter().flat_map(story_in_words).collect(),
@@ -104,6 +109,7 @@ impl Report {
             };
             lines.iter().try_for_each(|line| writeln!(f, "{line}"))?;
         }
+
         match &self.not_healed {
             None if self.untested.contains_key(HEALS) => {}
             None => writeln!(f, "{HEALS:<24} holds")?,
@@ -113,6 +119,7 @@ impl Report {
             .iter()
             .try_for_each(|(name, why)| writeln!(f, "{name:<24} not tested: {why}"))?;
         writeln!(f)?;
+
         for Expectation { expected, observed, met } in &self.expectations {
             writeln!(
                 f,

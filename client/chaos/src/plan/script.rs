@@ -51,11 +51,13 @@ impl Script {
                 }
                 events => (events, None, Expect::default()),
             };
+
         let Value::Array(events) = events else { bail!("the events must be a list") };
         ensure!(events.len() <= EVENTS_MAX, "a script has at most {EVENTS_MAX} events");
         let read = |(number, it)| event(it).with_context(|| format!("event {number}"));
         let mut events = (1..).zip(events).map(read).collect::<anyhow::Result<Vec<_>>>()?;
         events.sort_by_key(|(at, _)| *at);
+
         let mut steps = Vec::new();
         let mut step = Step::new();
         let mut begun = Duration::ZERO;
@@ -68,6 +70,7 @@ impl Script {
                 }
             }
         }
+
         steps.push(step);
         steps.retain(|step| !step.is_empty());
         ensure!(!steps.is_empty(), "it has no faults");

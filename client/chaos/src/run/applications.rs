@@ -68,6 +68,7 @@ impl Run<'_> {
             Ok(())
         })
         .await?;
+
         let consumers = self.consumers().filter(|name| can_be_served(name));
         let readers = Vec::from_iter(Live::READERS.into_iter().chain(consumers));
         let calm = begun..self.now_ms();
@@ -83,6 +84,7 @@ impl Run<'_> {
                     }
                 })
             };
+
             let unserved = Vec::from_iter(readers.iter().copied().filter(lags));
             ensure!(
                 unserved.is_empty(),

@@ -78,6 +78,7 @@ impl Run<'_> {
         let halts_before = self.count_halts(kind, parts).await;
         let begins = Instant::now() + notice(kind).unwrap_or_default();
         let ids = join_all(parts.iter().map(|part| self.begin(fault, part))).await;
+
         // If only some nodes have accepted it, it still has to end at those.
         let accepted = parts.iter().zip(&ids);
         let accepted =
@@ -86,6 +87,7 @@ impl Run<'_> {
         if accepted.is_empty() {
             return refusal;
         }
+
         sleep_until(begins).await;
         let at_ms = self.now_ms();
         let what = what.to_owned();
@@ -96,6 +98,7 @@ impl Run<'_> {
         let begins = Note::FaultBegins { id: id.clone(), kind: effect, zones, what: what.clone() };
         self.note(format!("begins: {what}"), begins);
         self.say(&what);
+
         let mut failover_ms = None;
         let failover = async {
             failover_ms = self.failover(led, &hurt, at_ms).await;
@@ -106,6 +109,7 @@ impl Run<'_> {
             never = failover => never,
         };
         self.note(format!("over: {what}"), Note::FaultEnds { id });
+
         let mut hit = hits.iter().all(|hit| !matches!(hit, Ok(false)));
         // On a busy machine, a short halt can pass between two probes.
         if !hit && let Some(before) = halts_before {
@@ -113,6 +117,7 @@ impl Run<'_> {
             hit =
                 after.is_some_and(|after| after.iter().zip(before).all(|(now, then)| *now > then));
         }
+
         let interrupted = self.stop.is_cancelled();
         let expect = fault.expect.clone();
         let is_everywhere = accepted.len() == self.cluster.nodes.len();
@@ -126,6 +131,7 @@ impl Run<'_> {
             ..event
         });
         hits.into_iter().try_for_each(|hit| hit.map(drop))?;
+
         let end = match kind {
             _ if !hit => "was not seen to be affected",
             Kind::Wipe => "joined as a new node",
@@ -223,6 +229,7 @@ impl Run<'_> {
         let node = part.node;
         let end = Instant::now() + part.lasts;
         let mut hit = false;
+
         let symptom = match kind.effect() {
             FaultKind::Down => Health::Gone,
             FaultKind::Paused => Health::Silent,
@@ -236,6 +243,7 @@ impl Run<'_> {
                         }
                         hit = self.cluster.has_hit(node, id).await;
                     }
+
                     // The fault also ends with the node's process, or when somebody else heals it.
                     let gone = async {
                         while self.cluster.still_has(node, id).await {
@@ -244,6 +252,7 @@ impl Run<'_> {
                     };
                     let _ = timeout_at(end, gone).await;
                 };
+
                 self.stop.run_until_cancelled(lasting).await;
                 // A node that does not respond has lost the fault with its process, or lets it
                 // expire.
@@ -251,11 +260,13 @@ impl Run<'_> {
                 return Ok(hit);
             }
         };
+
         while !hit && Instant::now() < end + GRACE {
             let patience = (part.lasts / 3).min(Duration::from_secs(2));
             hit = node.port.health("/healthz", patience).await == symptom;
             sleep(PROBE_PAUSE).await;
         }
+
         // Somebody else may heal the node before its time.
         let returned = async {
             while node.port.health("/healthz", GRACE).await != Health::Serving {
@@ -276,6 +287,7 @@ impl Run<'_> {
                 sleep(POLL_PAUSE).await;
             }
         }
+
         node.wait_serving().await?;
         if kind == Kind::Wipe {
             eventually(async || {

@@ -41,6 +41,7 @@ pub(crate) async fn of_stream(
     }
     onlooker.take_status(status);
     with(history, |history| history.note(onlooker.watching()));
+
     let mut open = BTreeMap::<String, (u128, u128)>::new();
     let mut logs = onlooker.logs();
     loop {
@@ -48,6 +49,7 @@ pub(crate) async fn of_stream(
             look = onlooker.look() => look.notes,
             Some(log) = logs.next() => vec![log],
         };
+
         for note in notes {
             match &note {
                 Note::Map { opened } => {

@@ -96,6 +96,7 @@ impl Run<'_> {
         let mut known = BTreeMap::<u64, Option<usize>>::new();
         let mut last = None::<Probe>;
         let (pause, patience) = if self.is_load_only() { CLOSELY } else { (PAUSE, PATIENCE) };
+
         loop {
             let asked_ms = self.now_ms();
             let check = || node.port.health("/readyz?node", patience);
@@ -107,11 +108,13 @@ impl Run<'_> {
             let passes = health == Health::Serving;
             let answered_ms = self.now_ms();
             self.monitor.borrow_mut().note_health(node, passes, asked_ms, answered_ms);
+
             // After this pause, a stall that explains a timeout has been noted.
             sleep(pause).await;
             let was_stalled =
                 self.monitor.borrow().stalls.last().is_some_and(|it| it.end > asked_ms);
             let is_silent = matches!(health, Health::Gone | Health::Silent) && listed.is_none();
+
             let mut faults: BTreeMap<u64, Value> = match listed {
                 Some(all) => {
                     let ours = all.faults.into_iter().filter(|it| self.could_be_hit_by(it));
@@ -123,6 +126,7 @@ impl Run<'_> {
                     kept.map(|id| (*id, Value::Null)).collect()
                 }
             };
+
             // A tool that cuts only the links between the nodes shows in nothing but their health
             // checks.
             let is_unexplained = last.is_none_or(|it| it.health == Health::Serving)
@@ -131,6 +135,7 @@ impl Run<'_> {
             let is_out =
                 self.is_load_only() && !passes && (is_unexplained || known.contains_key(&HALTED));
             faults.extend((is_silent || is_out).then_some((HALTED, Value::Null)));
+
             for (_, place) in known.extract_if(.., |id, _| !faults.contains_key(id)) {
                 place.inspect(|place| self.foreign_fault_ends(*place, answered_ms));
             }

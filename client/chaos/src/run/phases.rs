@@ -53,15 +53,18 @@ impl Run<'_> {
         let count = clients.len();
         self.look_at_all().await;
         self.wait_active(&name).await?;
+
         // Without the permission to read, the run could judge nothing.
         reading::read_all(&cluster.nodes[0].port, &name, "this command", &Shared::default())
             .await?;
+
         let mut live = Live::start(cluster.ports(), &name, history).await?;
         live.add_native(&cluster.new_client()?, &load.stream, history).await?;
         if let Some(endpoint) = &cluster.endpoint {
             let added = live.add_poller(POLLER, vec![endpoint.clone()], &name, history).await;
             added.with_context(|| format!("cannot read through {}", endpoint.url()))?;
         }
+
         let padding = match &self.plan {
             Plan::Script(script) if script.needs_large_records() => PADDING_LARGE,
             _ => PADDING_SMALL,
@@ -74,6 +77,7 @@ impl Run<'_> {
         self.say(&format!(
             "{count} producers, {readers} readers and a consumer group use the new stream {name}"
         ));
+
         let testbed = Real::new(self, &load.stream);
         let mut monitor = Box::pin(self.monitor());
         let (mut outcome, recovered) = tokio::select! {
@@ -81,11 +85,13 @@ impl Run<'_> {
             never = Box::pin(testbed.work(subscriber)) => match never {},
             never = &mut monitor => match never {},
         };
+
         self.add_foreign_faults(&mut outcome);
         outcome.failures.extend(testbed.failures.take());
         let poller = cluster.endpoint.as_ref().map(|_| POLLER);
         let readers = Live::READERS.into_iter().chain([subscriber::NAME]).chain(poller);
         with(history, |history| readers.for_each(|reader| history.reader_ends(reader)));
+
         let audit = async {
             testbed.clean_up().await;
             self.audit(&name, recovered, &mut outcome.is_read).await
@@ -95,6 +101,7 @@ impl Run<'_> {
             // The user's faults may go on.
             never = monitor, if self.is_load_only() => match never {},
         };
+
         if self.is_load_only() {
             self.add_foreign_faults(&mut outcome);
             self.excuse_outages(&mut outcome);

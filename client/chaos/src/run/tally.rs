@@ -94,10 +94,12 @@ impl Tally {
         let digest = self.hasher.hash_one((position, key, content));
         let shard = self.shards.entry(position.shard.clone()).or_default();
         let findings = &mut self.findings;
+
         let read_by_all = shard.read_by_all();
         let earlier = shard.digests.get(shard.read[zone] - read_by_all).copied();
         shard.read[zone] += 1;
         shard.digests.drain(..shard.read_by_all() - read_by_all);
+
         if let Some(earlier) = earlier {
             if earlier != digest {
                 let what = || {
@@ -110,9 +112,11 @@ impl Tally {
             }
             return;
         }
+
         shard.digests.push_back(digest);
         findings.records += 1;
         self.arrivals.insert(arrival_ms - arrival_ms % TICK_MS);
+
         let gap = |at_ms| Gap {
             ms: arrival_ms.saturating_sub(at_ms),
             at_ms,
@@ -120,6 +124,7 @@ impl Tally {
         };
         let gap = shard.last_arrival_ms.replace(arrival_ms).map(gap);
         findings.longest_gap_in_a_shard = findings.longest_gap_in_a_shard.take().max(gap);
+
         let [recent, older] = &mut self.contents;
         if !recent.insert(content) || older.contains(&content) {
             findings.equal_records += 1;
@@ -193,12 +198,14 @@ impl fmt::Display for Findings {
             f,
             "{records} records arrived in {stream}, and all three zones returned {compared} of them"
         )?;
+
         for (shard, what) in &self.disagreements {
             writeln!(f, "order: BROKEN in {shard}: {what}")?;
         }
         if self.disagreements.is_empty() && *compared > 0 {
             writeln!(f, "order: the same in all zones")?;
         }
+
         writeln!(f, "records with the content of an earlier one: {equal_records}")?;
         self.equal_examples.iter().try_for_each(|example| writeln!(f, "    {example}"))?;
         if let Some(Gap { ms, at_ms, shard }) = &self.longest_gap_in_a_shard {
@@ -209,6 +216,7 @@ impl fmt::Display for Findings {
                 seconds(*at_ms)
             )?;
         }
+
         for (name, Lag { highest_lag_ms, last_lag_ms }) in &self.consumers {
             let [highest, last] =
                 [highest_lag_ms, last_lag_ms].map(|ms| ms.map_or("unknown".into(), seconds));

@@ -72,12 +72,14 @@ impl Watch {
         };
         let readers = try_join_all(nodes.into_iter().enumerate().map(reader));
         let mut readers = Box::pin(futures::future::maybe_done(readers));
+
         let begun_ms = when::now().0 - run.now_ms();
         let faults = async {
             let mut outcome = faults.await;
             run.say(&format!("reading the rest of {}", self.stream));
             sleep(AFTERMATH).await;
             let calm_ms = outcome.events.iter().map(|it| it.until_ms).max().unwrap_or_default();
+
             let arrived = within(ARRIVAL_LIMIT, async || {
                 ensure!(
                     run.stop.is_cancelled()
@@ -91,10 +93,12 @@ impl Watch {
             }
             outcome
         };
+
         let mut outcome = tokio::select! {
             outcome = faults => outcome,
             (never, ()) = futures::future::join(self.follow_lags(run.cluster), &mut readers) => match never {},
         };
+
         let end_ms = run.now_ms();
         self.is_ending.set(true);
         let _ = timeout(RECOVERY_LIMIT, &mut readers).await;
@@ -103,6 +107,7 @@ impl Watch {
         outcome
             .failures
             .extend(read.err().map(|why| format!("cannot watch {}: {why:#}", self.stream)));
+
         let tally = self.tally.take();
         for (window, event) in windows(&outcome.events).into_iter().zip(&mut outcome.events) {
             event.gap_ms =
@@ -113,6 +118,7 @@ impl Watch {
             fault.gap_ms =
                 tally.longest_gap(begun_ms + window.start..begun_ms + window.end.min(end_ms));
         }
+
         outcome.watch = Some(tally.findings(&self.stream, begun_ms));
         outcome
     }
@@ -140,11 +146,13 @@ impl Watch {
         let mut iterator = None;
         let mut last = None;
         let mut pause = Duration::ZERO;
+
         loop {
             sleep(std::mem::replace(&mut pause, PAUSE)).await;
             if iterator.is_none() {
                 iterator = self.iterator(&node.port, &shard, last.as_ref()).await.ok();
             }
+
             // After any failure the iterator is renewed, because it may expire during a fault.
             let Some(current) = iterator.take() else { continue };
             let is_last = self.is_ending.get();
@@ -153,6 +161,7 @@ impl Watch {
                 .port
                 .kinesis(operation("GetRecords"), &json!({"ShardIterator": current}))
                 .await;
+
             let response = match response {
                 Ok(response) if response.status == 200 => response,
                 Ok(refusal) if refusal.exception() == "ResourceNotFoundException" => {
@@ -160,6 +169,7 @@ impl Watch {
                 }
                 _ => continue,
             };
+
             let Page { records, next, children } = Page::parse(&shard, &response.body)?;
             let mut tally = self.tally.borrow_mut();
             for (at, record) in records.iter().enumerate() {
@@ -168,6 +178,7 @@ impl Watch {
                 tally.note_record((zone, &node.name), record, arrival_ms.round() as u64);
             }
             last = records.last().map(|it| it.position.number.to_string()).or(last);
+
             let is_at_tip = response.body["MillisBehindLatest"] == 0;
             if is_at_tip || next.is_none() {
                 tally.note_tip((zone, &node.name), &shard, known);

@@ -159,6 +159,7 @@ mod tests {
     fn generated_waits_count_only_while_the_cluster_answers_for_them() {
         let mut rng = SmallRng::seed_from_u64(1);
         let mut broken = 0;
+
         for _ in 0..2_000 {
             let spans: [Span; 6] = std::array::from_fn(|_| {
                 let start = rng.random_range(0..40);
@@ -170,6 +171,7 @@ mod tests {
                 Trouble { span, zones: zones.chars().map(String::from).collect() }
             });
             let node = rng.random::<bool>().then_some("a");
+
             let mut clock = 0;
             let mut longest = 0;
             for ms in wait.clone() {
@@ -180,6 +182,7 @@ mod tests {
                 clock = if counts { clock + u64::from(!stall.contains(&ms)) } else { 0 };
                 longest = longest.max(clock);
             }
+
             let unhealthy = [("a".to_owned(), vec![unhealthy])].into();
             let conditions =
                 Conditions { stalls: vec![stall], unhealthy, troubles: troubles.into() };
@@ -187,6 +190,7 @@ mod tests {
             assert_eq!(verdict.broken > 0, longest > 8, "{wait:?} {node:?} {conditions:?}");
             broken += verdict.broken;
         }
+
         assert!((200..1_800).contains(&broken), "{broken}");
     }
 }

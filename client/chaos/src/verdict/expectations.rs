@@ -37,6 +37,7 @@ impl Expect {
             let Injected { expect, what, at_ms, failover_ms, stalled_ms, .. } = event;
             let mut note = noting(&mut all, report.is_disturbed(&window));
             let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
+
             let of_script = self.new_leader_within.filter(|_| event.kind != Kind::Split);
             if let Some(limit) = expect.new_leader_within.or(of_script) {
                 let (met, observed) = match failover_ms.map(|ms| ms.saturating_sub(*stalled_ms)) {
@@ -50,6 +51,7 @@ impl Expect {
             }
             expect.check_clients(event.wait_ms, event.failed_calls, &during, &mut note);
         }
+
         let is_disturbed = report.is_disturbed(&(0..OPEN));
         self.check_clients(
             report.wait_ms,
@@ -57,6 +59,7 @@ impl Expect {
             "",
             &mut noting(&mut all, is_disturbed),
         );
+
         let mut note = |met, expected, observed| all.push(Expectation { expected, observed, met });
         if let Some(least) = self.reshards {
             note(
@@ -65,6 +68,7 @@ impl Expect {
                 report.reshards.to_string(),
             );
         }
+
         for name in &self.holds {
             let (met, observed) = match report.promises.iter().find(|it| it.promise == name) {
                 Some(promise) if promise.holds => (true, "it does"),
@@ -73,6 +77,7 @@ impl Expect {
             };
             note(met, format!("that {name} holds"), observed.to_owned());
         }
+
         all
     }
 

@@ -17,6 +17,7 @@ impl Pauses {
         // fail.
         let mut waiting = BTreeMap::new();
         let mut since = vec![0; history.intents().len()];
+
         for (at, event) in history.timed() {
             let at = at.as_millis() as u64;
             match event {
@@ -38,6 +39,7 @@ impl Pauses {
                 _ => {}
             }
         }
+
         // The cluster never acknowledged anything again.
         let last = acks.values().filter_map(|acks| acks.last()).max().copied().unwrap_or_default();
         let failed = history.timed().filter(|it| match it.1 {

@@ -132,6 +132,7 @@ pub(super) fn encode(table: &str, request: Request) -> (&'static str, Value) {
             return ("TransactWriteItems", json!({"TransactItems": actions}));
         }
     };
+
     body["TableName"] = json!(table);
     (operation, body)
 }

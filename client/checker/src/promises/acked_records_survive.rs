@@ -48,11 +48,13 @@ pub fn check(history: &History) -> Verdict {
         expired::survive(&mut verdict, history);
         return verdict;
     }
+
     let mut shelves: HashMap<&str, Vec<Shelf<'_>>> = HashMap::new();
     let readings = history.readings();
     for reading in readings.iter().filter(|reading| reading.complete || history.is_recorded()) {
         shelves.entry(reading.shard).or_default().push(Shelf::of(reading));
     }
+
     for (place, event) in history.events().enumerate() {
         let Event::Acked(id, position) = event else { continue };
         let intent = history.intent(*id);
@@ -63,6 +65,7 @@ pub fn check(history: &History) -> Verdict {
         };
         let readers: Vec<&Shelf<'_>> =
             all.filter(|shelf| shelf.covers(place, &position.number) && !gone(shelf)).collect();
+
         if history.is_recorded() {
             verdict.unjudged += u64::from(readers.is_empty());
         } else {
@@ -73,6 +76,7 @@ pub fn check(history: &History) -> Verdict {
                 (About::record(*id).at(position), words)
             });
         }
+
         for Shelf { reader, records, .. } in readers {
             let stored = records.get(position);
             let same = stored.is_some_and(|stored| {
@@ -96,6 +100,7 @@ pub fn check(history: &History) -> Verdict {
             });
         }
     }
+
     verdict
 }
 

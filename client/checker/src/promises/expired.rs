@@ -66,11 +66,13 @@ pub(super) fn survive(verdict: &mut Verdict, history: &History) {
         _ => None,
     });
     let last_map = of_auditor.last();
+
     for event in history.events() {
         let Event::Acked(id, position) = event else { continue };
         let there = There { id: *id, position };
         let about = || About::record(*id).at(position);
         let of_shard = shelves.get(position.shard.as_str()).map_or(&[][..], Vec::as_slice);
+
         if !of_shard.iter().any(|shelf| shelf.reading.complete) {
             let is_gone = last_map.is_some_and(|(place, map)| {
                 !map.iter().any(|seen| seen.shard == position.shard)
@@ -81,6 +83,7 @@ pub(super) fn survive(verdict: &mut Verdict, history: &History) {
                 (about(), format!("{position} was acked, but no reader read {shard} to its end"))
             });
         }
+
         for shelf in of_shard {
             let intent = history.intent(*id);
             let reader = shelf.reading.reader;

@@ -15,6 +15,7 @@ use crate::history::{Event, History, Position, RecordId, SequenceNumber};
 pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("groups_deliver_in_order");
     let batches = &history.group.batches;
+
     // By shard: the batches that went further than all before them, each with its last number.
     let mut fronts: HashMap<&str, Vec<(usize, &SequenceNumber)>> = HashMap::new();
     for (at, batch) in batches.iter().enumerate() {
@@ -24,16 +25,19 @@ pub fn check(history: &History) -> Verdict {
             let words = format!("batch {:x} is empty, out of order or invented", batch.id);
             (About::default(), words)
         });
+
         let Some((last, _)) = batch.records.last() else { continue };
         let front = fronts.entry(&batch.shard).or_default();
         if front.last().is_none_or(|(_, furthest)| *furthest < last) {
             front.push((at, last));
         }
     }
+
     let lineage = Lineage::of(history);
     let first = first_deliveries(history);
     // By shard: the first batch of any of its descendants.
     let mut left: HashMap<&str, Option<usize>> = HashMap::new();
+
     for (id, position @ Position { shard, number }) in acks(history) {
         let left = *left.entry(shard).or_insert_with(|| {
             let later =
@@ -45,6 +49,7 @@ pub fn check(history: &History) -> Verdict {
         let Some(passed) = reached.map(|(at, _)| *at).into_iter().chain(left).min() else {
             continue;
         };
+
         let is_in_time = first.get(&(shard.as_str(), number, id)).is_some_and(|at| *at <= passed);
         let batch = &batches[passed];
         verdict.check_if(
@@ -60,6 +65,7 @@ pub fn check(history: &History) -> Verdict {
             },
         );
     }
+
     verdict
 }
 

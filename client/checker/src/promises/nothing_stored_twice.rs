@@ -30,6 +30,7 @@ struct Calls<'a> {
 /// Judges a history.
 pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("nothing_stored_twice");
+
     let mut calls = vec![Calls::default(); history.intents().len()];
     let mut copies: HashMap<(&'static str, RecordId, bool), HashSet<&Position>> = HashMap::new();
     for event in history.events() {
@@ -65,6 +66,7 @@ pub fn check(history: &History) -> Verdict {
             Event::Refused(_) | Event::SentAgain(_) | Event::ReadAll(..) | Event::Map(_) => {}
         }
     }
+
     for ((reader, id, _), positions) in copies {
         let Calls { may_store: allowed, refused, .. } = calls[id.0];
         verdict.check_about(positions.len() as u64 <= allowed, || {
@@ -81,6 +83,7 @@ pub fn check(history: &History) -> Verdict {
             (positions.iter().fold(about, |about, place| about.at(place)), words)
         });
     }
+
     verdict
 }
 

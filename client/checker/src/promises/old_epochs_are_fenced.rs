@@ -14,6 +14,7 @@ pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("old_epochs_are_fenced");
     let mut batches: Vec<&Batch> = history.group.batches.iter().collect();
     batches.sort_by_key(|batch| (&batch.shard, batch.epoch));
+
     for Batch { member, shard, epoch, epoch_at_commit, is_done, .. } in &batches {
         if let Some(later) = epoch_at_commit.filter(|later| later > epoch) {
             verdict.check(!is_done, || {
@@ -21,12 +22,14 @@ pub fn check(history: &History) -> Verdict {
             });
         }
     }
+
     for pair in batches.windows(2).filter(|pair| pair[0].shard == pair[1].shard) {
         let before = pair[0];
         let Batch { member, id, shard, epoch, .. } = pair[1];
         let last = |batch: &Batch| batch.records.last().map(|(number, _)| number.clone());
         let goes_on = if before.id == *id { !before.is_done } else { last(before) < last(pair[1]) };
         let is_shared = before.epoch == *epoch && before.member != *member;
+
         verdict.check_if(before.epoch < *epoch, goes_on && !is_shared, || {
             let other = &before.member;
             let then = before.epoch;
@@ -38,6 +41,7 @@ pub fn check(history: &History) -> Verdict {
             (Default::default(), words)
         });
     }
+
     let mut stored = HashMap::new();
     for (shard, position) in &history.group.positions {
         if let Some(before) = stored.insert(shard, position).filter(|before| *before != position) {
@@ -46,6 +50,7 @@ pub fn check(history: &History) -> Verdict {
             });
         }
     }
+
     verdict
 }
 

@@ -91,6 +91,7 @@ fn meet(verdict: &mut Verdict, one: &Reading<'_>, other: &Reading<'_>) {
     else {
         return;
     };
+
     let both = one_first.max(other_first)..=one_last.min(other_last);
     let within = |reading: &Reading<'_>| -> Vec<Stored> {
         let inside = |stored: &&&Stored| both.contains(&stored.position.number);
@@ -98,6 +99,7 @@ fn meet(verdict: &mut Verdict, one: &Reading<'_>, other: &Reading<'_>) {
     };
     let mine = within(one);
     let theirs = within(other);
+
     verdict.check_if(!mine.is_empty(), mine == theirs, || {
         let at = mine.iter().zip(&theirs).position(|(one, other)| one != other);
         let at = at.unwrap_or(mine.len().min(theirs.len()));
@@ -106,6 +108,7 @@ fn meet(verdict: &mut Verdict, one: &Reading<'_>, other: &Reading<'_>) {
         let told = |stored: Option<&Stored>| {
             stored.map_or("nothing more".to_owned(), |stored| stored.position.to_string())
         };
+
         let words = format!(
             "{} and {} differ in {}: the one has {}, the other {}",
             one.reader,
@@ -127,6 +130,7 @@ fn real_time(verdict: &mut Verdict, history: &History) {
     let mut acks = 0_usize;
     let mut log: HashMap<(Source, &str), Vec<(usize, &Position)>> = HashMap::new();
     let mut sent_at = vec![None; history.intents().len()];
+
     for (source, event) in history.sourced() {
         match event {
             Event::Sent(id) => {
@@ -142,6 +146,7 @@ fn real_time(verdict: &mut Verdict, history: &History) {
                         (About::record(*id).at(position).at(floor), words)
                     });
                 }
+
                 acks += 1;
                 let top = highest.entry(seen).or_insert(position);
                 if top.number < position.number {

@@ -16,12 +16,14 @@ pub fn check(history: &History) -> Verdict {
     let mut known: HashMap<&str, &ShardSeen> = HashMap::new();
     // The open shards that each source saw last. Lists of different sources have no order.
     let mut open_last: HashMap<(Source, &str), bool> = HashMap::new();
+
     for (source, event) in history.sourced() {
         let Event::Map(map) = event else { continue };
         let open = map.iter().filter(|seen| seen.open).map(|seen| seen.range);
         verdict.check(tile(open), || {
             format!("the open shards do not tile the key space: {}", tell(map))
         });
+
         for seen in map {
             let earlier = known.insert(&seen.shard, seen);
             let before = earlier.unwrap_or(seen);
@@ -33,7 +35,9 @@ pub fn check(history: &History) -> Verdict {
             });
         }
     }
+
     families(&mut verdict, &known);
+
     let lineage = Lineage::of(history);
     for event in history.events() {
         let Event::Read(reader, stored) = event else { continue };
@@ -52,6 +56,7 @@ pub fn check(history: &History) -> Verdict {
             (About::place(&stored.position).by(reader), words)
         });
     }
+
     verdict
 }
 

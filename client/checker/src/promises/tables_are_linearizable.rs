@@ -37,6 +37,7 @@ pub fn check(history: &History) -> Verdict {
     let mut candidates = vec![Candidate::default()];
     let mut open = BTreeSet::new();
     let mut writes = 0;
+
     for step in &history.tables.steps {
         match *step {
             Step::Invoked(number) => {
@@ -51,6 +52,7 @@ pub fn check(history: &History) -> Verdict {
             Step::Ended(number) if matches!(calls[number].outcome, Outcome::Ok(_)) => {
                 let next = place(number, &candidates, &open, calls);
                 open.remove(&number);
+
                 let has_other_writes = writes > usize::from(calls[number].request.is_write());
                 let is_explained = next.as_ref().is_some_and(|next| !next.is_empty());
                 verdict.check_if(has_other_writes, is_explained, || {
@@ -60,12 +62,14 @@ pub fn check(history: &History) -> Verdict {
                     };
                     (About::default(), words)
                 });
+
                 let Some(next) = next.filter(|_| is_explained) else { break };
                 candidates = next;
             }
             Step::Ended(_) => {}
         }
     }
+
     verdict
 }
 

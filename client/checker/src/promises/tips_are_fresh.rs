@@ -21,11 +21,13 @@ pub fn check(history: &History) -> Verdict {
             newest.push((place, number, *id));
         }
     }
+
     let newest_before = |shard: &str, asked: usize| {
         let all = acked.get(shard).map_or(&[][..], Vec::as_slice);
         let before = all.partition_point(|(place, ..)| *place < asked);
         before.checked_sub(1).map(|at| all[at])
     };
+
     for Tip { reader, shard, asked, upto } in &history.firsts_after_latest {
         let (Some(first), Some((_, newest, _))) = (upto, newest_before(shard, *asked)) else {
             continue;
@@ -36,12 +38,14 @@ pub fn check(history: &History) -> Verdict {
             (about.by(reader), words)
         });
     }
+
     for (Tip { reader, shard, asked, upto }, latest) in history.tips() {
         let newest = newest_before(shard, *asked);
         // When the newest is gone, so are those before it.
         let is_gone = newest.is_some_and(|(.., id)| history.may_have_expired(id, *latest));
         let newest = newest.map(|(_, number, _)| number);
         let could_hide = newest.is_some() && !is_gone;
+
         verdict.check_if(could_hide, newest <= upto.as_ref() || is_gone, || {
             let told = |number: Option<&SequenceNumber>| {
                 number.map_or("nothing".to_owned(), ToString::to_string)
@@ -56,6 +60,7 @@ pub fn check(history: &History) -> Verdict {
             (about.by(reader), words)
         });
     }
+
     verdict
 }
 

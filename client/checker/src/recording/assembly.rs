@@ -157,6 +157,7 @@ impl<'a> Survey<'a> {
             | Event::Fault { .. }
             | Event::Note(_) => {}
         }
+
         Ok(())
     }
 
@@ -173,6 +174,7 @@ impl<'a> Survey<'a> {
             open.entry(contents).or_default().extend(std::iter::repeat_n(id, sent.untold()));
             any.insert(contents, id);
         }
+
         let mut foreign = 0;
         let mut doubtful = 0;
         for ((position, key, data), id) in &mut self.seen {
@@ -185,6 +187,7 @@ impl<'a> Survey<'a> {
                 // there.
                 continue;
             }
+
             let contents = [(Some(key.as_str()), data), (None, data)];
             *id = contents.iter().find_map(|contents| open.get_mut(contents)?.pop());
             if id.is_none() {
@@ -194,6 +197,7 @@ impl<'a> Survey<'a> {
                 *id = copy.filter(|_| all_puts);
             }
         }
+
         (foreign, doubtful)
     }
 }
@@ -225,6 +229,7 @@ impl Assembly {
         let by = place.line.by.as_str();
         let known = self.readers.get(by).copied();
         let reader = || known.with_context(|| format!("{by} reads without a line `reading`"));
+
         let event = match &place.line.event {
             Event::Begin { .. } | Event::Fault { .. } | Event::Note(_) => return Ok(()),
             Event::Reading { from_oldest } => {
@@ -265,6 +270,7 @@ impl Assembly {
                     self.history.passes(reader, position);
                     return Ok(());
                 }
+
                 self.by_place.entry(position.clone()).or_default().push(number);
                 if let Some(id) = id {
                     self.by_record.entry(id).or_default().push(number);
@@ -284,6 +290,7 @@ impl Assembly {
                 history::Event::Map(map)
             }
         };
+
         let source = Source(u32::try_from(place.file)?);
         self.history.push_from(source, at, event);
         Ok(())

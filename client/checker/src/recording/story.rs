@@ -119,17 +119,20 @@ mod tests {
         history.push(Event::Read("az-b", stored));
         history.push(Event::ReadAll("az-b", "s".to_owned()));
         history.push(Event::ReadAll("az-c", "s".to_owned()));
+
         let fault_note = |after: usize| FaultNote {
             after,
             at: Duration::ZERO,
             what: format!("fault_note {after}"),
         };
         let fault_notes: Vec<FaultNote> = [0, 0, 0, 1, 2, 3, 4, 6].map(fault_note).into();
+
         let records = vec![lost];
         let places = vec![at("5")];
         let reader = Some("az-b");
         let told = story(&history, &fault_notes, &About { records, places, reader });
         let words: Vec<&str> = told.iter().map(|line| line[10..].trim_start()).collect();
+
         let expected = [
             "fault: fault_note 0",
             "fault: fault_note 0",

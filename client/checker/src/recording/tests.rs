@@ -413,12 +413,14 @@ fn half_lines_of_killed_recorders_are_no_misuse() {
 fn a_history_that_is_written_is_judged_the_same() {
     use crate::history::{Event as Seen, Position, SequenceNumber, ShardSeen, Stored};
     use tristream_client::domain::{HashKey, HashKeyRange};
+
     let at = |number: u64| Position {
         shard: "s0".to_owned(),
         number: SequenceNumber::parse(&number.to_string()).unwrap(),
     };
     let range = HashKeyRange { first: HashKey(0), last: HashKey(u128::MAX) };
     let shard = ShardSeen { shard: "s0".to_owned(), range, parents: vec![], open: true };
+
     let story = |lost: bool| {
         let mut history = History::new();
         history.push(Seen::Map(vec![shard.clone()]));
@@ -446,6 +448,7 @@ fn a_history_that_is_written_is_judged_the_same() {
         history.push(Seen::ReadAll("az-a", "s0".to_owned()));
         history
     };
+
     for lost in [false, true] {
         let history = story(lost);
         assert_eq!(crate::promises::demand(&history).is_ok(), !lost);
@@ -472,12 +475,14 @@ fn faults_change_no_verdict_and_stand_in_the_stories() {
         history.push(Seen::Acked(id, position(number)));
     }
     history.push(Seen::ReadAll("az-a", "s0".to_owned()));
+
     let fault_note =
         |after, what: &str| FaultNote { after, at: Duration::ZERO, what: what.to_owned() };
     let fault_notes: Vec<FaultNote> =
         (0..7).map(|number| fault_note(2, &format!("before {number}"))).collect();
     let after = (0..3).map(|number| fault_note(99, &format!("after {number}")));
     let fault_notes: Vec<FaultNote> = fault_notes.into_iter().chain(after).collect();
+
     let told = |fault_notes: &[FaultNote]| {
         let mut text = Vec::new();
         write_with_faults(&history, fault_notes, "orders", 5_000, &mut text).unwrap();
@@ -486,12 +491,14 @@ fn faults_change_no_verdict_and_stand_in_the_stories() {
         std::fs::write(&files.paths[0], text).unwrap();
         files.judge()
     };
+
     let plain = told(&[]);
     let with_faults = told(&fault_notes);
     for (one, other) in plain.promises.iter().zip(&with_faults.promises) {
         let facts = |case: &Case| (case.ruling, case.checked, case.broken, case.note.clone());
         assert_eq!(facts(one), facts(other), "{}", one.promise);
     }
+
     let case = with_faults.promises.iter().find(|case| case.promise == "acked_records_survive");
     let lost = &case.unwrap().stories;
     let faults = |story: &Story| {

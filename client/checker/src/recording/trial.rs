@@ -158,6 +158,7 @@ impl Court<'_> {
         let mut done = HashMap::new();
         let mut highest = HashMap::new();
         self.trial.processed += consumer.processed.len();
+
         for step in &consumer.processed {
             let did = format!("{}: {} processed", facts.line(step), step.by);
             let Some(&id) = facts.stored.get(step.at) else {
@@ -166,6 +167,7 @@ impl Court<'_> {
                 }
                 continue;
             };
+
             let record = &facts.records[id];
             if let Some(earlier) = done.insert(id, step) {
                 let kind = match (earlier.at == step.at, earlier.by == step.by) {
@@ -178,6 +180,7 @@ impl Court<'_> {
                 self.note(kind, Some([id; 2]), number, format!("{did} {record} again"));
                 continue;
             }
+
             let top = highest.entry(record.key).or_insert((step.at, id));
             if facts.precedes(step.at, top.0) {
                 let is_parent = step.at.shard != top.0.shard;
@@ -198,6 +201,7 @@ impl Court<'_> {
         let mut first = HashMap::new();
         let mut of_shard = HashMap::new();
         let mut of_run = HashMap::new();
+
         for step in &consumer.processed {
             first.entry(&step.at.shard).or_insert(step.at);
             raise(of_shard.entry(&step.at.shard).or_insert(step.at), step.at);
@@ -208,6 +212,7 @@ impl Court<'_> {
                 raise(of_key.entry(facts.records[id].key).or_insert(step.at), step.at);
             }
         }
+
         // The last checkpoint of each run and shard. It explains no gap before the first work of
         // its run.
         let mut saved = BTreeMap::new();
@@ -216,6 +221,7 @@ impl Court<'_> {
             let worked = of_run.get(&(step.by, &step.at.shard)).copied();
             saved.insert((step.by, &step.at.shard), (worked, step));
         }
+
         for (at, id) in facts.in_order() {
             let record = &facts.records[id];
             let has_begun = first.get(&at.shard).is_some_and(|first| *first < at);
@@ -223,6 +229,7 @@ impl Court<'_> {
             if !is_owed || !done.insert(id) {
                 continue;
             }
+
             let is_passed = of_shard.get(&at.shard).is_some_and(|last| at <= *last)
                 || of_key.get(record.key).is_some_and(|last| facts.precedes(at, last));
             if !is_passed {
@@ -232,6 +239,7 @@ impl Court<'_> {
                     continue;
                 }
             }
+
             let mut what = format!("{} never processed {record} in {}", consumer.group, at.shard);
             let cause = saved.values().find(|(worked, step)| {
                 step.at.shard == at.shard && *worked < Some(at) && at <= step.at

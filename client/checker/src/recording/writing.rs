@@ -66,6 +66,7 @@ fn write_lines(
             out.write_all(b"\n")?;
             Ok(())
         };
+
         if known.insert(by) {
             line(Event::Begin { format: FORMAT, stream: stream.to_owned() })?;
             if matches!(event, Event::Observed { .. } | Event::ObservedAll { .. }) {
@@ -74,6 +75,7 @@ fn write_lines(
         }
         line(event)
     };
+
     let faults = fault_notes.iter().map(|FaultNote { after, at, what }| {
         (*after, *at, FAULT_SOURCE, Event::Fault { what: what.clone() })
     });
@@ -83,6 +85,7 @@ fn write_lines(
     let mut beside: Vec<_> = faults.chain(notes).collect();
     beside.sort_by_key(|(after, at, ..)| (*after, *at));
     let mut beside = beside.into_iter().peekable();
+
     for (place, (at, event)) in history.timed().enumerate() {
         while let Some((_, at, by, event)) = beside.next_if(|(after, ..)| *after <= place) {
             tell(at, by, event)?;
@@ -119,6 +122,7 @@ fn recorder<'a>(history: &'a History, event: &history::Event) -> &'a str {
 pub(super) fn written(history: &History, place: usize, event: &history::Event) -> Event {
     let why = || history.why(place).to_owned();
     let number = |id: &history::RecordId| id.0 as u64;
+
     match event {
         history::Event::Sent(id) => {
             let intent = history.intent(*id);

@@ -102,6 +102,7 @@ impl Calls {
         let mut details = Texts::default();
         let mut waiting = BTreeMap::new();
         let mut calls = Vec::new();
+
         let mut end = |(by, first), span, outcome: Outcome, detail| {
             let detail = if outcome.is_acked() {
                 details.place(detail, wording::shard)
@@ -111,6 +112,7 @@ impl Calls {
             let lane = lanes.place_within(LANES_MAX, by, "others");
             calls.push(Call { lane, span, outcome, records: 1, first, detail });
         };
+
         for (at, by, event) in run.events() {
             let (record, outcome, detail) = match event {
                 Event::Invoke { record, .. } => (record, Outcome::Unknown, ""),
@@ -123,6 +125,7 @@ impl Calls {
                 Event::Unknown { record, why } => (record, Outcome::Unknown, why.as_str()),
                 _ => continue,
             };
+
             // An attempt that begins ends the one before it, if that still waits.
             let sent = match event {
                 Event::Invoke { .. } | Event::Again { .. } => waiting.insert((by, *record), at),
@@ -132,6 +135,7 @@ impl Calls {
                 end((by, *record), Span { from, to: at.max(from) }, outcome, detail);
             }
         }
+
         for (name, from) in waiting {
             end(
                 name,
@@ -140,9 +144,11 @@ impl Calls {
                 "no answer was recorded",
             );
         }
+
         calls.sort_by_key(|call| call.span);
         let gaps = gaps::of_all(&calls);
         let shard_gaps = gaps::of_shards(&calls, &details.shown);
+
         let mut producers: Vec<Producer> =
             lanes.shown.into_iter().map(|name| Producer { name, calls: Vec::new() }).collect();
         let several = details.place("several shards", str::to_owned);

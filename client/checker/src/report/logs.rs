@@ -114,6 +114,7 @@ impl Facts {
         let mut found = HashMap::new();
         let mut acks = Vec::new();
         let mut facts = Facts::default();
+
         for (at, by, event) in run.events() {
             match event {
                 Event::Invoke { record, data, .. } if accused.contains(&(by, *record)) => {
@@ -144,11 +145,13 @@ impl Facts {
                 _ => {}
             }
         }
+
         for (number, data, at) in acks {
             if let Some(index) = index_of(number).filter(|_| found.get(number) != Some(&data)) {
                 facts.lost.entry(index).or_default().entry(number.clone()).or_insert(at);
             }
         }
+
         // The samples of several recorders may overtake each other.
         facts.samples.values_mut().for_each(|all| all.sort_by_key(|it| (it.last, it.committed)));
         facts

@@ -160,6 +160,7 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     // By id: its newest fault.
     let mut newest: HashMap<&str, usize> = HashMap::new();
+
     for (at, by, note) in run.notes() {
         match note {
             Note::FaultBegins { id, kind, zones, what } => {
@@ -171,6 +172,7 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
                     known.span.to = known.span.to.max(span.to);
                     continue;
                 }
+
                 newest.insert(id, faults.len());
                 let kind = *kind;
                 let zones = zones.clone();
@@ -189,6 +191,7 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
             _ => {}
         }
     }
+
     faults.retain(|fault| fault.stream().is_none_or(|it| it == run.recording.stream));
     join_silences(&mut faults);
     faults.sort_by_key(|fault| fault.span.from);

@@ -125,6 +125,7 @@ impl Picture<'_> {
             let [top, bottom] = shard.range.map(|share| share * MAP_HEIGHT);
             let height = (bottom - top).max(0.1);
             self.band("well", shard.span, top, height);
+
             for reign in &shard.reigns {
                 let Some(node) = reign.node else {
                     self.band("nobody", reign.span, top, height);
@@ -133,6 +134,7 @@ impl Picture<'_> {
                 let (number, home) = &self.proof.nodes.homes[node];
                 self.band(&format!("zone{} tint", number % 3), reign.span, top, height);
                 self.band(&format!("zone{}", number % 3), reign.span, top, (height / 3.0).min(3.0));
+
                 let zone = &self.proof.nodes.zones[node];
                 let left = self.x(reign.span.from) + 4.0;
                 let room = self.x(reign.span.to) - left;
@@ -146,10 +148,12 @@ impl Picture<'_> {
                     self.text("", left, top + height / 2.0 + 5.0, label);
                 }
             }
+
             if height >= 5.0 {
                 self.band("edge", shard.span, top, height);
             }
         }
+
         self.y += MAP_HEIGHT + 6.0;
     }
 
@@ -162,10 +166,12 @@ impl Picture<'_> {
             *acked += if call.outcome.is_acked() { call.records } else { 0 };
             *worst = Some(call.outcome).max(*worst);
         }
+
         self.text("", 14.0, 34.0, "acks");
         let most = bars.iter().map(|(acked, _)| *acked).fold(1, u64::max) as f64;
         let width = (RIGHT - LEFT) / BARS as f64;
         let mut free = 0.0;
+
         for (bar, (acked, worst)) in bars.into_iter().enumerate() {
             let x = LEFT + bar as f64 * width;
             let height = (acked as f64 / most * 24.0).ceil();
@@ -176,6 +182,7 @@ impl Picture<'_> {
                 Some(Outcome::Refused) => ("soft", "×"),
                 Some(Outcome::Acked) | None => ("soft", ""),
             };
+
             if acked > 0 {
                 self.rect(class, x, 38.0 - height, width - 1.0, height);
             }
@@ -184,6 +191,7 @@ impl Picture<'_> {
                 free = x + 10.0;
             }
         }
+
         self.y += 44.0;
         if !calls.shard_gaps.is_empty() {
             self.text("", 14.0, 14.0, "waits");

@@ -64,6 +64,7 @@ fn follow(run: &Timeline<'_>, name: &str, span: Span, from_oldest: bool) -> Read
     let mut shards: HashMap<&str, Progress<'_>> = HashMap::new();
     let mut read = 0;
     let mut behind = 0;
+
     let lines = run.events().zip(run.recording.acts());
     for ((at, by, event), act) in lines.filter(|((at, ..), _)| *at <= span.to) {
         let (by, got) = match (event, act) {
@@ -75,6 +76,7 @@ fn follow(run: &Timeline<'_>, name: &str, span: Span, from_oldest: bool) -> Read
             }
             _ => (by, None),
         };
+
         match event {
             Event::Ok { shard, sequence_number, .. } if from_oldest || at >= from => {
                 let Progress { place, beyond } = shards.entry(shard).or_default();
@@ -94,10 +96,12 @@ fn follow(run: &Timeline<'_>, name: &str, span: Span, from_oldest: bool) -> Read
             Event::Note(Note::End) => reader.ended = true,
             _ => {}
         }
+
         match reader.points.last_mut() {
             Some(last) if at.saturating_sub(last.0) < grain => *last = (last.0, read, behind),
             _ => reader.points.push((at.max(from), read, behind)),
         }
     }
+
     reader
 }

@@ -102,6 +102,7 @@ fn reigns<'a>(run: &Timeline<'a>, nodes: &Nodes) -> HashMap<&'a str, Vec<Reign>>
             let node = nodes.zones.iter().position(|known| Some(known) == zone);
             changes.entry((*watch, shard)).or_default().push((at, node));
         };
+
         match note {
             Note::Map { opened } => opened.iter().for_each(|shard| change(&shard.shard, None)),
             Note::Leaders { leaders } => {
@@ -110,6 +111,7 @@ fn reigns<'a>(run: &Timeline<'a>, nodes: &Nodes) -> HashMap<&'a str, Vec<Reign>>
             _ => {}
         }
     }
+
     let mut all: HashMap<&str, Vec<Reign>> = HashMap::new();
     for ((watch, shard), changes) in changes {
         let reigns = all.entry(shard).or_default();

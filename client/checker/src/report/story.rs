@@ -113,6 +113,7 @@ fn puts(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
     }));
     // With one place the breach is about its own record: the reader shows what else is there.
     let records = if breach.places.len() == 1 && !named.is_empty() { named } else { records };
+
     let told = run.events().filter_map(|(at, by, event)| {
         let ours = |record: &u64| records.contains(&(by, *record));
         let says = match event {
@@ -139,6 +140,7 @@ fn puts(breach: &Breach, run: &Timeline<'_>) -> Vec<Step> {
         };
         Some(step(at, Lane::Producer(by.to_owned()), says))
     });
+
     told.take(PUT_STEPS_MAX).collect()
 }
 

@@ -84,9 +84,11 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
         _ => None,
     });
     let noted: Vec<&Finding> = noted.collect();
+
     let nothing = Finding::default();
     let knows_best = expires || has_lost || run.recording.runs().count() == 1;
     let own = |words: &Words| noted.iter().find(|finding| finding.promise == words.promise);
+
     let rule = |words: &Words| {
         let mut cases = judgement.promises.iter().zip(&judgement.findings);
         let case = cases.find(|(case, _)| case.promise == words.promise);
@@ -104,6 +106,7 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
             (_, None) => Promise::new(words, &nothing, advice),
         }
     };
+
     let occasional = OCCASIONAL.iter().filter(|words| own(words).is_some());
     let mut promises: Vec<Promise> = PROMISES.iter().chain(occasional).map(rule).collect();
     promises.sort_by_key(|promise| (!promise.is_broken(), promise.ruling != Ruling::Held));

@@ -45,6 +45,7 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
     let spinner =
         indicatif::ProgressBar::new_spinner().with_message("uploading the newest records");
     spinner.enable_steady_tick(Duration::from_millis(200));
+
     loop {
         let mut reasons = Vec::new();
         for address in &endpoints.endpoints {
@@ -65,6 +66,7 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
                 _ => reasons.push(format!("{address}: {}", status.message())),
             }
         }
+
         if failing_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE {
             bail!(
                 "no restore point was confirmed (see `tristream status`, and try again): {}",

@@ -77,6 +77,7 @@ pub(super) async fn run(
     nodes.add(endpoints)?;
     let first = nodes.metadata().await?;
     let cluster = first.cluster.clone();
+
     let check = |begun: &wire::BackupBeginResponse| {
         let is_confirmed = !nodes.gaps.lock().contains_key(&GroupId::META);
         let mut held = writer.complete.iter().chain(previous);
@@ -85,6 +86,7 @@ pub(super) async fn run(
     check(&first)?;
     // The node that the user named may lack a shard, or fail.
     nodes.add(&first.peers)?;
+
     let begun = Timestamp(first.begun_ms);
     let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, .. }) =
         if first.has_tables {
@@ -99,6 +101,7 @@ pub(super) async fn run(
         } else {
             (None, first)
         };
+
     let history = History::decode(&metadata).context(UNREADABLE)?;
     let metadata = writer.add(GroupId::META, 0, CHECKPOINT, metadata).await?;
     let progress = Progress::new("shards", shards.len());
@@ -106,6 +109,7 @@ pub(super) async fn run(
     let copies = futures::stream::iter(shards).map(|shard| run.copy(shard, previous));
     let shards: BTreeMap<GroupId, ShardLog> =
         copies.buffer_unordered(SHARDS_AT_ONCE).try_collect().await?;
+
     // A shard is also gone if a recovery has lost it meanwhile.
     if shards.values().any(|log| log.is_gone) {
         let now = run.nodes.begin().await.context("cannot confirm the deletion of a shard")?;
@@ -116,6 +120,7 @@ pub(super) async fn run(
             writer.dir.display()
         );
     }
+
     let gaps = run.nodes.gaps.into_inner();
     let secret_id = Some(secret_id).filter(|id| !id.is_empty());
     Ok(Manifest {
@@ -496,6 +501,7 @@ impl Nodes {
         let mut at = first;
         let begun = since;
         let mut no_majority = None;
+
         loop {
             let node = self.all.lock().get(at).cloned();
             let (address, client) = node.context("no --endpoint is given")?;
@@ -505,6 +511,7 @@ impl Nodes {
             } else {
                 attempt(client).await
             };
+
             let status: Status = match outcome {
                 Ok(value) => {
                     self.current.store(at, Ordering::Relaxed);
@@ -512,6 +519,7 @@ impl Nodes {
                 }
                 Err(error) => error.downcast()?,
             };
+
             if status.source().is_some() && asked.elapsed() >= CONNECT_TIME {
                 self.timeouts.lock().insert(at, Instant::now());
             }
@@ -525,6 +533,7 @@ impl Nodes {
                 _ => status.message(),
             };
             reasons.insert(at, format!("{address}: {reason}"));
+
             if std::mem::replace(&mut seen, copied()) != seen {
                 since = Instant::now();
             }
@@ -534,6 +543,7 @@ impl Nodes {
             if at != first {
                 continue;
             }
+
             let why = no_majority.take();
             let has_given_up = self.has_given_up.load(Ordering::Relaxed);
             let is_over = match why {
@@ -545,6 +555,7 @@ impl Nodes {
                 let all = || Vec::from_iter(reasons.into_values()).join("; ");
                 bail!(Unavailable { lacks_majority: why.is_some(), why: why.unwrap_or_else(all) });
             }
+
             sleep(RETRY_PAUSE).await;
         }
     }

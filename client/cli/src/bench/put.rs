@@ -110,6 +110,7 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
     if args.http {
         crate::reach::any(&nodes).await?;
     }
+
     let client = args.endpoints.client()?;
     let mut connected = Vec::new();
     for number in 0..args.calls {
@@ -122,6 +123,7 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
         let load = Load::new(ground.stream.clone(), args);
         connected.push(Caller { number, way, load, next: 0 });
     }
+
     // Connecting under load could outlast the warm-up, and the CPU time would then cover only a
     // part of the records.
     let begin = Instant::now() + WARM_UP;
@@ -131,10 +133,12 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
     for caller in connected {
         callers.spawn(caller.run(begin, end, tally.clone()));
     }
+
     sleep_until(begin).await;
     let before = Used::now(&nodes).await;
     sleep_until(end).await;
     let cost = Used::now(&nodes).await.since(&before);
+
     while let Some(done) = callers.join_next().await {
         done.context("a caller ended early")?;
     }

@@ -131,6 +131,7 @@ impl Report {
                 "unknown": puts.unknown,
             })
         };
+
         let step = |(at, step): (usize, &Step)| {
             let ids = |ids: &[ShardId]| ids.iter().map(ShardId::to_string).collect::<Vec<_>>();
             json!({
@@ -141,6 +142,7 @@ impl Report {
                 "pause_ms": number(self.tally.pause(at)),
             })
         };
+
         json!({
             "shards": self.shards,
             "rate": self.shape.rate,

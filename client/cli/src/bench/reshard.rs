@@ -144,6 +144,7 @@ impl Bench<'_> {
         let now =
             self.ground.control.describe_stream(&self.ground.stream).await.map_err(explained)?;
         let open = by_range(&now);
+
         let began = Instant::now();
         let parents = match phase {
             Phase::Merges => {
@@ -166,12 +167,14 @@ impl Bench<'_> {
                 vec![shard.id]
             }
         };
+
         let is_open = |now: &StreamDescription, id| now.map.get(id).is_some_and(Shard::is_open);
         let done = |now: &StreamDescription| {
             now.status == StreamStatus::Active && !parents.iter().any(|&id| is_open(now, id))
         };
         let now = self.ground.wait(done).await?;
         let took = began.elapsed();
+
         let comes = |shard: &&Shard| shard.parents.iter().any(|parent| parents.contains(parent));
         let children: Vec<ShardId> = now.map.shards().iter().filter(comes).map(|s| s.id).collect();
         Ok(Step { phase, parents, children, took })

@@ -88,6 +88,7 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
     let count = (args.rate * (args.seconds + WARM_UP.as_secs() as u32)) as usize;
     let status = ground.control.cluster_status().await;
     let nodes = status.map_err(|error| explain(error, &args.endpoints))?.nodes;
+
     let mut reading = JoinSet::new();
     let mut seats = vec![];
     let mut seat = |name: String| {
@@ -101,6 +102,7 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
             }
         }
     };
+
     let native = args.endpoints.client()?;
     let shard = ShardId::from(0);
     let mut subscription = native.subscribe(&ground.stream, shard, Start::Latest).await?;
@@ -113,6 +115,7 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
         }
         anyhow::Ok(())
     });
+
     // A stream has no room for a consumer at each node of a large cluster.
     for node in nodes.iter().take(CONSUMERS_MAX) {
         let port = Port::of(&native, node.kinesis.clone());
@@ -122,10 +125,12 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
         let note = seat(format!("SubscribeToShard, {}", node.name()));
         reading.spawn(async move { follow(answer, note).await });
     }
+
     // Until every subscriber is where it begins.
     sleep(Duration::from_millis(500)).await;
     let acked: Moments = Arc::new(Mutex::new(vec![None; count]));
     put_all(&args.endpoints.client()?, ground, args, &acked).await?;
+
     let has_all = || seats.iter().all(|seat| seat.order.lock().len() == count);
     let arrived = async {
         while !has_all() {
@@ -140,6 +145,7 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
     if let Ok(ended) = timeout(ARRIVAL_MAX, arrived).await {
         ended?;
     }
+
     let first = (args.rate * WARM_UP.as_secs() as u32) as usize;
     let acked = acked.lock();
     // All see the order of the shard, so the first one's is that of the others.

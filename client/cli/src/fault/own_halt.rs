@@ -199,12 +199,15 @@ pub(super) async fn hold_parent() -> anyhow::Result<ExitCode> {
     let misused = "only a node runs this command: see `tristream fault pause`";
     let (node, last, wipes): (OwnProcess, Duration, bool) =
         serde_json::from_reader(io::stdin()).context(misused)?;
+
     // A process that has died is no longer the parent, so a reused ID is never signaled.
     let parent = || getppid().filter(|pid| pid.as_raw_nonzero().get() == node.pid);
     let is_paused = || parent().is_some_and(may_be_stopped);
+
     let mut signals = StopSignals::listen()?;
     kill_process(parent().context(misused)?, Signal::STOP)?;
     let mut end = Signal::CONT;
+
     let held = async {
         wait_until("the node to pause", || is_paused() || parent().is_none()).await?;
         if wipes && is_paused() {
@@ -214,6 +217,7 @@ pub(super) async fn hold_parent() -> anyhow::Result<ExitCode> {
             sleep(CHECK_PAUSE).await;
             return delete_data(&node.dir);
         }
+
         tokio::select! {
             () = node.listener.wait(Halt::Pause, last) => {}
             () = wait_while(is_paused) => {}
@@ -221,6 +225,7 @@ pub(super) async fn hold_parent() -> anyhow::Result<ExitCode> {
         }
         Ok(())
     };
+
     let held = held.await;
     parent().map(|pid| kill_process(pid, end)).transpose()?;
     held.map(|()| ExitCode::SUCCESS)

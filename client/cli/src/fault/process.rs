@@ -264,10 +264,12 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
     let folder = Folder::open(&data_dir)?;
     folder.check(&az)?;
     let last = last.map(Last::begin).transpose()?;
+
     for name in &az {
         let pid = folder.must_run(name)?;
         signal(name, pid, Signal::KILL)?;
         wait_until(&format!("node {name} to exit"), || is_gone(pid)).await?;
+
         let back = match &last {
             Some(last) => format!("it will be restarted in {:?}", last.time),
             None => {
@@ -283,6 +285,7 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
             .print(json)
             .or_else(unread)?;
     }
+
     let is_on = || !folder.is_stopped() && az.iter().any(|name| folder.node(name).is_none());
     if let Some(last) = last
         && last.end(is_on).await
@@ -364,11 +367,13 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
              {start_command}"
         );
     };
+
     let was_removed = folder.is_removed(name);
     // Without this file, `up` starts every dead node.
     let request = folder.dir.join(format!("{name}.revive"));
     let _ = File::create(&request);
     kill_process(up, Signal::USR1).context("cannot signal `tristream up`")?;
+
     // `up` passes over a node whose end it has not seen yet, so it is reminded, ever more seldom.
     let remind = async {
         for seconds in [2, 4, 8, 16] {
@@ -377,6 +382,7 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
         }
         std::future::pending().await
     };
+
     let what = format!("node {name} to restart");
     // A node that was removed while it was down learns that only now, and exits.
     let is_settled = || folder.node(name).is_some() || !was_removed && folder.is_removed(name);
@@ -386,6 +392,7 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
     };
     let _ = std::fs::remove_file(request);
     back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
+
     Ok(if !was_removed && folder.is_removed(name) {
         Done::new(name, format!("{name}: not restarted, because it was removed"), "removed")
     } else {

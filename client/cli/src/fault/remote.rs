@@ -58,6 +58,7 @@ async fn inject_into(admin: &Admin<'_>, node: &Node, order: &Value) -> anyhow::R
             status => break status?,
         }
     };
+
     let last = Duration::from_millis(order["for_ms"].as_u64().unwrap_or_default());
     let lasting = format!(", for {last:?} (or until `tristream fault heal`)");
     let words = status["words"].as_str().unwrap_or_default();
@@ -70,6 +71,7 @@ async fn inject_into(admin: &Admin<'_>, node: &Node, order: &Value) -> anyhow::R
         "flip_bit" => ("imposed", format!("{words}; the node has detected it, and repairs it")),
         _ => ("imposed", format!("{words}{lasting}")),
     };
+
     if done != "imposed" && timeout(RESTART_MAX, halt(admin, node, &status)).await.is_err() {
         screen::say(format!(
             "tristream: {name} has not confirmed the fault, so `tristream fault heal` may not reach it. If no \
@@ -115,6 +117,7 @@ pub(super) async fn end_halts(
         admin.halted(peer, false).await.filter(is_meant)?;
         admin.halted(peer, true).await
     };
+
     // The endpoints come first, because no node may be left to name the others.
     let mut ended = join_all(admin.endpoints.endpoints.iter().map(&end)).await;
     let until = Instant::now() + CHANGE_MAX;
@@ -124,8 +127,10 @@ pub(super) async fn end_halts(
     {
         sleep(CHECK_PAUSE).await;
     }
+
     let nodes = admin.named(names).await?;
     ended.extend(join_all(nodes.iter().map(|node| end(&node.peer))).await);
+
     let mut done = Vec::new();
     for node in &nodes {
         let name = &node.name;
@@ -137,6 +142,7 @@ pub(super) async fn end_halts(
         };
         let late = || format!("{name} was healed, but does not respond: see its log");
         timeout(CHANGE_MAX, responds).await.ok().with_context(late)?;
+
         let (words, what) = match halted.fault {
             Halt::Pause => ("resumed", "resumed"),
             Halt::Kill => ("restarted", "revived"),
@@ -144,5 +150,6 @@ pub(super) async fn end_halts(
         let json = json!({ "az": node.az, "name": name, "done": what });
         done.push(Done { words: format!("{name}: {words}"), json });
     }
+
     Ok(done)
 }

@@ -37,10 +37,12 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Err(error) if error.is_unreachable() => return Err(session.explain(error)),
         other => other,
     };
+
     let public = match public {
         None if let Ok(status) = &status => endpoint_instead(&session, status).await,
         given => given,
     };
+
     let link = if session.client.access().is_some() {
         let issued = session.client.issue_token(Purpose::Login, Duration::ZERO).await;
         let issued = issued.map_err(|error| session.explain(error))?;
@@ -61,6 +63,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let node = node.context("no node is alive: see `tristream status`")?;
         public.map_or_else(|| format!("http://{}/console/", node.kinesis), |(link, _)| link)
     };
+
     session.print(json!({ "url": link }), [link])?;
     Ok(ExitCode::SUCCESS)
 }

@@ -168,6 +168,7 @@ async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
     let users = Vec::from_iter(listing.0.users.iter().filter(has_it));
     let shared = users.first().filter(|first| users.iter().all(|it| it.account == first.account));
     let document = args.document(shared.map_or(&listing.0.account, |user| &user.account))?;
+
     if let Some(User { account, .. }) = shared
         && args.file.is_none()
         && document != args.document(&listing.0.account)?
@@ -176,13 +177,16 @@ async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
             "the policy names the stream in account {account}, like its users; for a shared stream, give ACCOUNT/REGION/NAME"
         ));
     }
+
     let parsed = Policy::parse(&document, Kind::Identity)
         .map_err(|why| anyhow!("the policy is invalid: {}", screen::harmless(&why.to_string())))?;
     args.attach.iter().try_for_each(|user| listing.user(user).map(drop))?;
     let differs = listing.policy(name).is_ok_and(|existing| existing.document != document);
     ensure!(args.replace || !differs, "policy {name} already exists: add --replace to change it");
+
     warn(&parsed);
     users.iter().for_each(|user| warn_if_foreign(&document, user, &listing));
+
     let put = Change::PutPolicy(NamedPolicy { name: name.clone(), document });
     let mut changed = session.change(put).await?;
     for user in &args.attach {
@@ -191,6 +195,7 @@ async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
             format!("policy {name} was saved, but `tristream policy attach {user} {name}` failed")
         })?;
     }
+
     let words = if args.attach.is_empty() {
         format!("policy {name} is saved")
     } else {

@@ -64,6 +64,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Create { name, account, policies } => {
             create(&session, NewUser { name, account: account.unwrap_or_default() }, policies).await
         }
+
         Command::List => {
             let users = session.list().await?.0.users;
             let heads = [("NAME", Left), ("ACCOUNT", Left), ("KEYS", Right), ("POLICIES", Left)];
@@ -74,6 +75,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
             session.print(users.iter().map(as_json).collect(), table.lines(WIDTH))
         }
+
         Command::Show { name } => {
             let listing = session.list().await?;
             let user = listing.user(&name)?;
@@ -85,12 +87,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             ];
             session.print(as_json(user), lines)
         }
+
         Command::Delete { name } => {
             session.list().await?.user(&name)?;
             let words = format!("user {name} is deleted, and its keys are revoked");
             session.apply(Change::DeleteUser(name), words).await
         }
     }?;
+
     Ok(ExitCode::SUCCESS)
 }
 

@@ -77,6 +77,7 @@ impl Queue {
         // receives.
         let holds = !args.ack && args.visibility.map_or(args.dead, |seconds| seconds == 0);
         let seconds = if holds { Some(HOLD_SECONDS) } else { args.visibility };
+
         let mut count = 0;
         let printed = async {
             while count < args.count {
@@ -84,6 +85,7 @@ impl Queue {
                 if records.is_empty() {
                     break;
                 }
+
                 count += records.len();
                 self.held.extend(records.iter().filter(|_| holds).map(|it| (id(it), entry(it))));
                 for record in &records {
@@ -99,6 +101,7 @@ impl Queue {
             }
             anyhow::Ok(())
         };
+
         printed.await.and(self.release(side).await)?;
         let fate = if args.ack { "received and acknowledged" } else { "received" };
         screen::say(format!("{fate} {}", several(count, "record")));
@@ -113,10 +116,12 @@ impl Queue {
         let mut missing = BTreeSet::from_iter(args.ids);
         let mut seen = BTreeSet::new();
         let mut count = 0;
+
         let restored = async {
             while seen.len() < dead && (args.all || !missing.is_empty()) {
                 let records = self.receive(SIDE, BATCH, 1, Some(HOLD_SECONDS)).await?;
                 let is_over = records.iter().all(|it| self.held.contains_key(&id(it)));
+
                 let before = seen.len();
                 let mut chosen = Vec::new();
                 for record in &records {
@@ -126,6 +131,7 @@ impl Queue {
                         self.held.insert(id(record), entry(record));
                     }
                 }
+
                 count += self.settle("RestoreDeadLetterQueueRecords", chosen).await?;
                 if is_over {
                     break;
@@ -136,6 +142,7 @@ impl Queue {
             }
             anyhow::Ok(())
         };
+
         let restored = restored.await.and(self.release(SIDE).await);
         screen::line(if json {
             json!({ "restored": count }).to_string()
@@ -143,6 +150,7 @@ impl Queue {
             format!("restored {}", several(count, "dead letter"))
         })?;
         restored?;
+
         let missing = harmless(&Vec::from_iter(missing).join(", "));
         ensure!(missing.is_empty(), "not among the visible dead letters: {missing}");
         ensure!(

@@ -31,12 +31,14 @@ pub(super) fn check(goal: Goal, state: &State, known: Option<&Secrets>) -> anyho
             bail!("{} does not respond, and all nodes must: start it, or upgrade it", node.az);
         }
     }
+
     let version = state.cluster_version;
     ensure!(
         version >= CLUSTER_VERSION_MIN,
         "this needs cluster version {CLUSTER_VERSION_MIN}, and the cluster has version {version}: \
          upgrade all nodes first"
     );
+
     let newest = state.nodes.iter().filter_map(|node| node.secret_ids.first());
     for id in newest.chain([&state.secret_id]).filter(|id| !id.is_empty()) {
         ensure!(
@@ -45,6 +47,7 @@ pub(super) fn check(goal: Goal, state: &State, known: Option<&Secrets>) -> anyho
              directory that has it with --secrets"
         );
     }
+
     if let Some(known) = known.filter(|_| is_rotation) {
         let is_current = known.newest().id() == state.secret_id;
         ensure!(
@@ -61,6 +64,7 @@ pub(super) fn check(goal: Goal, state: &State, known: Option<&Secrets>) -> anyho
             bail!("{az} has no secret: restore its secret file first");
         }
     }
+
     Ok(())
 }
 

@@ -111,9 +111,11 @@ fn zones(status: &wire::ClusterStatusResponse) -> Table {
         ("KINESIS", Align::Left),
     ];
     let mut table = Table::new(&heads, 7);
+
     let mut nodes = Vec::from_iter(&status.nodes);
     // The length puts az-a-10 after az-a-9.
     nodes.sort_by_key(|&node| (&node.az, node.name().len(), node.name()));
+
     for node in nodes {
         let state = match (node.alive, node.is_leaving) {
             (true, false) => "up",
@@ -132,5 +134,6 @@ fn zones(status: &wire::ClusterStatusResponse) -> Table {
             node.kinesis.clone(),
         ]);
     }
+
     table
 }

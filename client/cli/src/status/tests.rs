@@ -21,6 +21,7 @@ fn status(stream: &str) -> wire::ClusterStatusResponse {
         warnings: vec![],
         ..Default::default()
     };
+
     let replica = |node, lag| wire::ReplicaStatus { node, matched: 1000 - lag, lag };
     let group = |group, stream: &str, leader| wire::GroupStatus {
         group,
@@ -33,6 +34,7 @@ fn status(stream: &str) -> wire::ClusterStatusResponse {
         replicas: vec![replica(1, 0), replica(2, 0), replica(3, group * 17)],
         ..Default::default()
     };
+
     wire::ClusterStatusResponse {
         cluster: "c0ffee".to_owned(),
         nodes: vec![node(1, "az-a", true), node(2, "az-b", true), node(3, "az-c", false)],

@@ -70,6 +70,7 @@ pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
             Some(Mode::OnDemand) => None,
             _ => Some(shards.unwrap_or(SHARDS_DEFAULT)),
         };
+
         let stream = Stream::new(Api::of(client).await?, name.clone());
         let is_new = create(&stream, shards, tags::object(tags), if_missing).await?;
         if is_new && !settings.is_empty() {
@@ -83,11 +84,13 @@ pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
         } else if wait {
             stream.wait(USABLE).await?;
         }
+
         if !is_new {
             screen::say(format!("stream {name} already exists, and was not changed"));
             return Ok(());
         }
     }
+
     screen::say(format!("stream {name} is {}", if wait { "active" } else { "being created" }));
     Ok(())
 }
@@ -125,6 +128,7 @@ async fn create(
     if !tags.is_empty() {
         input["Tags"] = tags.into();
     }
+
     let until = Instant::now() + WAIT_MAX;
     loop {
         let status = if if_missing { stream.status().await? } else { None };
@@ -138,6 +142,7 @@ async fn create(
                 Err(error) => return Err(error),
             },
         }
+
         ensure!(
             Instant::now() < until,
             "stream {} is still being deleted after {} s: see `tristream status`",

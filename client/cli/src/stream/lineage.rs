@@ -72,6 +72,7 @@ impl Lineage {
         let led = cluster.groups.iter().filter(|group| group.leader != 0);
         let groups: BTreeMap<u64, &wire::GroupStatus> =
             led.chain(&cluster.dormant_groups).map(|group| (group.group, group)).collect();
+
         let mut nodes: BTreeMap<ShardId, Node> = BTreeMap::new();
         for shard in stream.map.shards() {
             let told = groups.get(&shard.group.0);
@@ -91,6 +92,7 @@ impl Lineage {
             };
             nodes.insert(shard.id, node);
         }
+
         let mut by_range: Vec<&Shard> = stream.map.shards().iter().collect();
         by_range.sort_by_key(|shard| shard.range.first);
         for shard in by_range {
@@ -99,6 +101,7 @@ impl Lineage {
                 node.children.push(shard.id);
             }
         }
+
         let status = stream.status;
         let version = stream.map.version();
         Lineage { stream: stream.name.clone(), status, version, nodes }

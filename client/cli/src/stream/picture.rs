@@ -250,6 +250,7 @@ impl Frame {
         let bottom = TOP + self.height;
         let mut free_from = 0.0;
         let mut date = String::new();
+
         for (at, (second, x)) in self.columns.iter().enumerate() {
             let is_now = at + 1 == self.columns.len();
             let _ = writeln!(
@@ -258,11 +259,13 @@ impl Frame {
                 y1 = bottom + 2.0,
                 y2 = bottom + 10.0,
             );
+
             // A label is about 64 wide; the last is always there.
             if *x < free_from || (!is_now && *x > self.right() - 70.0) {
                 continue;
             }
             free_from = *x + 72.0;
+
             let text = when::show(Timestamp(second * 1000));
             let day = &text[..10];
             let time = &text[11..19];
@@ -274,6 +277,7 @@ impl Frame {
                  fill=\"{INK}\">{time}</text>",
                 y = bottom + 24.0,
             );
+
             if date != day && !is_now {
                 date = day.to_owned();
                 let _ = writeln!(

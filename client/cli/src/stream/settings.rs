@@ -139,9 +139,11 @@ impl Settings {
             };
             calls.push((operation, json!({ "RetentionPeriodHours": hours })));
         }
+
         if let Some(kib) = self.max_record_size.filter(|kib| now["MaxRecordSizeInKiB"] != *kib) {
             calls.push(("UpdateMaxRecordSize", json!({ "MaxRecordSizeInKiB": kib })));
         }
+
         let key_now = now["KeyId"].as_str().unwrap_or("off");
         if let Some(key) = self.encryption.as_deref().filter(|key| *key != key_now) {
             let (operation, key) = match key {
@@ -150,6 +152,7 @@ impl Settings {
             };
             calls.push((operation, json!({ "EncryptionType": "KMS", "KeyId": key })));
         }
+
         if let Some(Metrics(wanted)) = &self.metrics {
             let enabled = enabled_metrics(now);
             for (operation, on) in
@@ -163,6 +166,7 @@ impl Settings {
                 }
             }
         }
+
         let strategy_now = now["RecordDistributionStrategy"].as_str();
         let strategy = self.distribution.map(|distribution| match distribution {
             Distribution::PartitionKey => "USER_PARTITION_KEY",
@@ -174,10 +178,12 @@ impl Settings {
             let input = json!({ "RecordDistributionStrategy": new });
             calls.push(("UpdateStreamRecordDistributionStrategy", input));
         }
+
         let warm_now = now["WarmThroughput"]["TargetMiBps"].as_u64().unwrap_or_default();
         if let Some(mib) = self.warm_throughput.filter(|mib| u64::from(*mib) != warm_now) {
             calls.push(("UpdateStreamWarmThroughput", json!({ "WarmThroughputMiBps": mib })));
         }
+
         let mode_now = &now["StreamModeDetails"]["StreamMode"];
         if let Some(mode) = self.mode.filter(|mode| mode_now != mode.api_name()) {
             // The two previous settings can be changed only while the stream is on-demand.
@@ -185,6 +191,7 @@ impl Settings {
             let input = json!({ "StreamModeDetails": { "StreamMode": mode.api_name() } });
             calls.insert(at, ("UpdateStreamMode", input));
         }
+
         calls
     }
 }

@@ -28,24 +28,29 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
     if matches!(args.from.0, Start::At(_) | Start::After(_)) {
         bail!("--group reads all shards, so --from must be latest, trim-horizon or a time");
     }
+
     let explain = |error| match error {
         Error::LimitExceeded(_) => anyhow!("{error} (see `tristream group list`)"),
         error => explain(error, &args.endpoints),
     };
+
     let mut options = GroupOptions::default();
     options.start = args.from.0;
     options.member_name = format!("tail-{}", std::process::id());
     let mut member = client.group_with(&args.stream, name, options).await.map_err(explain)?;
+
     let mut end = JoinSet::new();
     if args.no_follow {
         let backlog = Box::pin(Backlog::find(client, args, name)).await.map_err(explain)?;
         end.spawn(Box::pin(backlog.committed()));
     }
+
     let mut signals = StopSignals::listen()?;
     let mut show = Show::of(args);
     let mut warned = Warned::default();
     // At most one per shard. They overlap, so that no shard waits for the commits of the others.
     let mut commits = JoinSet::<Result<Commit, Error>>::new();
+
     let outcome = loop {
         let batch = tokio::select! {
             biased;
@@ -72,6 +77,7 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
             }
             batch = member.next() => batch,
         };
+
         let batch = match batch {
             Ok(batch) => batch,
             Err(error) if args.no_follow || error.retry() == Retry::Never => {
@@ -82,6 +88,7 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
                 continue;
             }
         };
+
         let mut printing = Box::pin(print(batch, &mut show));
         let (printed, is_stopped) = tokio::select! {
             biased;
@@ -91,6 +98,7 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
                 Err(_) => break Ok(()),
             },
         };
+
         match printed {
             Ok(batch) => _ = commits.spawn(batch.commit()),
             Err(error) => break Err(error),
@@ -99,6 +107,7 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
             break Ok(());
         }
     };
+
     let _ = timeout(STOP_TIME, async { while commits.join_next().await.is_some() {} }).await;
     outcome?;
     Ok(ExitCode::SUCCESS)

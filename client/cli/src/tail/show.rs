@@ -89,6 +89,7 @@ impl Show {
     fn line(&self, record: &UserRecord) -> Vec<u8> {
         let shard = record.sequence_number.shard;
         let key = record.partition_key.as_str();
+
         match self.style {
             Style::Raw => record.data.to_vec(),
             Style::Json => {
@@ -109,17 +110,20 @@ impl Show {
                 if let Some(hash_key) = record.explicit_hash_key {
                     line["explicit_hash_key"] = hash_key.to_string().into();
                 }
+
                 match std::str::from_utf8(&record.data) {
                     Ok(text) => line["data"] = text.into(),
                     Err(_) => line["data_base64"] = BASE64.encode(&record.data).into(),
                 }
                 line.to_string().into_bytes()
             }
+
             Style::Text(colours) => {
                 let data = match std::str::from_utf8(&record.data) {
                     Ok(text) => harmless(text),
                     Err(_) => record.data.escape_ascii().to_string(),
                 };
+
                 let mut head = format!("{} {:>4}", when::show(record.arrival), shard.index());
                 if record.aggregated {
                     head += &format!(" {:>4}", record.subsequence_number);

@@ -90,6 +90,7 @@ impl Environment {
         if let Some(key) = self.key_in_variables()? {
             return Ok(Proof::Key(key).into());
         }
+
         let mut name = self.profile();
         let mut seen = Vec::new();
         let mut roles = Vec::new();
@@ -99,6 +100,7 @@ impl Environment {
             let arn = values.remove("role_arn").filter(|_| seen.is_empty() || key.is_err());
             let Some(arn) = arn else { break Proof::Key(key?) };
             ensure!(!seen.contains(&name), "source_profile leads back to the profile [{name}]");
+
             let [session_name, external_id, seconds] =
                 ["role_session_name", "external_id", "duration_seconds"]
                     .map(|it| values.remove(it));
@@ -106,6 +108,7 @@ impl Environment {
             if let Some(file) = values.remove("web_identity_token_file") {
                 break Proof::WebIdentity(role, file);
             }
+
             let Some(source) = values.remove("source_profile") else {
                 break Proof::Key(key.ok().with_context(|| {
                     format!(
@@ -117,6 +120,7 @@ impl Environment {
             roles.insert(0, role);
             seen.push(std::mem::replace(&mut name, source));
         };
+
         Ok(Recipe { proof, roles })
     }
 

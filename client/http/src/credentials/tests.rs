@@ -43,6 +43,7 @@ async fn a_session_is_renewed_early_and_outlasts_an_outage_of_sts() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let status = AtomicU16::new(200);
     let url = format!("http://{}", listener.local_addr().unwrap());
+
     let serve = async {
         for call in 1..20 {
             let mut stream = listener.accept().await.unwrap().0;
@@ -59,9 +60,11 @@ async fn a_session_is_renewed_early_and_outlasts_an_outage_of_sts() {
             stream.write_all(response.as_bytes()).await.unwrap();
         }
     };
+
     let role = Role { arn: "r".into(), ..Role::default() };
     let source = Source::fixed(Key::new("A".into(), "a".into(), None).unwrap())
         .assuming(role, Sts::at(Some(url), "r", crate::Web::default()));
+
     let check = async {
         for (seconds, response, expected) in [
             (0, 200, Ok("1")),
@@ -79,6 +82,7 @@ async fn a_session_is_renewed_early_and_outlasts_an_outage_of_sts() {
         assert!(source.refused());
         assert_eq!(token_after(0, &source).await.unwrap(), "7");
     };
+
     tokio::select! { () = serve => panic!("too many calls"), () = check => {} }
 }
 

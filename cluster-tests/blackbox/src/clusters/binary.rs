@@ -98,6 +98,7 @@ fn build(folder: &Path) -> anyhow::Result<()> {
             command.env_remove(name);
         }
     }
+
     command.current_dir(workspace_root());
     if folder.ends_with("release") {
         command.args(["build", "--quiet", "--workspace", "--release", "--bin", "tristream"]);
@@ -110,6 +111,7 @@ fn build(folder: &Path) -> anyhow::Result<()> {
     if let Some(target) = folder.parent() {
         command.env("CARGO_TARGET_DIR", target);
     }
+
     let output = command.output().context("cannot run cargo")?;
     if !output.status.success() {
         bail!(

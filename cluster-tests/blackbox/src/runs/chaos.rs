@@ -57,6 +57,7 @@ pub async fn run(
         // A path that cannot be written fails before the run, not after it.
         std::fs::File::create(path).with_context(|| path.display().to_string())?;
     }
+
     let up_arguments = ["--enable-faults", "--quotas", "off", "--durability", durability.name()];
     let up_arguments = up_arguments.map(str::to_owned).to_vec();
     let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
@@ -64,6 +65,7 @@ pub async fn run(
     for (number, kind) in (0..producers).zip(settings.clients.iter().cycle()) {
         clients.push((format!("{}{number}", kind.prefix()), kind.start(&cluster, number).await?));
     }
+
     let command = format!(
         "tristream-lab chaos --minutes {} --seed {seed} --shards {shards} --producers {producers} \
          --durability {durability}",
@@ -76,9 +78,11 @@ pub async fn run(
     load.pace = settings.pace;
     load.keeps_history = settings.history.is_some();
     load.report = page;
+
     let target = connect(&cluster).await?;
     let run = Run::new(&target, Plan::RandomWithWipes, seed, storm, progress);
     let mut report = run.under_load(&load, clients).await.with_context(|| cluster.last_words())?;
+
     report.failures.extend(cluster.stop().await.err().map(|error| format!("{error:#}")));
     if !report.has_only_lost() && !report.is_clean() {
         progress(&cluster.last_words());

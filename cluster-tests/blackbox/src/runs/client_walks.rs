@@ -138,14 +138,17 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             Err(error) => rows.push(not_tried(client, Outcome::Failed, format!("{error:#}"))),
         }
     }
+
     if ready.is_empty() {
         return Ok(Report { rows });
     }
+
     let mut report = |row: Row| {
         let why = row.why.lines().next().unwrap_or_default();
         progress(&format!("{} through {}: {:?} {why}", row.client, row.node, row.outcome));
         rows.push(row);
     };
+
     let mut cluster = Cluster::start(secured::options(settings.secure)).await?;
     for (client, ways) in ready.iter().filter(|(client, _)| client.kcl.is_none()) {
         for way in ways {
@@ -153,6 +156,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         }
     }
     cluster.stop().await?;
+
     for (client, scenario) in ready.iter().filter_map(|(client, _)| Some((client, client.kcl?))) {
         let (walked, node) = kcl::run(client, scenario, settings.secure).await?;
         report(row(client, node, walked));
@@ -191,9 +195,11 @@ async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyho
     if client.tls && tls.is_none() {
         return Ok(not_tried(client, Outcome::Skipped, "the nodes have no TLS port".to_owned()));
     }
+
     let stream = format!("{}-{}-{}", client.name, way.zone, if way.kill { "kill" } else { "calm" });
     let login = Login::create(cluster, client, &stream).await?;
     let servers = Servers { node: &address, tls: tls.as_deref(), login: login.as_ref() };
+
     let mut killed = None;
     // The client goes on at once, while the other nodes take over.
     let halfway = async || {
@@ -205,6 +211,7 @@ async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyho
         Ok(())
     };
     let mut walked = process::walk(client, &servers, &stream, halfway).await;
+
     let mut node = way.zone.to_owned();
     if let Some(zone) = killed {
         node = format!("{node}, leader in {zone} killed");
@@ -216,6 +223,7 @@ async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyho
         })
         .await?;
     }
+
     if let Some(login) = &login {
         walked.add(login.check_audit(cluster).await);
     }

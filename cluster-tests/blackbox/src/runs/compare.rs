@@ -173,6 +173,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     for binary in binaries {
         ensure!(binary.is_file(), "{} is missing: run `cargo build --release`", binary.display());
     }
+
     let mut nats = Nats::default();
     if loads.iter().any(|load| load.on_nats) {
         progress("building NATS and its load generator, which takes a few minutes the first time");
@@ -181,6 +182,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         progress("building the load generator");
         nats.generator = nats::build(None).await?.join("load");
     }
+
     let mut table: Vec<Vec<Row>> = Vec::new();
     for &load in loads {
         let row = |binary: Option<usize>| {
@@ -192,6 +194,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             (0..binaries.len()).map(Some).chain(load.on_nats.then_some(None)).map(row).collect(),
         );
     }
+
     let total = table.iter().flatten().count() * *runs as usize;
     let mut done = 0;
     for rows in &mut table {
@@ -207,6 +210,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
                 Some(at) => measure(&binaries[at], &binaries[0], &row.load, *seconds).await,
                 None => nats.measure(&row.load, *seconds).await,
             };
+
             let figures = figures.with_context(|| format!("cannot measure {what}"))?;
             row.runs.push(figures);
             row.median = Figures::median(&row.runs);
@@ -230,6 +234,7 @@ async fn measure(
     let options =
         Options { binary: Some(binary.into()), variables, ..secured::options(load.secured) };
     let mut cluster = Cluster::start(options).await?;
+
     if load.backlog.is_some() {
         command::stdout(
             &mut cluster.tristream("stream create work --mode on-demand --wait"),
@@ -237,6 +242,7 @@ async fn measure(
         )
         .await?;
     }
+
     if load.backlog.is_some() || load.reads.is_some() {
         let pids = ZONES.iter().map(|zone| Ok(cluster.pid(zone)?.as_raw_nonzero().to_string()));
         let pids = pids.collect::<anyhow::Result<Vec<_>>>()?.join(",");
@@ -247,6 +253,7 @@ async fn measure(
         }
         return load.generate(&mut generator, seconds).await;
     }
+
     cluster.use_binary(std::path::absolute(generator)?);
     let bench = async |load: &Load, seconds| {
         let mut bench = cluster.tristream(&format!("bench put --json --batch {}", load.batch));
@@ -255,12 +262,14 @@ async fn measure(
         bench.envs(secured::secrets_dir(&cluster).map(|dir| ("TRISTREAM_SECRETS", dir)));
         load.generate(&mut bench, seconds).await
     };
+
     if load.used {
         bench(&BULK.0, BULK.1).await.context("the bulk load before the measurement")?;
     }
     if !load.beside_quiet {
         return bench(load, seconds).await;
     }
+
     let quiet = async {
         tokio::time::sleep(Duration::from_secs(BUSY_MARGIN.into())).await;
         bench(&QUIET, seconds).await

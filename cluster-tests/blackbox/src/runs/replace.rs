@@ -121,11 +121,13 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     let binary = Some(settings.from.clone().unwrap_or(newer.clone()));
     let options = Options { binary, as_compose: settings.compose, ..Options::default() };
     let cluster = Cluster::start(options).await?;
+
     let mut bulk = None;
     if settings.preload_bytes > 0 {
         progress(&format!("storing {} MB", settings.preload_bytes / 1_000_000));
         bulk = Some(Bulk::store(&cluster, settings.preload_bytes).await?);
     }
+
     let load = Load {
         stream: STREAM,
         shards: settings.shards,
@@ -138,10 +140,12 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     };
     let mut run = Run::start(cluster, &load).await?;
     run.cluster.use_binary(newer);
+
     let mut report = Report::default();
     let steps = async |run: &mut Run| steps(run, settings, bulk, &mut report, progress).await;
     run.finish(progress, steps).await;
     run.demand_recovery()?;
+
     let complaints = run.producers.complaints();
     let told = complaints.iter().take(TOLD_MAX);
     Ok(Report {
@@ -167,6 +171,7 @@ async fn steps(
     let mut consumer = JoinSet::new();
     let records = patient(&run.cluster)?.consumer(&stream, Start::TrimHorizon).await?;
     consumer.spawn(consume(records, run.history.clone(), consumed.clone()));
+
     let rounds = [("upgrading", settings.from.is_some()), ("restarting", settings.restart)];
     for (what, _) in rounds.into_iter().filter(|(_, is_wanted)| *is_wanted) {
         for zone in ZONES {
@@ -177,6 +182,7 @@ async fn steps(
             run.producers.wait_acks(ACKS_BETWEEN, STEP_LIMIT).await?;
         }
     }
+
     for zone in ZONES.into_iter().rev().take(settings.nodes) {
         progress(&format!("replacing {zone}"));
         let replaced = match bulk.take() {
@@ -198,6 +204,7 @@ async fn steps(
         report.replaced.push(replaced);
         run.producers.wait_acks(ACKS_BETWEEN, STEP_LIMIT).await?;
     }
+
     let acked = run.producers.acks();
     let has_all = admin::wait("the native consumer to get every record", STEP_LIMIT, async || {
         Ok((consumed.load(Ordering::Relaxed) >= acked).then_some(()))

@@ -91,18 +91,21 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
         node.extend(limit.map(|bytes| ("memory_limit_bytes".to_owned(), bytes.into())));
     })
     .await?;
+
     if !settings.tells_limit {
         // `up` would divide the limit that it finds by three.
         cluster.stop().await?;
         ZONES.into_iter().try_for_each(|zone| cluster.restart(zone))?;
         try_join_all(ZONES.map(|zone| cluster.wait_ready(zone))).await?;
     }
+
     let addresses = cluster.addresses();
     let counts = Counts::default();
     let native = || Client::connect(cluster.peers(), tristream_client::Options::default());
     let client = native()?;
     let stalled = native()?;
     let iterator = fill(&client, &addresses[0]).await?;
+
     let mut subscriptions = vec![];
     for _ in 0..settings.readers / 5 {
         let mut subscription =
@@ -110,6 +113,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
         subscription.next().await?;
         subscriptions.push(subscription);
     }
+
     let readers = addresses.iter().cycle().take(settings.readers);
     let load = async {
         tokio::try_join!(
@@ -119,10 +123,12 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
         )
     };
     let ended = tokio::time::timeout(Duration::from_secs(settings.seconds), load).await;
+
     let peak_mib = ZONES.map(|zone| peak_mib(&cluster, zone));
     if let (Ok(Err(error)), false) = (ended, peak_mib.contains(&None)) {
         return Err(error);
     }
+
     let Counts { pages, refused, read_quickly, acked } = counts;
     let [pages, refused, read_quickly, acked] =
         [pages, refused, read_quickly, acked].map(AtomicU64::into_inner);

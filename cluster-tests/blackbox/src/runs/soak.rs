@@ -101,6 +101,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     };
     let skipped = boto3::missing().await;
     let aws = if skipped.is_none() { Kind::Boto3 } else { Kind::RustSdk(3) };
+
     let load = Load {
         stream: "soak",
         shards: 1,
@@ -109,17 +110,20 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         pace: Pace { batch_max: 20, pause: settings.pause, again: false },
         seed: settings.seed,
     };
+
     let mut clients: BTreeMap<&'static str, usize> = BTreeMap::new();
     for number in 0..load.producers {
         *clients.entry(load.clients[number % 2].prefix()).or_default() += 1;
     }
     let told = skipped.iter().map(|why| format!("; {why}")).collect::<String>();
     progress(&format!("{clients:?}{told}"));
+
     let cluster = Cluster::start_with(Options::default(), without_quotas).await?;
     let mut run = Run::start(cluster, &load).await?;
     let changed = run.finish(progress, async |run| change(run, settings, progress).await).await;
     run.demand_recovery()?;
     let (steps, kills) = changed.context("the stream did not change")?;
+
     let complaints = run.producers.complaints();
     let unallowed: Vec<String> = complaints
         .iter()

@@ -87,12 +87,14 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         pace: PACE,
         seed: 1,
     };
+
     let mut run = Run::start(Cluster::start(options).await?, &load).await?;
     let consumers = register(&run.addresses[0], settings.consumers).await;
     let consumers = consumers.with_context(|| run.cluster.last_words())?;
     let subscriptions = settings.shards * settings.consumers;
     progress(&format!("{subscriptions} subscriptions begin"));
     run.subscribers = Some(Subscribers::start(&run, &consumers, settings.shards));
+
     let mut memory = Vec::new();
     let deaths = async |run: &mut Run| {
         for minute in 0..settings.minutes {
@@ -106,8 +108,10 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         }
         Ok(())
     };
+
     run.finish(progress, deaths).await;
     run.demand_recovery()?;
+
     let (pushed, resumed) = run.pushed;
     Ok(Report {
         subscriptions,

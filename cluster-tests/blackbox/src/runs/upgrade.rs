@@ -80,6 +80,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         None => tokio::task::spawn_blocking(binary::tristream).await??,
     };
     let older = std::path::absolute(&settings.from)?;
+
     let options = Options { binary: Some(older.clone()), ..Options::default() };
     let load = Load {
         stream: "upgrade",
@@ -90,9 +91,11 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         seed: settings.seed,
     };
     let mut run = Run::start(Cluster::start(options).await?, &load).await?;
+
     let [first, second, third] = ZONES;
     let steps =
         [(first, &newer), (first, &older), (first, &newer), (second, &newer), (third, &newer)];
+
     let restarts = async |run: &mut Run| {
         for (zone, program) in steps {
             let to = if *program == newer { "newer" } else { "older" };
@@ -101,6 +104,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
                 .await
                 .with_context(|| format!("{zone} with the {to} program"))?;
         }
+
         progress("all nodes have the newer program");
         let version = cluster_version(&run.addresses[0]).await?;
         let mut added = Vec::new();
@@ -111,8 +115,10 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         }
         Ok((version, added))
     };
+
     let cluster_version = run.finish(progress, restarts).await.and_then(|(version, _)| version);
     run.demand_recovery().with_context(|| format!("seed {}", settings.seed))?;
+
     let complaints = run.producers.complaints();
     let told = complaints.iter().take(TOLD_MAX);
     let told = told.map(|complaint| format!("{}: {}", complaint.producer, complaint.failure.why));

@@ -84,6 +84,7 @@ async fn produce(hand: &Hand, folder: &Path) -> anyhow::Result<Vec<(String, Vec<
         ensure!(put["ShardId"] == "shardId-000000000000", "{put}");
         kept.push(("user1".to_owned(), data.into()));
     }
+
     let records = serde_json::json!([
         {"PartitionKey": "user1", "Data": "{\"action\": \"user signup\"}"},
         {"PartitionKey": "user1", "Data": "{\"action\": \"user login\"}"},
@@ -103,6 +104,7 @@ async fn produce(hand: &Hand, folder: &Path) -> anyhow::Result<Vec<(String, Vec<
         kept.push((key.to_owned(), format!(r#"{{"action": "user {action}"}}"#).into()));
     }
     kept.push(("user3".to_owned(), b"inline".to_vec()));
+
     let binary: Vec<u8> = (0..=255).collect();
     let file = folder.join("binary-data.bin");
     fs::write(&file, &binary)?;

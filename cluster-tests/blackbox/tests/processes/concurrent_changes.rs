@@ -333,6 +333,7 @@ async fn a_delivery_is_encrypted_as_its_description_says() -> Result<()> {
         let mut encrypted = plain.clone();
         encrypted["DeliveryStreamEncryptionConfigurationInput"] =
             json!({"KeyType": "AWS_OWNED_CMK"});
+
         let matches = async |outcomes: [Result<Value, String>; 2]| {
             let described = one.firehose("DescribeDeliveryStream", plain.clone()).await;
             let described = described
@@ -347,6 +348,7 @@ async fn a_delivery_is_encrypted_as_its_description_says() -> Result<()> {
             );
             Ok(())
         };
+
         let create = "CreateDeliveryStream";
         matches(
             race(
@@ -357,6 +359,7 @@ async fn a_delivery_is_encrypted_as_its_description_says() -> Result<()> {
             .await,
         )
         .await?;
+
         let start = one.firehose("StartDeliveryStreamEncryption", encrypted.clone());
         matches(
             race(round, start, other.firehose("StopDeliveryStreamEncryption", plain.clone())).await,

@@ -169,6 +169,7 @@ async fn the_fault_buttons_work_without_up() -> anyhow::Result<()> {
     for zone in ZONES {
         cluster.wait_ready(zone).await?;
     }
+
     page.open(&format!("http://{}/console/#faults", cluster.kinesis("az-a")?)).await?;
     page.wait("[name=seconds]", "it.value = 600, true").await?;
     for (choice, command, told) in [
@@ -181,10 +182,12 @@ async fn the_fault_buttons_work_without_up() -> anyhow::Result<()> {
         page.click("#impose button").await?;
         page.sees("#imposed", told).await?;
     }
+
     ensure!(cluster.is_paused("az-b"));
     page.click("#heal button").await?;
     page.sees("#imposed-title", "No active faults").await?;
     ensure!(!cluster.is_paused("az-b") && page.errors.is_empty(), "{:?}", page.errors);
+
     page.click("[value=power_loss]").await?;
     page.sees("#impose", "tristream fault power-loss --az az-b --for 600s").await?;
     page.click("#impose button").await?;
@@ -193,6 +196,7 @@ async fn the_fault_buttons_work_without_up() -> anyhow::Result<()> {
     admin::wait("az-b to go down", LIMIT, is_down).await?;
     ensure!(tokio::net::TcpStream::connect(cluster.peer("az-b")?).await.is_err());
     page.sees("#imposed", "az-b").await?;
+
     page.click("#heal button").await?;
     cluster.wait_ready("az-b").await
 }

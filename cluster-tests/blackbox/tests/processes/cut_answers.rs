@@ -169,6 +169,7 @@ impl Ground {
             };
             puts.iter().map(intend).collect::<Vec<_>>()
         });
+
         let stream = self.stream;
         let outcomes = match between {
             None => client.put(stream, &puts).await?,
@@ -185,6 +186,7 @@ impl Ground {
                 outcomes?
             }
         };
+
         let mut acked = Vec::new();
         for (id, outcome) in ids.into_iter().zip(outcomes) {
             let position = outcome.map_err(|failure| anyhow::anyhow!("{failure:?}"))?;

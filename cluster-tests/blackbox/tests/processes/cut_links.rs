@@ -42,6 +42,7 @@ async fn every_node_serves_while_one_link_is_cut() -> anyhow::Result<()> {
 
 async fn serves(cluster: &Cluster) -> anyhow::Result<()> {
     run(cluster, "fault partition --az az-a --from az-c --for 5m").await?;
+
     // A put of this size takes many chunks of a tunnel.
     let data = vec![7; 300_000];
     for zone in ZONES {
@@ -53,6 +54,7 @@ async fn serves(cluster: &Cluster) -> anyhow::Result<()> {
         .await?;
     }
     wait_relays(cluster, 2).await?;
+
     for zone in ZONES {
         let client = secured::sdk(cluster, zone)?;
         for key in 0..KEYS {
@@ -63,6 +65,7 @@ async fn serves(cluster: &Cluster) -> anyhow::Result<()> {
                 .with_context(|| format!("a put at {zone}"))?;
         }
     }
+
     for zone in ZONES {
         let client = secured::sdk(cluster, zone)?;
         let mut count = 0;
@@ -72,6 +75,7 @@ async fn serves(cluster: &Cluster) -> anyhow::Result<()> {
         }
         ensure!(count == KEYS * ZONES.len(), "{zone} has {count} records");
     }
+
     run(cluster, "fault heal").await?;
     wait_relays(cluster, 0).await
 }

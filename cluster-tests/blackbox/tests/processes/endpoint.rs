@@ -190,6 +190,7 @@ async fn a_stopping_node_sends_its_goaway_only_after_the_response() -> anyhow::R
     const SETTINGS: u8 = 4;
     const GOAWAY: u8 = 7;
     const WINDOW_UPDATE: u8 = 8;
+
     let frame = |kind, flags, stream, payload: &[u8]| {
         [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream][..], payload].concat()
     };
@@ -202,6 +203,7 @@ async fn a_stopping_node_sends_its_goaway_only_after_the_response() -> anyhow::R
         }
         ensure!(head[3] != GOAWAY, "the GOAWAY has overtaken the response");
     };
+
     let (mut cluster, _) = start("--enable-faults").await?;
     let node = cluster.kinesis("az-a")?;
     let mut stream = TcpStream::connect(&node).await?;
@@ -210,6 +212,7 @@ async fn a_stopping_node_sends_its_goaway_only_after_the_response() -> anyhow::R
     stream.write_all(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0])).await?;
     stream.write_all(&frame(HEADERS, 5, 1, b"\x82\x86\x04\x08/metrics\x01\x09localhost")).await?;
     read_until(&mut stream, HEADERS).await?;
+
     let client = async {
         let refusal = async || Ok(TcpStream::connect(&node).await.err());
         admin::wait("the port to close", LIMIT, refusal).await?;
@@ -221,5 +224,6 @@ async fn a_stopping_node_sends_its_goaway_only_after_the_response() -> anyhow::R
         read_until(&mut stream, GOAWAY).await?;
         Ok(stream.shutdown().await?)
     };
+
     tokio::try_join!(cluster.terminate("az-a"), client).map(drop)
 }

@@ -66,6 +66,7 @@ async fn a_dead_leader_is_replaced(cluster: &mut Cluster, history: &Shared) -> a
     let mut producers = Producers::start(clients, STREAM, 1, PACE, history);
     let mut live = Live::start(&cluster.addresses(), STREAM, history).await?;
     let puts = commands::Puts::start(cluster, history).await?;
+
     producers.wait_acks(300, CALM_LIMIT).await.context("before the kill")?;
     commands::status_agrees(cluster, &cluster.kinesis("az-a")?).await.context("before the kill")?;
     let view = admin::view(&cluster.kinesis("az-a")?).await?;
@@ -73,6 +74,7 @@ async fn a_dead_leader_is_replaced(cluster: &mut Cluster, history: &Shared) -> a
     let victim = victim.context("no leader")?;
     let survivor = ZONES.into_iter().find(|zone| *zone != victim).context("no survivor")?;
     let survivor = cluster.kinesis(survivor)?;
+
     let killed = Instant::now();
     cluster.kill(&victim).await?;
     let next = admin::wait_leader(&survivor, STREAM, &shard, Some(&victim), CALM_LIMIT).await?;
@@ -87,9 +89,11 @@ async fn a_dead_leader_is_replaced(cluster: &mut Cluster, history: &Shared) -> a
     .await?;
     commands::status_agrees(cluster, &survivor).await.context("with one dead")?;
     producers.wait_acks(300, CALM_LIMIT).await.context("with one dead")?;
+
     cluster.restart(&victim)?;
     cluster.wait_ready(&victim).await?;
     producers.wait_acks(300, CALM_LIMIT).await.context("with all back")?;
+
     producers.stop().await?;
     puts.stop().await?;
     live.stop().await?;

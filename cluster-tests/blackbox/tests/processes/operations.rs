@@ -100,6 +100,7 @@ async fn records_are_put_and_read_at_any_node(clients: &[Client]) -> anyhow::Res
         let put = put.send().await?;
         ensure!(put.shard_id() == format!("shardId-{shard:012}"), "{key} is in {}", put.shard_id());
     }
+
     let entry = |key: &str, hash: Option<&str>, data: &[u8]| {
         PutRecordsRequestEntry::builder()
             .partition_key(key)
@@ -119,6 +120,7 @@ async fn records_are_put_and_read_at_any_node(clients: &[Client]) -> anyhow::Res
     ensure!(put.failed_record_count() == Some(0));
     let shards: Vec<_> = put.records().iter().filter_map(|record| record.shard_id()).collect();
     ensure!(shards == [0, 2, 0].map(|number| format!("shardId-{number:012}")), "{shards:?}");
+
     for client in clients {
         let mut all = Vec::new();
         for shard in sdk::shards(client, "orders").await? {
@@ -221,6 +223,7 @@ async fn bad_calls_are_refused(client: &Client) -> anyhow::Result<()> {
     refused!(client.describe_stream_summary().stream_name(none), "ResourceNotFoundException");
     refused!(client.delete_stream().stream_name(none), "ResourceNotFoundException");
     refused!(client.list_shards().stream_name(none), "ResourceNotFoundException");
+
     let data = Blob::new("x");
     let put = || client.put_record().partition_key("k").data(data.clone());
     refused!(put().stream_name(none), "ResourceNotFoundException");
@@ -231,11 +234,13 @@ async fn bad_calls_are_refused(client: &Client) -> anyhow::Result<()> {
     let entry = PutRecordsRequestEntry::builder().partition_key("k").data(data.clone()).build()?;
     let many = client.put_records().stream_name("orders").set_records(Some(vec![entry; 501]));
     refused!(many, "ValidationException");
+
     let iterator = || client.get_shard_iterator().shard_iterator_type(ShardIteratorType::Latest);
     let missing = iterator().stream_name("orders").shard_id("shardId-000000000009");
     refused!(missing, "ResourceNotFoundException");
     refused!(iterator().stream_name(none).shard_id("shardId-0"), "ResourceNotFoundException");
     refused!(client.get_records().shard_iterator("bogus"), "InvalidArgumentException");
+
     let large = put().stream_name("orders").data(Blob::new(vec![0_u8; (1 << 20) + 1]));
     match large.send().await {
         Ok(_) => anyhow::bail!("a record above 1 MiB was taken"),

@@ -290,6 +290,7 @@ async fn the_binary_has_everything_that_was_released() -> anyhow::Result<()> {
     let archive = format!("--archive={}", dir.path().join("archive").display());
     let up_arguments = vec!["--enable-faults".to_owned(), tls, archive];
     let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
+
     flags(cluster.binary(), &mut lines).await?;
     settings(&cluster, &mut lines).await?;
     for change in CHANGES {
@@ -300,6 +301,7 @@ async fn the_binary_has_everything_that_was_released() -> anyhow::Result<()> {
     create_queue(&cluster).await?;
     commands(&cluster, dir.path(), &ARCHIVED, &mut lines).await?;
     agent_metrics(&cluster, dir.path(), &mut lines).await?;
+
     let path = workspace_root().join(RELEASED);
     let released = std::fs::read_to_string(&path)?;
     let until = Instant::now() + LIMIT;
@@ -313,6 +315,7 @@ async fn the_binary_has_everything_that_was_released() -> anyhow::Result<()> {
         ensure!(Instant::now() < until, "released, and now changed or removed: {missing:#?}");
         sleep(Duration::from_secs(1)).await;
     }
+
     if std::env::var_os("TRISTREAM_RECORD_RELEASE").is_some() {
         return Ok(std::fs::write(
             path,

@@ -208,6 +208,7 @@ async fn compare(cluster: &Cluster, expected: &Expected, is_restored: bool) -> a
                 undo_restore(&mut found);
             }
             ensure!(&found == shards, "{address}, {stream}: {found:#?}\nexpected {shards:#?}");
+
             let mut records = Vec::new();
             for shard in shards.iter().filter_map(|shard| shard[0].as_str()) {
                 records.extend(read(&client, stream, shard).await?);
@@ -221,6 +222,7 @@ async fn compare(cluster: &Cluster, expected: &Expected, is_restored: bool) -> a
             let wanted = wanted.len();
             ensure!(found == wanted, "{address}, {stream}: {found} of {wanted} records");
         }
+
         for (stream, wanted) in &expected.settings {
             let found = settings(&address, stream).await?;
             for (name, wanted) in wanted {
@@ -232,6 +234,7 @@ async fn compare(cluster: &Cluster, expected: &Expected, is_restored: bool) -> a
             compare_elsewhere(&address, elsewhere).await?;
         }
     }
+
     // What opened whole goes on.
     let client = sdk::client(&cluster.addresses()[0], 3);
     let put = client.put_record().stream_name("plain").partition_key("new").data(Blob::new("new"));

@@ -110,16 +110,19 @@ async fn the_leader_dies_and_the_shard_is_split(cluster: &mut Cluster) -> anyhow
     let survivor = cluster.kinesis(survivor)?;
     let by_sdk = register(&survivor, "sdk").await?;
     let by_hand = register(&survivor, "hand").await?;
+
     let mut clients = vec![];
     for number in 0..2 {
         clients.push((format!("p{number}"), Kind::RustSdk(1).start(cluster, number).await?));
     }
     let mut producers = Producers::start(clients, STREAM, 1, PACE, &history);
+
     let work = async {
         producers.wait_acks(200, LIMIT).await.context("before the kill")?;
         cluster.kill(&leader).await?;
         admin::wait_leader(&survivor, STREAM, SHARD, Some(&leader), LIMIT).await?;
         producers.wait_acks(200, LIMIT).await.context("with one dead")?;
+
         let client = sdk::client(&survivor, 3);
         let half = (1_u128 << 127).to_string();
         let split = client.split_shard().stream_name(STREAM).shard_to_split(SHARD);
@@ -129,11 +132,13 @@ async fn the_leader_dies_and_the_shard_is_split(cluster: &mut Cluster) -> anyhow
         producers.stop().await?;
         anyhow::Ok(())
     };
+
     let ((), sdk_records, http_records) = tokio::try_join!(
         work,
         async { read_by_sdk(&survivor, &by_sdk).await.context("the SDK") },
         async { read_by_hand(&survivor, &by_hand).await.context("HTTP/1.1") },
     )?;
+
     history::with(&history, |history| {
         for (reader, records) in [("sdk", sdk_records), ("hand", http_records)] {
             records.into_iter().for_each(|record| history.push(Event::Read(reader, record)));

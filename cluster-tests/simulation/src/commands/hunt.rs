@@ -25,6 +25,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let script = pinned::script(&name)?;
     let run = Run { pinned: script.is_some(), ..arguments.run.clone() };
     let mut hunt = Arguments { run, until_broken: true, ..arguments.clone() };
+
     let how = match script {
         Some(script) => {
             // One seed at a time, since mostly the first one finds the bug. A script has few
@@ -48,6 +49,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             )
         }
     };
+
     tell(arguments, &format!("{name}: {about}\n{how}"))?;
     let clean = run_seeds(&hunt)?;
     tell(arguments, if clean { "NOT FOUND" } else { "found" })?;

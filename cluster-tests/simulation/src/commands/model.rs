@@ -115,6 +115,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         }
         return Ok(true);
     }
+
     let bugs: Vec<_> = arguments.plant.iter().map(|it| planted(it)).collect::<Result<_, _>>()?;
     let plants = Vec::from_iter(bugs.iter().map(|it| it.plant));
     let saved = arguments.replay.as_deref().map(load).transpose()?;
@@ -123,13 +124,16 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     bounds.check()?;
     let are_distinct = arguments.save.is_none() || arguments.save != arguments.picture;
     ensure!(are_distinct, "--save and --picture are the same file");
+
     tell(&format!("Bounds: {bounds}."))?;
     plants.iter().try_for_each(|it| tell(&format!("Planted bug: {}", it.about())))?;
     let only = arguments.promise.as_deref();
+
     if arguments.explore {
         return tristream_model::explore(bounds, &plants, only, arguments.listen, &announce)
             .map(|()| true);
     }
+
     let (states, found) = if let Some((run, promise)) = &saved {
         let replayed = tristream_model::replay(bounds, &plants, promise.as_deref(), &run.steps)?;
         replayed.as_ref().err().map(|why| tell(why)).transpose()?;
@@ -144,6 +148,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             }
             states <= arguments.max_states
         })?;
+
         tell(&format!(
             "Reached {} states in {:.1} s.",
             verdict.states,
@@ -165,18 +170,21 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         }
         (Some(verdict.states), verdict.counterexample)
     };
+
     if arguments.json {
         let found = found
             .as_ref()
             .map(|it| json!({"breaks": it.promise, "breach": it.breach, "steps": sentences(it)}));
         say(&json!({"bounds": bounds, "bugs": arguments.plant, "states": states, "counterexample": found}).to_string())?;
     }
+
     let Some(found) = found else {
         if arguments.save.is_some() || arguments.picture.is_some() {
             complain("No file was written, because there is no counterexample.");
         }
         return Ok(true);
     };
+
     tell(&format!("\n{} BROKEN in {} steps:", found.promise, found.steps.len()))?;
     (1..)
         .zip(sentences(&found))
@@ -249,6 +257,7 @@ fn script(bounds: Bounds, plant: Option<String>, found: &Counterexample) -> anyh
                 Fault::CrashInReshard { step, victim, skip: reshards - 1, back_after: CRASH_MS };
             anyhow::Ok(Event { at: 0, fault })
         };
+
         events.push(match &step.cue {
             Cue::ControllerCrash(point) => crash(point, ReshardVictim::Driver)?,
             Cue::ParentCrash(point) => crash(point, ReshardVictim::ParentLeader)?,
@@ -263,6 +272,7 @@ fn script(bounds: Bounds, plant: Option<String>, found: &Counterexample) -> anyh
             Cue::None | Cue::TooFine => continue,
         });
     }
+
     events.sort_by_key(|event| event.at);
     Ok(Script {
         plant,

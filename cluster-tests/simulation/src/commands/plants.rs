@@ -105,15 +105,18 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     if plants.is_empty() {
         plants.extend(Plant::all());
     }
+
     let rows = plants.iter().map(|plant| Row { bug: plant.to_string(), ..Row::default() });
     let rows: Vec<Row> = rows.collect();
     let runs: Vec<(usize, u64)> = (0..rows.len())
         .flat_map(|at| (0..arguments.seeds).map(move |seed| (at, arguments.from + seed)))
         .collect();
+
     if !arguments.json {
         say("| bug | found by | seeds that reached it | what broke, in how many seeds |")?;
         say("|---|---|---|---|")?;
     }
+
     let next = AtomicUsize::new(0);
     let table = Mutex::new(Table { rows, shown: 0, arguments });
     let work = || -> anyhow::Result<()> {
@@ -123,6 +126,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
         }
         Ok(())
     };
+
     let cores = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         let jobs = arguments.jobs.unwrap_or(cores).max(1);
@@ -132,6 +136,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
             Err(_) => bail!("a worker panicked"),
         })
     })?;
+
     let table = table.into_inner().unwrap_or_else(|broken| broken.into_inner());
     Ok(table.rows.iter().all(|row| row.found > 0))
 }

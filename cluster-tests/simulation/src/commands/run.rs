@@ -281,6 +281,7 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["seed", "--seed", &seed.to_string(), "--seconds", &run.seconds()?.to_string()]);
     command.args(["--patience", &run.patience.to_string()]);
+
     if run.full {
         command.arg("--full");
     }
@@ -308,6 +309,7 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
     if let Some(level) = run.durability {
         command.args(["--durability", level.name()]);
     }
+
     for (name, path) in
         [("--script", &run.script), ("--log", &run.log), ("--history", &run.history)]
     {
@@ -315,6 +317,7 @@ pub(super) fn in_a_process(seed: u64, run: &Run) -> anyhow::Result<Report> {
             command.arg(name).arg(path);
         }
     }
+
     let output = command.stdin(Stdio::null()).output().context("cannot start a process")?;
     let died = || Report {
         seed,

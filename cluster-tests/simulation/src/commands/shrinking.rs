@@ -14,6 +14,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
     if arguments.tries == 0 {
         return Ok(None);
     }
+
     let mut first = None;
     for (number, report) in reports.iter().take(SHRUNK_MAX).enumerate() {
         let run = &arguments.run;
@@ -22,6 +23,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
         if report.simulated_ms == 0 {
             continue;
         }
+
         let only = shrunk(run, report.seed, &breaks, arguments.tries)?;
         let run = Run { only: Some(only), ..run.clone() };
         let events = run.faults(report.seed)?;
@@ -39,6 +41,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
             workloads: run.workloads(report.seed)?,
             events,
         };
+
         let how = if breaks == RUNS_DIFFER { " --twice" } else { "" };
         let again = format!("{}{how}", run.command(report.seed)?);
         let count = script.events.len();
@@ -49,12 +52,14 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
         } else {
             say(&format!("{words}\n{}", script.print()?))?
         }
+
         if let Some(path) = arguments.save.as_ref().filter(|_| number == 0) {
             std::fs::write(path, script.print()?)
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
         first.get_or_insert(run);
     }
+
     Ok(first)
 }
 

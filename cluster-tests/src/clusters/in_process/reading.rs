@@ -72,15 +72,18 @@ pub async fn read_all(address: &str, stream: &str) -> anyhow::Result<Contents> {
     let limit = Duration::from_secs(20);
     let shards = kinesis(address, "ListShards", &json!({ "StreamName": stream }), limit).await?;
     ensure!(shards.status == 200, "ListShards: {shards:?}");
+
     let mut contents = Contents::default();
     for shard in shards.body["Shards"].as_array().context("no shards")? {
         contents.shards.push(shard_seen(shard)?);
         let shard = shard["ShardId"].as_str().context("no shard id")?;
+
         let ask =
             json!({ "StreamName": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON" });
         let begun = kinesis(address, "GetShardIterator", &ask, limit).await?;
         ensure!(begun.status == 200, "GetShardIterator: {begun:?}");
         let mut iterator = begun.body["ShardIterator"].clone();
+
         loop {
             let page = json!({ "ShardIterator": iterator });
             let page = kinesis(address, "GetRecords", &page, limit).await?;
@@ -90,6 +93,7 @@ pub async fn read_all(address: &str, stream: &str) -> anyhow::Result<Contents> {
             for record in records {
                 contents.records.push(stored(shard, record)?);
             }
+
             iterator = page.body["NextShardIterator"].clone();
             if records.is_empty() && page.body["MillisBehindLatest"] == json!(0) {
                 break;
@@ -99,6 +103,7 @@ pub async fn read_all(address: &str, stream: &str) -> anyhow::Result<Contents> {
             }
         }
     }
+
     Ok(contents)
 }
 

@@ -131,6 +131,7 @@ impl Prometheus {
                 vec![json!({ "expr": expr, "eval_time": time, "exp_samples": [] })]
             }
         });
+
         let test = json!({
             "interval": "1m",
             "input_series": series,
@@ -140,6 +141,7 @@ impl Prometheus {
         let tests = json!({ "rule_files": ["alerts.yml"], "tests": [test] });
         std::fs::write(folder.path().join("alerts.yml"), ALERTS)?;
         std::fs::write(folder.path().join("tests.yml"), tests.to_string())?;
+
         let mut promtool = Command::new("promtool");
         promtool.args(["test", "rules", "tests.yml"]).current_dir(folder.path());
         let output = command::output(&mut promtool, PATIENCE).await?;

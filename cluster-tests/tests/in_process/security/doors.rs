@@ -61,6 +61,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
         request: Request::Http(request),
         is_of_stream,
     };
+
     let mut doors = Vec::new();
     for service in SERVICES {
         match (service.model.signing_name, &service.handler) {
@@ -122,6 +123,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
             (name, _) => panic!("this test does not know how to call the service {name}"),
         }
     }
+
     let operations = |service: &str| source(&format!("node/api/src/services/{service}/mod.rs"));
     for name in declared(&operations("firehose"), "Operation::new(\"", "\"") {
         let target = format!("Firehose_20150804.{name}");
@@ -130,6 +132,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
             Http::aws("firehose", "application/x-amz-json-1.1", Some(target), body.to_string());
         doors.push(door(&name, request, false));
     }
+
     let lambda = operations("lambda");
     for (name, line) in declared(&lambda, "Operation::new(\"", "\"")
         .iter()
@@ -145,6 +148,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
         let path = path[0].replace(['{', '}'], "");
         doors.push(door(name, Http::rest("lambda", method, &path), false));
     }
+
     doors
 }
 
@@ -153,6 +157,7 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
     let incarnation = named.incarnation;
     let group = "g".to_owned();
     let mut doors = Vec::new();
+
     for file in std::fs::read_dir(binary::workspace_root().join("proto/v1")).unwrap() {
         let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
         for service in text.split("\nservice ").skip(1) {
@@ -194,6 +199,7 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
                     ("Tristream", _) => wire::DeleteStreamRequest { name: stream }.encode_to_vec(),
                     _ => Vec::new(),
                 };
+
                 let is_for_nodes = ["Raft", "Relay", "Peer", "Survivor", "Archiver"]
                     .contains(&service)
                     && method != "Probe";

@@ -100,6 +100,7 @@ async fn a_recreated_user_or_role_inherits_no_grants() -> Result<()> {
         }
         count
     };
+
     run(&cluster, "user create bob").await?;
     put().await;
     for name in ["ann", "role/ann"] {
@@ -109,6 +110,7 @@ async fn a_recreated_user_or_role_inherits_no_grants() -> Result<()> {
         run(&cluster, &format!("user create {name}")).await?;
         assert_eq!((grants_of(name).await, grants_of("bob").await), (0, 2), "{name}");
     }
+
     let key = another_key(&cluster, "ann").await?;
     let list =
         || kinesis(&cluster, Signer::Key(&key), "ListShards", json!({"StreamName": "orders"}));
@@ -129,6 +131,7 @@ async fn a_deny_on_a_delivery_covers_its_own_stream() -> Result<()> {
             "S3DestinationConfiguration": delivery(name)["S3DestinationConfiguration"]});
         owner.firehose("CreateDeliveryStream", direct).await.unwrap();
     }
+
     let by_tag = |action| {
         json!({"Effect": "Deny", "Action": action, "Resource": "*",
         "Condition": {"StringEquals": {"aws:ResourceTag/env": "prod"}}})
@@ -136,6 +139,7 @@ async fn a_deny_on_a_delivery_covers_its_own_stream() -> Result<()> {
     let by_arn = json!({"Effect": "Deny", "Action": "firehose:*",
         "Resource": format!("arn:aws:firehose:us-east-1:{HOME}:deliverystream/prod")});
     let body = |name| json!({"StreamName": format!("tristream.firehose.{name}"), "PartitionKey": "k", "Data": ""});
+
     for (name, deny) in
         [("ann", by_tag("kinesis:*")), ("bob", by_tag("firehose:*")), ("eve", by_arn)]
     {
@@ -154,6 +158,7 @@ async fn a_deny_on_a_delivery_covers_its_own_stream() -> Result<()> {
             String::from_utf8(command::output(&mut check, PROCESS_LIMIT).await?.stdout)?;
         assert!(explained.contains("a Deny on a delivery"), "{explained}");
     }
+
     kinesis(&cluster, owner.1, "DeleteStream", body("prod")).await.unwrap();
     let record = json!({"DeliveryStreamName": "prod", "Record": {"Data": ""}});
     assert_fails(owner.firehose("PutRecord", record).await, "was deleted");

@@ -204,6 +204,7 @@ async fn only_readers_of_a_stream_see_the_errors_that_quote_its_records() -> Res
     let read = allow("kinesis:GetRecords", arn(HOME, "orders"));
     let reader = user(&cluster, "reader", json!([observe, read])).await?;
     let observer = user(&cluster, "observer", observe).await?;
+
     let mapped = Aws(&cluster, Signer::Key(&root)).lambda("POST", "", mapping()).await.unwrap();
     let uuid = mapped["UUID"].as_str().unwrap();
     let code = "Lambda.FunctionError".to_owned();
@@ -216,6 +217,7 @@ async fn only_readers_of_a_stream_see_the_errors_that_quote_its_records() -> Res
     let work =
         wire::WorkRequest { catalog: "{}".to_owned(), reports: vec![report], ..Default::default() };
     let group = wire::GroupSelector { name: format!("lambda.{uuid}"), ..Default::default() };
+
     for (key, expected) in [(&reader, text), (&observer, "requires kinesis:GetRecords")] {
         let client = native(&cluster, key)?;
         let aws = Aws(&cluster, Signer::Key(key));

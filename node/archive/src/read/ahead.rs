@@ -50,6 +50,7 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
     let mut bytes = 0;
     let mut blocks = 0;
     let mut small = Vec::new();
+
     'ahead: while bytes < bytes_max
         && blocks < AHEAD_BLOCKS
         && last.1.fields.blocks[last.2].end < span.end
@@ -59,6 +60,7 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
         if places.is_empty() {
             break;
         }
+
         for place in places {
             // A small block has usually arrived with its header, and would have to be fetched
             // again.
@@ -67,6 +69,7 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
             if !is_small && !cache.may_prefetch(size) {
                 break 'ahead;
             }
+
             // The reader may have passed a known block by now, and would not release it again.
             let known = cache.block(group, &place, Need::No);
             let fetch =
@@ -80,6 +83,7 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
             }
         }
     }
+
     for fetch in small {
         if let Some(fetch) = fetch.upgrade() {
             let _ = fetch.await;

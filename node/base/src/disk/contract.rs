@@ -54,22 +54,26 @@ async fn files(disk: &dyn Disk, dir: &Path) {
     assert_eq!(&file.read_at(0, 13).await.unwrap()[..], b"\0\0hello world");
     let beyond = file.read_at(10, 4).await.unwrap_err();
     assert_eq!(beyond.kind(), io::ErrorKind::UnexpectedEof);
+
     file.write_at(8, vec![Bytes::from_static(b"W")]).await.unwrap();
     file.sync().await.unwrap();
     file.set_len(10).await.unwrap();
     file.set_len(12).await.unwrap();
     let again = disk.open(&dir.join("f"), Open::Existing).unwrap();
     assert_eq!(&again.read_at(0, 12).await.unwrap()[..], b"\0\0hello Wo\0\0");
+
     file.allocate(14).await.unwrap();
     assert_eq!(&again.read_at(0, 14).await.unwrap()[..], b"\0\0hello Wo\0\0\0\0");
     file.allocate(3).await.unwrap();
     assert_eq!(file.len().unwrap(), 14, "it never cuts");
+
     let part = |at: usize| Bytes::from(vec![at as u8; at % 3]);
     let parts: Vec<Bytes> = (0..3000).map(part).collect();
     let whole = parts.concat();
     file.write_at(100, parts).await.unwrap();
     assert_eq!(file.len().unwrap(), 100 + whole.len() as u64);
     assert_eq!(file.read_at(100, whole.len()).await.unwrap(), whole);
+
     let end = 100 + whole.len() as u64;
     let read = file.read_ranges(vec![100..end, end - 1..end + 1, 2..2, 2..7]).await;
     assert_eq!(read[0].as_ref().unwrap(), &whole);

@@ -157,10 +157,12 @@ impl Faults {
         if kind == LocalKind::ArchiveOutage && !local.has_archive.load(Ordering::Relaxed) {
             return Err(Declined::invalid("this node has no archive: start it with --archive"));
         }
+
         let data = local.data.get().and_then(Weak::upgrade);
         let starting = || Declined::NotNow("the node is starting".to_owned());
         let data = || data.as_deref().ok_or_else(starting);
         check_room(&local.active.lock(), kind)?;
+
         let is_flip = kind == LocalKind::FlipBit;
         match &order.stream {
             Some(stream) if is_flip => data()?.flip_bit(stream).await?,
@@ -168,12 +170,14 @@ impl Faults {
             None => {}
         }
         let claim = if kind == LocalKind::Wipe { Some(data()?.claim().await?) } else { None };
+
         let mut all = local.active.lock();
         if is_flip {
             self.inner.metrics.observe_fault_hit(kind.name())
         } else {
             check_room(&all, kind)?
         }
+
         let id = self.inner.made.fetch_add(1, Ordering::Relaxed) + 1;
         let until = Instant::now() + order.after() + order.last();
         let seconds = order.last().as_secs_f64();
@@ -181,6 +185,7 @@ impl Faults {
         let hits = u64::from(is_flip).into();
         let healed = CancellationToken::new();
         let active = Arc::new(Active { id, order, until, hits, healed, queues: Queues::default() });
+
         all.push(active.clone());
         self.inner.metrics.observe_fault(kind.name());
         self.count_local(&all, kind);

@@ -162,6 +162,7 @@ impl LocalOrder {
                 return Err(format!("the fault {name} requires {member}"));
             }
         }
+
         for (member, value, min, max) in [
             ("for_ms", self.for_ms, 1, LAST_MAX.as_millis()),
             ("delay_ms", self.delay_ms, 1, DELAY_MAX.as_millis()),
@@ -173,6 +174,7 @@ impl LocalOrder {
                 return Err(format!("{member} must be between {min} and {max}"));
             }
         }
+
         self.az.iter().try_for_each(|zones| check_zones(zones, others))?;
         if self.share() > 0.0 && self.share() <= 1.0 {
             Ok(())
@@ -214,6 +216,7 @@ impl LocalOrder {
         let stream = self.stream.as_ref().map(ToString::to_string).unwrap_or_default();
         let percent = (self.share() * 100.0) as f32;
         let calls = |which, fate| format!("{percent} % of {which} to {stream} {fate}");
+
         match self.fault {
             LocalKind::Kill => "the node is killed".to_owned(),
             LocalKind::Stop => "the node is stopped".to_owned(),

@@ -143,6 +143,7 @@ impl Faults {
             healed: CancellationToken::new(),
         };
         let status = on.status();
+
         let imposed = self.inner.on.send_if_modified(|all| {
             let room = all.len() < FAULTS_MAX;
             if room {
@@ -153,10 +154,12 @@ impl Faults {
         if !imposed {
             return Err(Refused::TooMany);
         }
+
         let seconds = on.fault.last.as_secs_f64();
         tracing::warn!(id = on.id, seconds, "FAULT injected: {}", status.words);
         self.inner.metrics.observe_fault(on.fault.kind.name());
         self.count();
+
         let faults = self.clone();
         self.inner.tasks.spawn(tasks::Kind::Helper, async move {
             tokio::select! {

@@ -136,6 +136,7 @@ impl Collector for Reported {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let mut held = self.0.lock();
         held.forget(Instant::now());
+
         type Value = fn(&Series) -> f64;
         let gauges: [(&str, &str, Value); 4] = [
             // Not a counter, because values may be negative.
@@ -150,18 +151,21 @@ impl Collector for Reported {
                 |it| it.last.maximum,
             ),
         ];
+
         let name = "cloudwatch_samples";
         let help = "Values that clients reported";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (labels, series) in &held.series {
             ConstCounter::new(series.count).encode(family.encode_family(labels)?)?;
         }
+
         for (name, help, value) in gauges {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for (labels, series) in &held.series {
                 ConstGauge::new(value(series)).encode(family.encode_family(labels)?)?;
             }
         }
+
         let help = "Client reports dropped because there were too many series";
         let name = "cloudwatch_dropped";
         let kind = MetricType::Counter;

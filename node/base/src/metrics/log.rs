@@ -59,9 +59,11 @@ impl Metrics {
                 &self.log_mended_footers,
             ),
         ];
+
         for (name, help, counter) in counters {
             r.register(name, help, counter.clone());
         }
+
         r.register_with_unit(
             "log_open",
             "Time it took to open the shared log",

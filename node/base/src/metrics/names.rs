@@ -11,6 +11,7 @@ impl Metrics {
         let mut to = self.registry.lock();
         let r = &mut *to;
         r.register_collector(Box::new(process::ProcessorTime));
+
         r.register("requests", "Kinesis requests, by operation and result", self.requests.clone());
         r.register(
             "refused_connections",
@@ -28,6 +29,7 @@ impl Metrics {
             Unit::Seconds,
             self.request_seconds.clone(),
         );
+
         r.register("puts", "Puts that shard leaders on this node accepted", self.puts.clone());
         r.register(
             "put_records",
@@ -64,8 +66,10 @@ impl Metrics {
              ten minutes because it was full",
             self.forgotten_calls.clone(),
         );
+
         r.register("read_records", "Records returned to readers", self.read_records.clone());
         r.register("read_bytes", "Bytes of data returned to readers", self.read_bytes.clone());
+
         r.register("fsyncs", "Fsyncs of the shared log", self.fsyncs.clone());
         r.register_with_unit(
             "fsync",
@@ -96,6 +100,7 @@ impl Metrics {
             "Torn tails of the shared log that were truncated at startup",
             self.torn_tails.clone(),
         );
+
         r.register("groups", "Raft groups open on this node", self.groups.clone());
         r.register("led_groups", "Raft groups that this node leads", self.led_groups.clone());
         r.register(
@@ -115,6 +120,7 @@ impl Metrics {
             "Always 0: replicas are not reopened to free memory",
             self.renewals.clone(),
         );
+
         r.register(
             "trims",
             "Times that this node, as shard leader, trimmed expired records",
@@ -135,6 +141,7 @@ impl Metrics {
             "Times that this node's wall clock was set, or its machine slept",
             self.clock_steps.clone(),
         );
+
         r.register("reshards", "Splits and merges that this node completed", self.reshards.clone());
         r.register_with_unit(
             "reshard_step",
@@ -148,6 +155,7 @@ impl Metrics {
             Unit::Seconds,
             self.reshard_pause_seconds.clone(),
         );
+
         r.register(
             "replica_lag_entries",
             "Entries by which a replica lags, for Raft groups that this node leads",
@@ -173,6 +181,7 @@ impl Metrics {
             "Groups whose leader lacks entries that this node knows to be committed",
             self.diverged_groups.clone(),
         );
+
         r.register("queue_depth", "Bytes or entries waiting in a queue", self.queue_depth.clone());
         r.register(
             "on_demand_steps",
@@ -184,6 +193,7 @@ impl Metrics {
             "On-demand shards with so much load on one key that a split does not help; 0 unless this node leads the metadata",
             self.hot_keys.clone(),
         );
+
         self.register_disk(r);
         self.register_durability(r);
         self.register_faults(r);

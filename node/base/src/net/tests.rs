@@ -185,10 +185,12 @@ async fn callers_with_a_short_timeout_reach_a_known_name() {
 async fn responses_to_cancelled_calls_leave_the_connection_open() {
     const RESET: u8 = 3;
     const GOAWAY: u8 = 7;
+
     let net = Arc::new(MemoryNet::default());
     let listener = net.bind("b").await.unwrap();
     net.point(NAME, &["b"]);
     let channel = channel(&(net as Arc<dyn Net>), NAME, 1 << 16).unwrap();
+
     // Every response crosses the cancellation of its call.
     let respond_late = async {
         let (mut stream, _) = listener.accept().await?;
@@ -206,6 +208,7 @@ async fn responses_to_cancelled_calls_leave_the_connection_open() {
             }
         }
     };
+
     let cancel = async {
         for _ in 0..4 {
             let call = |_| timeout(Duration::from_millis(10), reached(channel.clone()));
@@ -213,6 +216,7 @@ async fn responses_to_cancelled_calls_leave_the_connection_open() {
         }
         sleep(Duration::from_millis(10)).await;
     };
+
     tokio::select! {
         biased;
         closed = respond_late => panic!("the connection was closed: {closed:?}"),

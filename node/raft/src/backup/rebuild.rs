@@ -108,6 +108,7 @@ impl<M: Machine> Rebuild<M> {
                     this.append(vec![blank(id)]).await?;
                 }
             }
+
             // The log is later purged up to a checkpoint, so expired records can be removed only if
             // there are checkpoints among them.
             if this.bytes_since_checkpoint >= this.machine.checkpoint_every_bytes() {

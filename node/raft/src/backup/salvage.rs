@@ -71,6 +71,7 @@ pub async fn examine<M: Machine>(
             break;
         }
     }
+
     let state = log.state();
     let mut next = usable.map_or(0, |at| at + 1);
     let end = state.last.map_or(0, |it| it.index + 1);
@@ -86,6 +87,7 @@ pub async fn examine<M: Machine>(
                 vec![super::rebuild::blank(id.ok_or(error)?)]
             }
         };
+
         for entry in entries {
             next += 1;
             is_cut |= entry.kind == EntryKind::Command && is_unusable(&entry.payload);
@@ -102,6 +104,7 @@ pub async fn examine<M: Machine>(
             }
         }
     }
+
     let vote = state.vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
     let [last, floor] =
         [state.last, floor::of(log)?].map(|id| id.map(|it| (it.term, it.node, it.index)));

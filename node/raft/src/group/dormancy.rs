@@ -183,19 +183,23 @@ impl Inner {
             }
             ReplicaState::Leader { .. } | ReplicaState::SteppingDown | ReplicaState::Idle => {}
         }
+
         if !self.needs_no_leader() {
             return;
         }
+
         // A checkpoint lets the replica wake without reading entries. The caller of `retire`
         // eventually purges up to it.
         let state = self.log.state();
         if state.checkpoint.map(|id| id.index) < status.applied {
             return drop(timeout(self.config.lease(), self.checkpoint()).await);
         }
+
         let purgeable = self.shared.machine.lock().purgeable();
         if snapshot::choose(&self.log, purgeable) > state.purged || !self.begin_dormancy() {
             return;
         }
+
         tracing::debug!(group = %self.id, "group is becoming dormant");
         self.ending.cancel();
         // An error is that of the log, which stops the node.

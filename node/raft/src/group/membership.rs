@@ -138,14 +138,17 @@ impl Inner {
             self.events.want(self.id);
             return Err(ProposeError::NotLeader { leader: leadership.leader });
         }
+
         self.wake(WakeReason::Group);
         is_due.await?;
+
         let now = self.committed_membership()?;
         let members = self.transport.roster.now();
         let nodes = now.membership().nodes().map(|(node, ())| NodeId(*node));
         if let Some(node) = nodes.chain([to]).find(|node| members.get(*node).is_none()) {
             return Err(unavailable(format!("the leader has not learned of node {node} yet")));
         }
+
         let is_replaced = |node: u64| node != to.0 && members.share_zone(NodeId(node), to);
         let all = members.members.iter().filter(|_| self.id.is_meta());
         let learners: Vec<u64> = all.map(|member| member.node.0).collect();
@@ -158,6 +161,7 @@ impl Inner {
                 Err(ProposeError::NotLeader { leader: None })
             };
         };
+
         let matched =
             |metrics: &RaftDataMetrics<Types>| *metrics.replication.as_ref()?.get(&to.0)?;
         let at = |stage| {
@@ -165,6 +169,7 @@ impl Inner {
                 matched(&self.raft.data_metrics().borrow_watched()).map_or(0, |id| id.index() + 1);
             Some(MoveStep { stage, bytes_left: self.log.bytes_from(next) })
         };
+
         // This wait also precedes the last step. A node without the joint membership would not know
         // that it votes, and in a dormant group no leader would tell it.
         if stage != Stage::Added && !planted!(PromotedEarly) {
@@ -177,12 +182,14 @@ impl Inner {
                 Err(_) => return Ok(at(Stage::Copying)),
             }
         }
+
         if !membership.get_joint_config().iter().all(|voters| voters.contains(&self.me.0)) {
             return Ok(None);
         }
         if *self.leadership.borrow() != leadership {
             return Err(ProposeError::NotLeader { leader: None });
         }
+
         if now.membership().get_node(&to.0).is_none() {
             // A node that returns has discarded what it had acknowledged.
             self.transport.forget_acknowledgments(to, self.id);

@@ -24,6 +24,7 @@ impl Groups {
         let group = Arc::downgrade(inner);
         let metrics = self.inner.metrics.clone();
         let ends = self.inner.ends.clone();
+
         self.inner.tasks.spawn(Kind::Helper, async move {
             let mut was_ready = false;
             loop {
@@ -32,6 +33,7 @@ impl Groups {
                 inner.transport.copies.set_voters(inner.id, &inner.voters());
                 let now = inner.refresh_leadership();
                 inner.events.changed(inner.id);
+
                 if now.ready_here && !was_ready && inner.is_retired() {
                     inner.wake(WakeReason::Group);
                 } else if now.ready_here && !was_ready {
@@ -40,6 +42,7 @@ impl Groups {
                 }
                 was_ready = now.ready_here;
                 drop(inner);
+
                 let changed = tokio::select! {
                     changed = role_change(&mut server, &seen) => changed,
                     changed = applied.changed() => changed.is_ok(),
@@ -48,6 +51,7 @@ impl Groups {
                     break;
                 }
             }
+
             if let Some(inner) = group.upgrade() {
                 inner.has_ended.store(true, atomic::Ordering::Relaxed);
                 inner.leadership.send_modify(|now| {

@@ -49,6 +49,7 @@ impl Registry {
         let members = self.transport.roster.now();
         let nodes: Vec<_> =
             members.members.iter().chain(&members.former).map(|it| it.node).collect();
+
         for (id, group) in &open {
             let status = group.status();
             if status.stopped.is_some() {
@@ -60,6 +61,7 @@ impl Registry {
                 self.metrics.forget_group(id.0, &nodes);
                 continue;
             }
+
             running += 1;
             // A follower knows no lags, and a replica that has left the group has none.
             let is_unknown = |node: &&_| !status.matched.iter().any(|(known, _)| known == *node);
@@ -69,6 +71,7 @@ impl Registry {
                 .for_each(|node| self.metrics.forget_replica(id.0, node.0));
             self.metrics.set_term(id.0, status.term);
             leaderships += usize::from(status.led_by() == Some(self.me));
+
             // This includes a leader without a quorum, whose followers all lag.
             let here = status.leader == Some(self.me);
             leads.extend(here.then_some(*id));
@@ -78,6 +81,7 @@ impl Registry {
                 self.metrics.set_replica_lag(id.0, node.0, lag);
             }
         }
+
         self.transport.forget_closed(|id| self.open.read().contains_key(&id));
         self.metrics.set_groups(running, leaderships, dormant);
         let warnings = self.metrics.warnings();

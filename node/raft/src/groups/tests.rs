@@ -370,16 +370,19 @@ async fn what_the_state_covers_need_not_be_intact_for_a_group_to_open() {
     let groups = groups_on(&disk, &tasks).await;
     let group = groups.open(id, Counter::default(), &[NodeId(1)]).await.expect("opens");
     group.watch_leader().wait_for(|now| now.ready_here).await.expect("leads");
+
     let mut last = None;
     for command in 0..8 {
         let command = Bytes::from(format!("command {command}"));
         let done = group.propose(command, None).await.expect("taken").await.expect("applied");
         last = Some(done.0);
     }
+
     group.checkpoint().await.expect("taken");
     groups.close_all().await;
     groups.inner.log.close().await.expect("closes");
     tasks.shutdown().await;
+
     // The entry that founded the group comes first; where leaders change is searched for in the
     // middle.
     for corrupted in ["configs", "command 1", "command 2", "command 3", "command 6"] {
@@ -390,6 +393,7 @@ async fn what_the_state_covers_need_not_be_intact_for_a_group_to_open() {
         let opens = groups.open(id, Counter::default(), &[]);
         let group = tokio::time::timeout(LONG, opens).await.expect("in time");
         let group = group.unwrap_or_else(|error| panic!("{corrupted} is damaged: {error:#}"));
+
         assert_eq!(group.inspect(|machine| machine.0), 8);
         assert_eq!(group.inner.log.state().last, last);
         let read = group.read(0, 1 << 20).await;

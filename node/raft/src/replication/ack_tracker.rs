@@ -70,6 +70,7 @@ impl Copies {
         let others = members.zones().into_iter().filter(|zone| *zone != own);
         let zones: Vec<String> =
             [own].into_iter().chain(others).take(ZONES).map(Into::into).collect();
+
         let slot_zones = zones.clone();
         let slots = PerPeer::new(roster, move |peer| {
             slot_zones
@@ -78,6 +79,7 @@ impl Copies {
                 .map(Slot)
                 .filter(|it| *it != Slot::LEADER)
         });
+
         let copies = Arc::new(Copies {
             me: members.me,
             zones,
@@ -87,6 +89,7 @@ impl Copies {
             recent: Mutex::default(),
             reporters: Mutex::default(),
         });
+
         let swept = Arc::downgrade(&copies);
         tasks.spawn(Kind::Helper, async move {
             loop {

@@ -179,6 +179,7 @@ impl PeerStream {
         let hello = wire::ReplicateFrame { hello: Some(self.hello.clone()), ..Default::default() };
         // The channel is new and has room.
         frames.try_send(hello).map_err(|error| error.to_string())?;
+
         let mut client = RaftClient::new(self.channel.clone())
             .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -188,8 +189,10 @@ impl PeerStream {
             Lane::Heartbeats => client.beat(outgoing).await,
         };
         let mut incoming = opened.map_err(|status| status.to_string())?.into_inner();
+
         let sessions = Mutex::new(Some(HashMap::new()));
         let connection = Arc::new(Connection { frames, sessions });
+
         let reader = Arc::downgrade(&connection);
         let peer = self.peer;
         let room = self.room.clone();
@@ -216,12 +219,14 @@ impl PeerStream {
                     }
                 }
             }
+
             if let Some(connection) = reader.upgrade() {
                 *connection.sessions.lock() = None;
             }
             // Dropping `incoming` ends the call, which closes `frames`: the next session opens a
             // new one.
         });
+
         Ok(connection)
     }
 }

@@ -250,10 +250,12 @@ impl RaftStateMachine<Types> for StateMachine {
             if self.shared.is_abandoned.load(Ordering::Relaxed) {
                 return Err(io::Error::other("the group is closed"));
             }
+
             let (entry, responder) = next?;
             let log_id = entry.log_id();
             let at = convert::entry_id(&log_id);
             self.check_order(at);
+
             let reply = match entry.payload {
                 EntryPayload::Normal(_)
                     if planted!(SkippedApply) && responder.is_none() && at.index % 16 == 11 =>
@@ -281,12 +283,14 @@ impl RaftStateMachine<Types> for StateMachine {
             if reply.is_none() {
                 observe!((self.log.group(), at));
             }
+
             self.applied = Some(log_id);
             self.publish_applied(at);
             if let Some(responder) = responder {
                 responder.send(Reply::new(reply));
             }
         }
+
         self.checkpoint_if_due().await
     }
 

@@ -98,6 +98,7 @@ impl Condition {
         let parser = operand_parser(base)
             .filter(|_| base != "Null" || operator == base)
             .ok_or_else(unknown)?;
+
         let mut key = Key::parse(name)
             .ok_or_else(|| format!("the condition key {name:?} is not supported"))?;
         // Stored policies may have this key with any operator, and must remain valid.
@@ -106,6 +107,7 @@ impl Condition {
         {
             key = Key::ResourceAccount;
         }
+
         if base != "Null" && !key.accepts(base) {
             return Err(format!("the operator {operator} does not fit the type of {name}"));
         }
@@ -114,6 +116,7 @@ impl Condition {
                 "{name} is a set: use ForAnyValue:{operator} or ForAllValues:{operator}"
             ));
         }
+
         let label = format!("{operator} on {name}");
         let is_negated = base.contains("Not");
         let if_exists = base != rest;

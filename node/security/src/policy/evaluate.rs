@@ -192,6 +192,7 @@ fn describe(
             ));
         }
     };
+
     let effect = if statement.denies { "denies" } else { "allows" };
     let Request { action, principal_arn, principal_account, resource, .. } = request;
     let outcome = match found {
@@ -220,5 +221,6 @@ fn describe(
             format!("{effect} {action}, but its condition {} is not met", condition.label)
         }
     };
+
     Some(format!("In the {policy}, {} {outcome}.", statement.label))
 }

@@ -121,6 +121,7 @@ impl Statement {
             "Deny" => true,
             other => return Err(format!("Effect must be Allow or Deny, not {other:?}")),
         };
+
         let restricts = |element: &str| denies != element.starts_with("Not");
         let principals = Element::parse(&members, "Principal", |it, name| {
             principals(it, name, restricts(name))
@@ -135,6 +136,7 @@ impl Statement {
         })?;
         let conditions =
             members.get("Condition").map_or(Ok(vec![]), |it| condition::parse(it, denies))?;
+
         let cause = match (kind, &principals) {
             (Kind::Identity, Some(_)) => {
                 "an identity policy must not have Principal or NotPrincipal"
@@ -180,6 +182,7 @@ impl Statement {
         if !self.actions.covers(|it| it.matches_ignoring_case(request.action)) {
             return Match::OtherAction;
         }
+
         // NotPrincipal exempts only those whom it names: an account there exempts its root, but not
         // its users.
         let applies = match &self.principals {
@@ -190,6 +193,7 @@ impl Statement {
             }
             Some(_) => return Match::OtherPrincipal,
         };
+
         let arn = request.resource;
         let objects = || facts.objects(request.resource);
         let names = |it: &ArnPattern, restricts| {
@@ -205,6 +209,7 @@ impl Statement {
         {
             return Match::OtherResource;
         }
+
         self.conditions
             .iter()
             .find(|it| !it.holds(request, facts, self.denies))

@@ -78,6 +78,7 @@ fn policies_combine_within_and_across_accounts() {
     let none = &[][..];
     let allow = &[json!({})][..];
     let deny = &[json!({}), json!({"Effect": "Deny"})][..];
+
     let cases = [
         (ANN, none, vec![], ImplicitDeny(Identity)),
         (ANN, allow, vec![], Allow),
@@ -114,6 +115,7 @@ fn policies_combine_within_and_across_accounts() {
         ("arn:aws:iam::111111111111:user/root", none, vec![], ImplicitDeny(Identity)),
         ("arn:aws:iam::111111111111:role/a:root", none, vec![], ImplicitDeny(Identity)),
     ];
+
     for (who, identity, resource, expected) in cases {
         assert_eq!(
             decision(&request(who), identity, &resource),
@@ -197,6 +199,7 @@ fn ready_made_policies_allow_only_their_purpose() {
         consumer(STREAM, Some("app")),
     ];
     let table = "arn:aws:dynamodb:us-east-1:111111111111:table/app";
+
     // Each letter stands for one of the policies above, in their order.
     for (action, resource, expected) in [
         ("tristream:Admin", "*", "A"),
@@ -223,6 +226,7 @@ fn ready_made_policies_allow_only_their_purpose() {
             texts.iter().zip("AOPCK".chars()).filter(|it| permits(it.0, action, resource));
         assert_eq!(allowed.map(|it| it.1).collect::<String>(), expected, "{action} {resource}");
     }
+
     assert!(permits(&consumer("*", Some("app")), "dynamodb:Scan", table));
     assert!(permits(
         &consumer("*", Some("app")),

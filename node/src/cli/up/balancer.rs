@@ -87,6 +87,7 @@ impl Balancer {
                 return reset.on_close();
             };
             tried.push(node);
+
             let stream = match self.connect(node, Some(from)).await {
                 Ok(stream) => stream,
                 Err(error) => {
@@ -98,6 +99,7 @@ impl Balancer {
                     continue;
                 }
             };
+
             let is_outranked = health.wait_for(|all| {
                 all[node] != Health::Closed && all.iter().any(|other| *other > all[node])
             });

@@ -85,6 +85,7 @@ impl Layout {
         let numbers = size::choose(listed, wanted, &removed, is_empty)?;
         let ports = numbers.last().map_or(3, |last| last + 1).max(listed).max(3);
         let nodes = addresses(known, ports, listen, port, peer_port)?;
+
         let place = |number: u16| {
             let node = &nodes[usize::from(number)];
             let dir = dir.join(node.name());
@@ -101,10 +102,12 @@ impl Layout {
         };
         let mut places: Vec<Place> = numbers.into_iter().map(place).collect();
         check_tls_ports(&places)?;
+
         // A missing file gets the settings of the first node that has one.
         let model = places.iter().find(|place| place.config.exists());
         let model = model.map(|place| node::load(&place.config)).transpose()?;
         let inherited = model.as_ref().map_or_else(|| tuning.clone(), Tuning::of);
+
         let mut unwritten = Vec::new();
         let mut changed_by = BTreeSet::new();
         for place in &mut places {
@@ -115,6 +118,7 @@ impl Layout {
             } else {
                 new_settings(place.number, &nodes, &inherited)
             };
+
             let listen = listen.or(model.as_ref().filter(|_| !exists).and_then(wildcard));
             let edited = settings::apply(&text, tuning, &nodes, listen)
                 .with_context(|| format!("cannot apply the flags to {path}"))?;
@@ -124,6 +128,7 @@ impl Layout {
             changed_by.extend(edited.flags.into_iter().filter(|_| exists));
             place.kinesis_listen = edited.kinesis_listen;
         }
+
         Ok(Layout { dir: dir.to_owned(), places, ports, unwritten, changed_by })
     }
 
@@ -288,6 +293,7 @@ fn addresses(
                 format!("the ports of {count} nodes would exceed 65535: choose a lower {flag}")
             })
         };
+
         let peer = model.map(|(_, node)| node.peer.as_str());
         let kinesis = model.map(|(_, node)| node.kinesis.as_str());
         Ok(NodeAddress {
@@ -297,6 +303,7 @@ fn addresses(
             kinesis: address("--port", port, kinesis, PORT_DEFAULT, listen)?,
         })
     };
+
     let nodes = (0..count).map(node).collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(both) = nodes.iter().find(|one| {
         nodes.iter().any(|other| listen::port(&one.kinesis) == listen::port(&other.peer))
@@ -319,6 +326,7 @@ fn read_nodes(dir: &Path, removed: &BTreeSet<u16>) -> anyhow::Result<Option<Vec<
         if !path.try_exists().with_context(|| format!("cannot access {}", path.display()))? {
             continue;
         }
+
         let config = node::load(&path)?;
         if config.name() != name {
             bail!(
@@ -327,6 +335,7 @@ fn read_nodes(dir: &Path, removed: &BTreeSet<u16>) -> anyhow::Result<Option<Vec<
                 config.name()
             );
         }
+
         let mut nodes = config.nodes;
         nodes.sort_by_key(|node| size::number(node.name()));
         match &known {
@@ -339,6 +348,7 @@ fn read_nodes(dir: &Path, removed: &BTreeSet<u16>) -> anyhow::Result<Option<Vec<
             _ => known = Some((path, nodes)),
         }
     }
+
     let Some((path, nodes)) = known else { return Ok(None) };
     let is_in_place = |(number, node): (u16, &NodeAddress)| {
         size::number(node.name()) == Some(number) && node.az == size::zone(number)

@@ -40,6 +40,7 @@ pub(super) fn apply(
     let mut config = Config::parse(text)?;
     let kinesis_listen = kinesis_listen(&config, nodes, listen);
     let mut edited = Edited { text: text.to_owned(), flags: vec![], kinesis_listen };
+
     for (at, old) in config.nodes.iter().enumerate() {
         let new = nodes.iter().find(|new| new.name() == old.name()).unwrap_or(old);
         let is_moved = listen::port(&old.kinesis) != listen::port(&new.kinesis);
@@ -57,6 +58,7 @@ pub(super) fn apply(
             }
         }
     }
+
     for new in nodes.iter().filter(|new| config.nodes.iter().all(|old| old.name() != new.name())) {
         edited.text += &entry(new);
         edited.flags.push("--nodes");
@@ -67,6 +69,7 @@ pub(super) fn apply(
         set(&mut edited.text, "kinesis_listen", &address.as_str().into());
         edited.flags.push(if listen.is_some() { "--listen" } else { "--port" });
     }
+
     while let Some((setting, old)) = tuning.contradiction(&config) {
         let flag = setting.flag;
         let key = setting.key;
@@ -77,6 +80,7 @@ pub(super) fn apply(
                  omit the flag, edit the files of all nodes, or choose another --data-dir"
             );
         }
+
         let by_hand = || {
             format!(
                 "{flag} cannot change {key} as it is written there: edit the files of all nodes"
@@ -87,6 +91,7 @@ pub(super) fn apply(
         config = Config::parse(&edited.text).ok().with_context(by_hand)?;
         edited.flags.push(flag);
     }
+
     Config::parse(&edited.text)?.validate()?;
     Ok(edited)
 }

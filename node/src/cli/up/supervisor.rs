@@ -126,6 +126,7 @@ impl Up {
         let is_lost = rejoins || lost.contains(&place);
         let (flag, why) =
             if rejoins { ("--rejoin", "sets its data aside") } else { ("--join", "has no data") };
+
         if is_lost && lost.len() < 2 {
             screen::say(format!(
                 "tristream: {} {why}, so a new node replaces it in about 10 s and copies the data from the \
@@ -134,6 +135,7 @@ impl Up {
                 advice::client_flags(&self.layout, &self.layout.places, self.is_secure)
             ));
         }
+
         self.settings[at].restore(place)?;
         if let Some(endpoint) = &self.endpoint {
             endpoint.introduce(place);
@@ -151,6 +153,7 @@ impl Up {
             .into_iter()
             .flatten(),
         )?;
+
         let running = Running {
             pid: Some(child.pid),
             started: Instant::now(),
@@ -244,6 +247,7 @@ impl Up {
                 running().map(|(at, place)| (at, place.kinesis.clone())).unzip();
             let secured = running().filter(|_| self.is_secure);
             let secured: Vec<PathBuf> = secured.map(|(_, place)| place.dir.clone()).collect();
+
             let event = tokio::select! {
                 () = probe::all_ready(&addresses, &secured) => return Ok(()),
                 event = self.events.next() => event,
@@ -267,11 +271,13 @@ impl Up {
                     bail!("{text}");
                 }
             };
+
             let Some(Event::Ended(at, status)) = event else { bail!("the nodes have exited") };
             let Some(tail) = self.record_end(at, &status) else {
                 ensure!(self.members().count() > 0, "all nodes have left the cluster");
                 continue;
             };
+
             let place = &self.layout.places[at];
             // The node could not log this cause.
             let is_full = rustix::fs::statvfs(&place.dir)
@@ -285,6 +291,7 @@ impl Up {
                 ));
                 continue;
             }
+
             let text = format!(
                 "node {} exited ({}) before it was ready:\n{tail}",
                 place.name,
@@ -367,16 +374,19 @@ impl Up {
         let peer = join(|place| &place.peer);
         let shared = self.endpoint.as_ref().map(|endpoint| endpoint.address.as_str());
         let first = shared.or(kinesis.split(',').next()).unwrap_or_default();
+
         let url = std::env::var("TRISTREAM_PUBLIC_URL").ok().filter(|url| !url.is_empty());
         let url = url.map_or(format!("http://{first}"), |url| url.trim_end_matches('/').to_owned());
         let running = match self.members().count() {
             3 => "Three nodes are running, one per AZ".to_owned(),
             count => format!("{count} nodes are running in three AZs"),
         };
+
         let tls = self.tls.as_ref().map(|tls| format!(" tls={}", tls.addresses.join(",")));
         let more =
             String::from_iter(tls.into_iter().chain(shared.map(|at| format!(" endpoint={at}"))));
         screen::log::announce(&format!("ready kinesis={kinesis} native={peer}{more}"))?;
+
         let members = self.members().map(|(_, place)| place);
         let endpoint = advice::client_flags(&self.layout, members, self.is_secure);
         let tls = self.tls.as_ref().map(|tls| format!("\n{}", tls.advice())).unwrap_or_default();
@@ -392,6 +402,7 @@ impl Up {
         } else {
             format!("{url}/console/")
         };
+
         screen::say(format!(
             "{running}; their files and logs are in {}/az-*/ (node.log). Try:\n  \
              tristream stream create demo --shards 3 --wait{endpoint}\n  \

@@ -52,6 +52,7 @@ impl TlsPorts {
         names.extend(listen.map(|ip| listen::reachable(ip).to_string()));
         let files = Files::find_or_make(&layout.dir.join("tls"), &names)?;
         let mut addresses = Vec::new();
+
         // The host and the first port of the range that the earlier nodes use. An added node
         // continues it.
         let mut earlier_host = "127.0.0.1".to_owned();
@@ -68,6 +69,7 @@ impl TlsPorts {
                 addresses.push(own.to_owned());
                 continue;
             }
+
             let host = listen.map(listen::as_host);
             let host = host.as_deref().or(known.map(listen::host)).unwrap_or(&earlier_host);
             let port = match known.and_then(listen::port).filter(|_| port.is_none()) {
@@ -82,6 +84,7 @@ impl TlsPorts {
             }
             addresses.push(address);
         }
+
         let is_taken = |address: &String| TcpListener::bind(address).is_err();
         let (taken, addresses): (Vec<_>, Vec<_>) = addresses.into_iter().partition(is_taken);
         if !taken.is_empty() {
@@ -93,6 +96,7 @@ impl TlsPorts {
                 "tristream: TLS is skipped at {taken}, because the port is in use"
             ));
         }
+
         let addresses = addresses.iter().map(|bound| listen::reachable_address(bound)).collect();
         Ok(TlsPorts { addresses, authority: files.authority })
     }

@@ -88,6 +88,7 @@ fn compare(name: &str, operator: &str, values: Vec<Value>) -> Result<Condition> 
             value.kind()
         )));
     }
+
     let values: Vec<_> = values.into_iter().map(|value| Operand::Value(Arc::new(value))).collect();
     let path = Path::attribute(name);
     let own = Operand::Path(path.clone());
@@ -120,6 +121,7 @@ pub(crate) fn update(changes: BTreeMap<String, Change>) -> Result<Update> {
         let path = Path::attribute(&name);
         let verb = action.as_deref().unwrap_or("PUT");
         let value = value.map(Arc::new);
+
         let action = match (verb, value) {
             ("DELETE", None) => Action::Remove,
             (_, None) => {
@@ -145,6 +147,7 @@ pub(crate) fn update(changes: BTreeMap<String, Change>) -> Result<Update> {
         };
         Ok((path, action))
     };
+
     Update::new(changes.into_iter().map(action).collect::<Result<_>>()?).map_err(Error::parameter)
 }
 

@@ -38,6 +38,7 @@ impl Update {
                 removed.extend(path.get(old).map(|_| path));
                 continue;
             };
+
             // All results end up in the item, so this stops a small request before it builds a huge
             // one.
             bytes += value.size();
@@ -47,6 +48,7 @@ impl Update {
             if path.steps.len() + value.depth() > DEPTH_MAX {
                 return Err(Error::invalid(TOO_DEEP));
             }
+
             match slot(&mut new, path)? {
                 Slot::Map(map, name) => {
                     bytes += name.len();
@@ -56,6 +58,7 @@ impl Update {
                 Slot::List(list, _) => list.push(value),
             }
         }
+
         // The last is removed first, so that the indexes of the others stay valid.
         for path in removed.into_iter().rev() {
             match slot(&mut new, path)? {

@@ -185,6 +185,7 @@ impl Definition {
             }
             None => {}
         }
+
         let throughput = &mut table.throughput;
         throughput.set(
             self.provisioned_throughput,
@@ -206,6 +207,7 @@ impl Definition {
             }
             _ => {}
         }
+
         if let Some(Encryption { enabled, key }) = &self.encryption {
             let key = key.as_deref().unwrap_or("alias/aws/dynamodb");
             table.kms_key = (*enabled == Some(true)).then(|| key.to_owned());

@@ -71,6 +71,7 @@ pub(crate) fn batch(call: &Call) -> Result<Request> {
     let input: Batch<Box<Members>> = body(call)?;
     let consumed = Consumed::new(input.return_consumed_capacity.as_deref())?;
     count("requestItems", input.request_items.len(), BATCH_KEYS_MAX)?;
+
     let mut tables = Vec::new();
     for (name, mut members) in input.request_items {
         members.table_name = Some(name);
@@ -81,12 +82,14 @@ pub(crate) fn batch(call: &Call) -> Result<Request> {
     if tables.iter().map(|(_, keys, _)| keys.len()).sum::<usize>() > BATCH_KEYS_MAX {
         return Err(Error::invalid("Too many items requested for the BatchGetItem call"));
     }
+
     Ok(Request::reading(move |rows| {
         let mut consumed = consumed.clone();
         let mut seen = BTreeSet::new();
         let mut bytes = 0;
         let mut responses = BTreeMap::new();
         let mut unprocessed = BTreeMap::new();
+
         for (reader, keys, members) in &tables {
             let mut items = Vec::new();
             let mut left = Vec::new();
@@ -108,6 +111,7 @@ pub(crate) fn batch(call: &Call) -> Result<Request> {
                 unprocessed.insert(&reader.table.given, request_for(&left, members));
             }
         }
+
         let output = Json::new().with("Responses", responses).with("UnprocessedKeys", unprocessed);
         Ok(consumed.report_all(output))
     }))

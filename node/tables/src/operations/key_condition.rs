@@ -71,6 +71,7 @@ impl KeyCondition {
             }
             keys[position].check(position, value)
         };
+
         let prefix = match test(0).ok_or_else(|| missed(&keys[0]))? {
             Test::Compare(Comparator::Equal, value) => {
                 check(0, value).map(|()| layout::partition_prefix(id, value))?
@@ -79,12 +80,14 @@ impl KeyCondition {
         };
         let start = prefix.clone();
         let end = after_prefix(&prefix);
+
         // The rows with this sort key. An index may have several.
         let equal = |value: &Value| {
             let mut key = prefix.clone();
             layout::push_key(&mut key, value);
             check(1, value).map(|()| with_prefix(key))
         };
+
         Ok(match (self.0.len(), test(1)) {
             (1, _) => start..end,
             (2, Some(Test::Compare(comparator, value))) => match comparator {

@@ -54,6 +54,7 @@ impl Page {
             Ok((filter, projection, if is_query { trees.key_condition()? } else { None }))
         })?;
         check_choices(&members, projection.is_some())?;
+
         let source = match keys {
             Some(keys) => Source::Query(KeyCondition::new(keys)?),
             None if is_query => {
@@ -64,6 +65,7 @@ impl Page {
             }
             None => segment(members.segment, members.total_segments)?,
         };
+
         let is_backward = is_query && members.scan_index_forward == Some(false);
         Ok(Page {
             table,
@@ -85,6 +87,7 @@ impl Page {
         let table = self.table.load_for_items(rows)?;
         let index = self.index.as_deref().map(|name| self.index(&table, name)).transpose()?;
         let range = self.range(&table, index)?;
+
         let mut items = Vec::new();
         let mut scanned = 0;
         let mut bytes = 0;
@@ -106,6 +109,7 @@ impl Page {
                 break;
             }
         }
+
         let mut consumed = self.consumed.clone();
         consumed.read(&self.table.given, self.index.as_deref(), bytes, self.rate);
         let output = Json::new()

@@ -30,6 +30,7 @@ pub(crate) fn create(call: &Call) -> Result<Request> {
         keys: input.keys(input.key_schema.as_deref())?,
         ..Table::default()
     };
+
     for index in input.global_secondary_indexes.iter().flatten() {
         let index = input.index(index)?;
         check_new_index(&new, &index)?;
@@ -41,6 +42,7 @@ pub(crate) fn create(call: &Call) -> Result<Request> {
              defined in AttributeDefinitions",
         ));
     }
+
     let tags = settings::checked_tags(input.tags.take().unwrap_or_default())?;
     let is_internal = call.is_internal;
     Ok(Request::writing(move |rows, now| {
@@ -50,11 +52,13 @@ pub(crate) fn create(call: &Call) -> Result<Request> {
             let message = format!("Table already exists: {}", table.name);
             return Err(Error::named("ResourceInUseException", message));
         }
+
         check_room(rows, layout::TABLES, CLUSTER_TABLES_MAX, "A cluster")?;
         if !is_internal {
             let prefix = layout::table_key(&table.account, &table.region, "");
             check_room(rows, &prefix, ACCOUNT_TABLES_MAX, "An account in one region")?;
         }
+
         table.id = store::next_id(rows)?;
         for index in &mut table.indexes {
             index.id = store::next_id(rows)?;

@@ -196,6 +196,7 @@ fn single(call: &Call, kind: Kind) -> Result<Request> {
     let mut members: Members = body(call)?;
     let write = Write::new(call, kind, &mut members)?;
     let consumed = members.consumed()?;
+
     let metrics = members.return_item_collection_metrics.as_deref();
     one_of("returnItemCollectionMetrics", metrics, &["SIZE", "NONE"])?;
     let returns = members.return_values;
@@ -204,6 +205,7 @@ fn single(call: &Call, kind: Kind) -> Result<Request> {
     if kind != Kind::Update && !matches!(returns.as_deref(), None | Some("NONE" | "ALL_OLD")) {
         return Err(Error::invalid("ReturnValues can only be ALL_OLD or NONE"));
     }
+
     Ok(Request::writing(move |rows, _| {
         let mut progress = Progress::new(&consumed, 1.0);
         let (table, row) = write.locate(rows)?;
@@ -215,6 +217,7 @@ fn single(call: &Call, kind: Kind) -> Result<Request> {
                 return Err(Error::Refused(json.with_some("Item", item).into_response(400)));
             }
         };
+
         let attributes = match returns.as_deref() {
             Some("ALL_OLD") => old,
             Some("ALL_NEW") => new,
@@ -241,6 +244,7 @@ pub(crate) fn batch(call: &Call) -> Result<Request> {
     if input.request_items.values().map(Vec::len).sum::<usize>() > BATCH_ITEMS_MAX {
         return Err(Error::invalid("Too many items requested for the BatchWriteItem call"));
     }
+
     let mut writes = Vec::new();
     for (name, items) in input.request_items {
         count("requestItems", items.len(), BATCH_ITEMS_MAX)?;
@@ -259,6 +263,7 @@ pub(crate) fn batch(call: &Call) -> Result<Request> {
             writes.push(Write::new(call, kind, &mut members)?);
         }
     }
+
     Ok(Request::writing(move |rows, _| {
         let mut progress = Progress::new(&consumed, 1.0);
         for write in &writes {
@@ -310,11 +315,13 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
     count("transactItems", input.transact_items.len(), TRANSACTION_ITEMS_MAX)?;
     let writes = input.transact_items.into_iter().map(|item| item.into_write(call));
     let writes = writes.collect::<Result<Vec<_>>>()?;
+
     let request = Request::writing(move |rows, _| {
         let mut progress = Progress::new(&consumed, 2.0);
         let mut codes = Vec::new();
         let mut reasons = Vec::new();
         let mut returned_bytes = 0;
+
         for write in &writes {
             let (table, row) = write.locate(rows)?;
             let (code, message, item) = match write.run(rows, &table, &row, &mut progress) {
@@ -329,6 +336,7 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
             if progress.item_bytes > TRANSACTION_BYTES_MAX {
                 return Err(Error::invalid(TRANSACTION_TOO_LARGE));
             }
+
             // The caller keeps the response for repeated calls, so its items are limited like a
             // page.
             returned_bytes += item.as_ref().map_or(0, item_size);
@@ -336,6 +344,7 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
             codes.push(code);
             reasons.push(without_nulls(json!({"Code": code, "Message": message, "Item": item})));
         }
+
         if codes.iter().all(|code| *code == "None") {
             return Ok(progress.consumed.report_all(Json::new()));
         }
@@ -347,5 +356,6 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
         let json = Json::exception(&canceled.with_message_in("Message", message));
         Err(Error::Refused(json.with("CancellationReasons", reasons).into_response(400)))
     });
+
     Ok(request.with_token(call, token))
 }

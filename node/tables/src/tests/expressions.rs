@@ -118,6 +118,7 @@ fn bad_expressions_are_refused_with_their_cause() {
         n < :true -> <, operand type: BOOL
         n BETWEEN :5 AND :1 -> upper bound to be greater
         n BETWEEN :5 AND :k -> same data type"#;
+
     let updates = r#"n = :1 -> Invalid UpdateExpression: Syntax error; token: "n"
         SET n = :1 SET s = :1 -> The "SET" section can only be used once
         SET n = :1 + :1 + :1 -> token: "+"
@@ -140,6 +141,7 @@ fn bad_expressions_are_refused_with_their_cause() {
         ADD ss :ns -> incorrect data type
         SET n = :huge + :huge -> Number overflow
         SET n = :huge + :1 -> more than 38 significant digits"#;
+
     for (operation, parameter, cases) in [
         ("DeleteItem", "ConditionExpression", conditions),
         ("UpdateItem", "UpdateExpression", updates),
@@ -225,9 +227,11 @@ fn legacy_conditions_hold_as_in_dynamodb() {
     ] {
         assert_eq!(holds(json!({"Expected": {name: entry}})), expected, "{name} {entry}");
     }
+
     let one_holds = json!({"n": {"Exists": false}, "gone": {"Exists": false}});
     assert!(!holds(json!({"Expected": one_holds})));
     assert!(holds(json!({"Expected": one_holds, "ConditionalOperator": "OR"})));
+
     for (entry, expected) in [
         (json!({}), "Value must be provided when Exists is null for Attribute: n"),
         (json!({"Exists": true}), "Value must be provided when Exists is true"),

@@ -72,6 +72,7 @@ fn damaged_rows_cause_errors_and_no_panic() {
         ("ListTagsOfResource", input.to_string()),
         ("UpdateItem", input.to_string()),
     ];
+
     let mut errors = 0;
     for (key, value) in &sound.rows {
         for at in 0..value.len() {
@@ -87,6 +88,7 @@ fn damaged_rows_cause_errors_and_no_panic() {
         }
     }
     assert!(errors > 1000, "{errors}");
+
     for nested in [[7, 1], [8, 1]] {
         let row = [&[1, b'v'][..], &nested.repeat(100_000), &[6]].concat();
         assert!(crate::layout::decode_item(&row).is_err());

@@ -80,6 +80,7 @@ fn requests() -> Vec<(&'static str, Value)> {
     let equal = json!({"ComparisonOperator": "EQ", "Value": {"S": "k"}});
     let tags = json!([{"Key": "k", "Value": "v"}]);
     let new = json!({"TableName": "new", "Tags": tags, "SSESpecification": {"Enabled": true}});
+
     vec![
         ("CreateTable", merge(table(&["p:B", "r:N"], &[("idx", &["g:S"], "INCLUDE")]), new)),
         ("UpdateTable", add_index("late", &["t:N", "p:S"], "ALL")),

@@ -105,6 +105,7 @@ fn bad_queries_and_scans_are_refused() {
     ] {
         store.invalid("Query", query(text, json!({})), expected);
     }
+
     let start = |plain| json!({"ExclusiveStartKey": item(plain)});
     for (more, expected) in [
         (json!({"FilterExpression": "NOT size(r) = x"}), "Primary key attribute: r"),
@@ -114,6 +115,7 @@ fn bad_queries_and_scans_are_refused() {
         store.invalid("Query", query("p = :k", more), expected);
     }
     store.invalid("Query", json!({}), "Either the KeyConditions or KeyConditionExpression");
+
     let segment = json!({"Segment": 0, "TotalSegments": 1_000_000});
     for (input, expected) in [
         (json!({"Limit": 0}), "at 'limit'"),

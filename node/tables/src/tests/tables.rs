@@ -79,6 +79,7 @@ fn bad_definitions_are_refused() {
     let all = index("idx", &["p:S"], "ALL");
     let projecting =
         |projection| indexes(json!([merge(all.clone(), json!({"Projection": projection}))]));
+
     for (change, expected) in [
         (json!({"TableName": null}), "Value null at 'tableName'"),
         (json!({"TableName": "ab"}), "length greater than or equal to 3"),
@@ -107,6 +108,7 @@ fn bad_definitions_are_refused() {
     ] {
         Store::empty().invalid("CreateTable", merge(named("tab"), change), expected);
     }
+
     let no_stream = json!({"StreamSpecification": {"StreamEnabled": false}});
     let mut store = Store::with(merge(named("tab"), no_stream));
     let two = json!({"GlobalSecondaryIndexUpdates": [{"Create": all}, {"Delete": all}]});

@@ -20,6 +20,7 @@ impl Files {
             .map(|(id, (path, seen))| (seen.1, Reverse(generation(path)), *id, path.clone(), *seen))
             .collect();
         new.sort();
+
         for (_, _, identity, path, seen) in new {
             // The former pattern cannot have missed a file that was last written before the first
             // run.
@@ -32,6 +33,7 @@ impl Files {
                     path.display()
                 ));
             }
+
             match Tail::new((identity, &path, seen), at_end || is_older, now) {
                 Ok(mut tail) => {
                     tail.changed = tail.changed.max(earlier);

@@ -132,6 +132,7 @@ impl Files {
             let name = renames.find(path, identity);
             name.map(|name| renamed.insert(name, (identity, path.clone()))).is_some()
         };
+
         let mut archives = Archives::default();
         for tail in self.tails.values() {
             let cursor = &tail.cursor;
@@ -157,6 +158,7 @@ impl Files {
             };
             wanted.insert(path.clone(), evidence);
         }
+
         let gone = empty.iter().filter(|it| !self.listing.files.contains_key(&it.0));
         let gone = gone.inspect(|(identity, path)| _ = follow(path, *identity));
         for path in gone.map(|it| &it.1).chain(changed.into_values().map(|it| &it.0)) {
@@ -170,6 +172,7 @@ impl Files {
         let tails = BTreeMap::from_iter(intact.map(|it| (it.cursor.identity, it)));
         let departed = self.departed.values().filter(|it| it.truncated.is_none());
         let done = BTreeMap::from_iter(departed.map(|it| (it.identity, it.length - it.unread())));
+
         let directories = BTreeSet::from_iter(wanted.keys().filter_map(|it| it.parent()));
         let entries = directories.into_iter().flat_map(Path::read_dir).flatten().flatten();
         Found::from_iter(entries.filter_map(|entry| {
@@ -180,12 +183,14 @@ impl Files {
             let seen = renamed.get(&path).filter(|it| it.0.is_at(&path)).map(|it| &it.1);
             let mut formers = bases.map(|it| path.with_file_name(it)).chain(seen.cloned());
             let (former, evidence) = formers.find_map(|it| wanted.get_key_value(&it))?;
+
             let file = entry.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
             let identity = Identity::of(&file);
             let modified = stamp(&file).1 / 1_000_000;
             if self.listing.files.get(&identity).is_some_and(|it| identity.is_at(&it.0)) {
                 return None;
             }
+
             // The length in a cursor excludes NUL bytes at the end, which most gzip files have.
             let end = |from: u64| written(&File::open(&path).ok()?, from..file.len()).ok();
             let is_wanted = match (tails.get(&identity), evidence) {
@@ -219,6 +224,7 @@ impl Files {
         let next = |path: &Path| {
             path.metadata().ok().and_then(|it| Identity::of(&it).created()).unwrap_or(u64::MAX)
         };
+
         let mut gaps = BTreeMap::<_, Vec<_>>::new();
         for (former, file) in rotated {
             let name = self.rotations.renamed.iter().find(|it| it.1.0 == Identity::of(file));
@@ -227,6 +233,7 @@ impl Files {
                 .or_default()
                 .push(gap);
         }
+
         // The rotated file cannot be compared if it was empty, or has been compressed or deleted.
         let compared = BTreeSet::from_iter(rotated.iter().map(|it| &it.0));
         for (former, evidence) in &self.rotations.wanted {
@@ -242,6 +249,7 @@ impl Files {
                 ));
             }
         }
+
         let directories = BTreeSet::from_iter(gaps.keys().filter_map(|it| it.parent()));
         let mut unsent = Vec::new();
         for entry in directories.into_iter().flat_map(Path::read_dir).flatten().flatten() {
@@ -265,6 +273,7 @@ impl Files {
                 unsent.push(path);
             }
         }
+
         for path in unsent {
             let what = "it is not sent; if it is a rotated log, widen the pattern to match it, and \
                         name the first pattern in formerFilePattern or --former-file-pattern";
@@ -306,6 +315,7 @@ impl Files {
                 metrics::report(&self.metrics.rotated_files, &tail.path, what);
             }
         }
+
         match self.rotations.wanted.get_mut(&former) {
             // A file that is newer than the truncated one is not its copy.
             Some(Evidence::Truncated(old)) if tail.cursor.identity == old.identity => old.rewind(),

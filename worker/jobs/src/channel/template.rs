@@ -28,6 +28,7 @@ impl Template {
         let mut parts = text.split("!{");
         let mut format = literal(parts.next().unwrap_or_default())?.to_owned();
         let mut ending = "";
+
         for part in parts {
             let (name, rest) = part.split_once('}').ok_or("has a variable without an end")?;
             format += std::mem::take(&mut ending);
@@ -47,6 +48,7 @@ impl Template {
                 format += literal(rest)?;
             }
         }
+
         let template = Template { format, extension: ending.to_owned() };
         let key = template.key(Timestamp(0), 0);
         if key.len() > KEY_BYTES_MAX {

@@ -17,6 +17,7 @@ pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<(String, bool
     let mut padding = 0;
     let mut is_quoted = false;
     let mut is_extended = false;
+
     while let Some(first) = rest.chars().next() {
         let mut length = first.len_utf8();
         match first {
@@ -46,6 +47,7 @@ pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<(String, bool
         }
         rest = &rest[length..];
     }
+
     if is_quoted || out.is_empty() || padding > 0 {
         return Err(invalid("is incomplete"));
     }

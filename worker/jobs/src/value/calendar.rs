@@ -36,11 +36,13 @@ pub(super) fn instant(
     let era = |scan: &mut Scan<'_>| scan.word(&["ad", "bc", "(bc)"]);
     let early_era = era(scan);
     let weekday = weekday.or_else(|| name(scan, WEEKDAYS));
+
     let is_marked = scan.gap().mark(":_,").is_some() || scan.word(&["t", "at"]).is_some();
     let has_clock = scan.gap().0.starts_with(|it: char| it.is_ascii_digit()) || is_marked;
     if has_clock && time.replace(clock(scan, is_marked)?).is_some() {
         return Err(Misfit::Form);
     }
+
     // The command `date` writes the year after the zone, and Git before it.
     let early_zone = zone(scan);
     let year = year.or_else(|| full_year(scan.gap())).ok_or(Misfit::Abbreviated)?;
@@ -50,11 +52,13 @@ pub(super) fn instant(
         Some(1..) => 1 - year,
         _ => year,
     };
+
     let date = NaiveDate::from_ymd_opt(year, month, day)
         .filter(|date| weekday.is_none_or(|it| it == date.weekday().number_from_monday()));
     let date = date.filter(|_| scan.0.is_empty()).ok_or(Misfit::Form)?;
     let local = date.and_time(NaiveTime::MIN).checked_add_signed(time.unwrap_or_default());
     let local = local.ok_or(Misfit::Range)?;
+
     let east = match zone {
         None => return Ok((local, false)),
         // The end of 2017-02-07-10:30 may as well be a time of day.

@@ -45,10 +45,12 @@ pub(super) fn literal(
     if has("M") && !has("H") && !has("S") && !text.contains(['P', 'p']) {
         return Err(Misfit::Form);
     }
+
     let text = text.to_ascii_lowercase();
     let last = fields.rsplit(' ').next().unwrap_or(fields);
     let bare = Number::parse(&text).map(|_| vec![(1, &*text, last)]);
     let terms = bare.or_else(|| iso(Scan(&text))).or_else(|| spelled(Scan(&text), fields));
+
     let mut sum = [0; 3];
     let mut seen = Vec::new();
     for (sign, amount, name) in terms.filter(|it| !it.is_empty()).ok_or(Misfit::Form)? {
@@ -62,6 +64,7 @@ pub(super) fn literal(
             _ => return Err(Misfit::Rounded),
         }
     }
+
     let (part, size) = unit(last).ok_or(Misfit::Form)?;
     if size != SECOND && (sum[part] % size != 0 || sum[part + 1..].iter().any(|it| *it != 0)) {
         return Err(Misfit::Rounded);
@@ -72,6 +75,7 @@ pub(super) fn literal(
     else {
         return Err(Misfit::Range);
     };
+
     let hours = micros / 3_600_000_000;
     let minutes = micros / 60_000_000 % 60;
     let micros = micros % 60_000_000;

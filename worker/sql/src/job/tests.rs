@@ -60,6 +60,7 @@ impl World {
         let mut all: Vec<Shard> = ranges.map(|(id, range)| shard(id, range, vec![])).collect();
         let mut world = World { now: BEGIN, dice, ..World::default() };
         world.maps.push((0, ShardMap::new(MapVersion(1), all.clone()).unwrap()));
+
         let mut time = BEGIN;
         let mut visible = BTreeMap::new();
         for (counter, &(pause, change)) in (1..).zip(changes) {
@@ -98,6 +99,7 @@ impl World {
                     )
                 }
             };
+
             for parent in &parents {
                 all[parent.index() as usize].closed_second = Some(1);
                 time = time.max(visible.get(parent).copied().unwrap_or(0));
@@ -108,6 +110,7 @@ impl World {
             let version = MapVersion(world.maps.len() as u64 + 1);
             world.maps.push((time, ShardMap::new(version, all.clone()).unwrap()));
         }
+
         world.last = visible.into_values().fold(time, u64::max);
         world
     }

@@ -64,6 +64,7 @@ fn parse(text: &str, depth: usize) -> Option<Rule> {
         "" => Vec::new(),
         _ => arguments(rest.strip_prefix(open)?.strip_suffix(close)?),
     };
+
     let inner = |text: &str| parse(text, depth + 1);
     let decimal = |precision: &str, scale: &str| {
         let precision = precision.parse::<u8>().ok()?;
@@ -71,6 +72,7 @@ fn parse(text: &str, depth: usize) -> Option<Rule> {
         ((1..=38).contains(&precision) && scale <= precision)
             .then_some(Rule::Decimal(precision.into(), scale.into()))
     };
+
     Some(match (&*name, &parts[..]) {
         ("string" | "varchar", []) => Rule::Text,
         ("varchar" | "char", [length]) => Rule::Chars(length.parse().ok().filter(|it| *it > 0)?),
@@ -139,6 +141,7 @@ pub(super) fn field(
     let leaf = |physical, meaning| {
         Type::primitive_type_builder(name, physical).with_converted_type(meaning)
     };
+
     let leaf = match rule {
         Rule::List(item) => return repeated(As::LIST, "list", vec![optional("element", item)?]),
         Rule::Map(pair) => {

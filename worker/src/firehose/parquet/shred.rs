@@ -84,6 +84,7 @@ impl<'a> Node<'a> {
         if cells.len() > RECORD_CELLS_MAX {
             return Err(format!("the record has more than {RECORD_CELLS_MAX} values"));
         }
+
         let before = cells.len();
         let present = Levels { definition: at.definition + 1, ..at };
         let item = |index| Levels {
@@ -91,6 +92,7 @@ impl<'a> Node<'a> {
             repetition: if index == 0 { at.repetition } else { at.depth + 1 },
             depth: at.depth + 1,
         };
+
         match (self.rule, value.kind()) {
             (_, Kind::Null) => {}
             (Rule::Struct(_), Kind::Object) => {
@@ -111,6 +113,7 @@ impl<'a> Node<'a> {
             }
             _ => cells.push((self.leaves.start, present, self.cell(value)?)),
         }
+
         if cells.len() == before {
             // The value is null, or an empty list or map.
             let levels = if value.kind() == Kind::Null { at } else { present };

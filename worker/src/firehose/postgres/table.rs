@@ -108,6 +108,7 @@ impl<'a> Table<'a> {
         {
             return Ok(());
         }
+
         let mut counts = [0, 0];
         for record in records {
             for (count, omits_counters) in counts.iter_mut().zip([false, true]) {
@@ -117,6 +118,7 @@ impl<'a> Table<'a> {
             tokio::task::consume_budget().await;
         }
         let [with, without] = counts;
+
         let run =
             |sql, id: String| async move { client.execute_typed(sql, &[(&id, Type::TEXT)]).await };
         // Only release 0.9.0 wrote notes that outlive their delivery.
@@ -130,6 +132,7 @@ impl<'a> Table<'a> {
             run(NOTE, short.clone()).await?;
         }
         self.omits_counters = run(FIND, short).await? == 1;
+
         anyhow::ensure!(
             with + without == 0 || self.omits_counters == (without > with),
             "the delivery has had lines both with and without the serial or identity columns of \
@@ -302,6 +305,7 @@ fn built_in(kind: &Type, modifier: i32) -> Rule {
     if let Shape::Array(item) | Shape::Range(item) | Shape::Multirange(item) = kind.kind() {
         return list(built_in(item, modifier));
     }
+
     let digits = (modifier & 0xffff).min(6) as u8;
     let size = modifier - 4;
     match kind.name() {

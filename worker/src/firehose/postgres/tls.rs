@@ -48,6 +48,7 @@ pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
                 .map(str::to_owned),
         )
     };
+
     let mut config = read(&[])?;
     let roots = option("sslrootcert")?;
     let is_implied = roots.is_some()
@@ -60,6 +61,7 @@ pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
         "require" | "verify-ca" | "verify-full" => true,
         _ => bail!("sslmode must be disable, allow, prefer, require, verify-ca or verify-full"),
     };
+
     let roots = roots.filter(|path| path != "system");
     ensure!(roots.iter().all(|path| path.starts_with('/')), "sslrootcert must be an absolute path");
     config.ssl_mode(if is_on { SslMode::Require } else { SslMode::Disable });

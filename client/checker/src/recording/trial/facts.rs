@@ -77,6 +77,7 @@ impl<'a> Facts<'a> {
         let lost: BTreeSet<&RecordName> = survival.flat_map(|it| &it.records).collect();
         let own = self.recording.lines.iter().filter(|place| place.act.is_some());
         let applications: HashSet<&String> = own.map(|place| &place.line.by).collect();
+
         for (id, intent) in assembly.history.intents().iter().enumerate() {
             let name = assembly.name(self.recording, RecordId(id));
             self.records.push(Record {
@@ -88,6 +89,7 @@ impl<'a> Facts<'a> {
                 ..Record::default()
             });
         }
+
         for (place, event) in assembly.history.events().enumerate() {
             match event {
                 Event::Sent(id) => {
@@ -111,6 +113,7 @@ impl<'a> Facts<'a> {
     fn add_reads(&mut self, assembly: &Assembly) {
         let mut begun = HashMap::new();
         let mut counts = HashMap::new();
+
         for (line, place) in self.recording.lines.iter().enumerate() {
             let by = place.line.by.as_str();
             match (&place.act, &place.line.event) {

@@ -111,6 +111,7 @@ impl Kind {
                  If so, the record has expired or the cluster has lost it.",
             ),
         };
+
         let undecided = matches!(self, Kind::UnexplainedGap | Kind::NotStored);
         Mistake { name, title, undecided, count, first, remedy }
     }

@@ -75,6 +75,7 @@ impl Run {
         order.dedup_by(|a, b| flaw != "resent_stored_record" && self.stored[*a] == self.stored[*b]);
         let parent = order.partition_point(|at| *at < self.split);
         let victim = order[rng.random_range(0..order.len() - 1)];
+
         match flaw {
             "child_before_parent" => {
                 let late = rng.random_range(1..=parent);
@@ -90,6 +91,7 @@ impl Run {
             "stops early" => order.retain(|at| *at <= victim),
             _ => {}
         }
+
         let mut by = "c";
         self.start(by);
         for at in order {

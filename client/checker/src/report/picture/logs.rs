@@ -20,6 +20,7 @@ impl Picture<'_> {
         let Sample { leader, term, last, committed, .. } = before;
         let fork = *discarded.start();
         let end = *discarded.end();
+
         self.paragraph("title", &format!("Why record {record} was lost: the logs of {shard}"));
         let mut words = format!(
             "{leader} acked it in entry {index}, and last reported entries up to {committed} as committed. \
@@ -34,6 +35,7 @@ impl Picture<'_> {
             );
         }
         self.paragraph("", &words);
+
         self.y += 6.0;
         self.text("soft", 14.0, 14.0, "entry");
         for entry in entries {
@@ -44,14 +46,17 @@ impl Picture<'_> {
                 &entry.index.to_string(),
             );
         }
+
         self.y += 20.0;
         self.replicas(logs, before, 0, end);
         let left = x(logs, fork);
         let right = x(logs, end.saturating_add(1));
         self.rect("bad", left + 2.0, -17.0, right - left - 4.0, 2.0);
         self.text("bad", left + 4.0, -3.0, "discarded");
+
         self.y += 6.0;
         self.replicas(logs, after, 1, after.last);
+
         self.y += 4.0;
         self.paragraph("soft", LEGEND);
         self.y += 10.0;
@@ -68,10 +73,12 @@ impl Picture<'_> {
             // The counts would cover the title.
             self.y += 17.0;
         }
+
         for entry in logs.entries.iter().filter(|entry| side == 0 && entry.lost > 0) {
             let middle = x(logs, entry.index) + CELL / 2.0;
             self.text("bad middle", middle, 13.0, &counted(entry.lost, "◆"));
         }
+
         self.y += 19.0;
         for (node, on_disk) in matched {
             let (role, end) = if node == leader { (", leader", end) } else { ("", *on_disk) };
@@ -88,6 +95,7 @@ impl Picture<'_> {
                     None => "well".to_owned(),
                 };
                 self.rect(&class, left + 2.0, 0.0, CELL - 4.0, ROW - 4.0);
+
                 let is_gone = side == 0 && logs.discarded.contains(&entry.index);
                 let term = term.map_or("?".to_owned(), |(term, _)| term.to_string());
                 self.text(
@@ -99,11 +107,13 @@ impl Picture<'_> {
             }
             self.y += ROW;
         }
+
         let point = x(logs, committed.saturating_add(1));
         let height = matched.len() as f64 * ROW;
         if logs.entries.iter().any(|entry| entry.index == *committed) {
             self.rect("ink", point - 1.0, -height - 2.0, 2.0, height + 19.0);
         }
+
         // Its words must not cover those of the tail.
         let limit = if side == 0 { x(logs, *logs.discarded.start()) } else { RIGHT };
         self.text("end", point.min(limit) - 5.0, 14.0, &format!("committed: {committed}"));

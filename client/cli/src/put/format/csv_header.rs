@@ -57,6 +57,7 @@ impl Wanted {
                 candidates.push((rank, Found { separator, first }));
             }
         }
+
         candidates.sort_by_key(|(rank, _)| *rank);
         let mut candidates = candidates.into_iter();
         let Some((rank, found)) = candidates.next() else {
@@ -66,6 +67,7 @@ impl Wanted {
                 Wanted { separators: self.separators.clone(), column: None, has_header: true };
             return any.find(lines, true)?.map_or(Ok(None), |it| Err(no_column(column, &it.first)));
         };
+
         if rank.0 != Fit::Confirmed && !is_last {
             return Ok(None);
         }

@@ -236,6 +236,7 @@ fn what_a_csv_writer_writes_is_read_back() {
                 .trim_end_matches('\n')
                 .to_owned()
         };
+
         let mut keys = vec![];
         let mut rows = vec![];
         for _ in 0..random.random_range(1..6) {
@@ -246,6 +247,7 @@ fn what_a_csv_writer_writes_is_read_back() {
         }
         let end = *["\n", "\r\n"].choose(&mut random).unwrap();
         let input = write(&["x", "key", "y"].map(str::to_owned)) + end + &rows.join(end);
+
         let parsed = parse(csv("key"), &input);
         assert_eq!(
             (&parsed.keys, &parsed.data),

@@ -14,6 +14,7 @@ pub(super) fn environment(cluster: &Cluster, zone: &str) -> anyhow::Result<Vec<(
     let mut text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let dir = |name: &str| cluster.data_dir().join(name).display().to_string();
     let is_secure = cluster.up_arguments.iter().any(|argument| argument == "--secure");
+
     for (theirs, ours) in [
         ("/var/lib/tristream-tls", dir("tls")),
         ("/var/lib/tristream-secrets", dir("secrets")),
@@ -32,6 +33,7 @@ pub(super) fn environment(cluster: &Cluster, zone: &str) -> anyhow::Result<Vec<(
         text = text.replace(&format!("{other}:4567"), &cluster.kinesis(other)?);
         text = text.replace(&format!("{other}:5567"), &cluster.peer(other)?);
     }
+
     let block = text.lines().skip_while(|line| !line.starts_with("x-environment:")).skip(1);
     let block = block.take_while(|line| line.starts_with(' ')).map(str::trim);
     let variable = |line: &str| {

@@ -18,6 +18,7 @@ pub fn chart(rows: &[Row]) -> String {
     let x = Axis::around(rows.iter().map(|row| row.median.records_per_second), LEFT, RIGHT);
     let y = Axis::around(rows.iter().map(|row| row.median.p50_ms), BOTTOM, TOP);
     let mut svg = vec![HEAD.to_owned()];
+
     let mut grid = String::new();
     for &tick in &x.ticks {
         let at = x.place(tick);
@@ -32,6 +33,7 @@ pub fn chart(rows: &[Row]) -> String {
         ));
     }
     svg.push(format!(r#"<path d="{grid}" stroke="gray" opacity=".25"/>"#));
+
     let series = [
         ("Tristream, PutRecord", (Some(0), true), "#2f7de1", "none", 70),
         ("Tristream, native client", (Some(0), false), "#1a9560", "9 3", 290),
@@ -53,6 +55,7 @@ pub fn chart(rows: &[Row]) -> String {
             r#"<path d="M{legend} 18h33M{points}" fill="none" stroke="{color}" stroke-width="2" stroke-dasharray="{dashes}"/></g>"#
         ));
     }
+
     svg.join("\n") + "\n</svg>\n"
 }
 

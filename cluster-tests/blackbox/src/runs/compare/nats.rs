@@ -44,6 +44,7 @@ impl Nats {
         let routes = [3, 4, 5].map(|number| format!("nats://{}", address(number)));
         let log_path = dir.path().join("log");
         let log = File::create(&log_path)?;
+
         let mut servers = Vec::new();
         for number in 0..3 {
             let config = serde_json::json!({
@@ -58,6 +59,7 @@ impl Nats {
             server.arg("--config").arg(path).stdout(log.try_clone()?).stderr(log.try_clone()?);
             servers.push(server.kill_on_drop(true).spawn()?);
         }
+
         let pids: Vec<_> =
             servers.iter().filter_map(|server| Some(server.id()?.to_string())).collect();
         let figures = async {
@@ -70,6 +72,7 @@ impl Nats {
         let figures = figures.await.with_context(|| {
             command::tail(&std::fs::read_to_string(&log_path).unwrap_or_default(), 10)
         });
+
         for server in &mut servers {
             server.kill().await?;
         }

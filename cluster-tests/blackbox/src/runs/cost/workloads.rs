@@ -120,6 +120,7 @@ impl Workload {
                 iterators.push(page["NextShardIterator"].clone());
             }
         }
+
         let mut producer =
             Producer { workload: self, cluster, connections: Vec::new(), iterators, sent: 0 };
         for zone in ZONES.iter().cycle().take(self.connections) {
@@ -130,6 +131,7 @@ impl Workload {
             }
             producer.connections.push(Connection::open(cluster, zone).await?);
         }
+
         for _ in 0..self.waves.div_ceil(3) {
             producer.wave().await?;
         }
@@ -153,6 +155,7 @@ impl Producer<'_> {
         let Workload { records, bytes, keys, connections, .. } = self.workload;
         let data = STANDARD.encode((0..bytes).map(|at| (at * 7) as u8).collect::<Vec<_>>());
         let record = |at| json!({"PartitionKey": format!("key-{}", at % keys), "Data": data});
+
         // Paused nodes find the whole wave in their sockets, however slowly it was sent.
         let paused = if connections > 1 { &ZONES[..] } else { &[] };
         paused.iter().try_for_each(|zone| self.cluster.pause(zone))?;
@@ -173,6 +176,7 @@ impl Producer<'_> {
             connection.send(operation, &body.to_string()).await?;
         }
         paused.iter().try_for_each(|zone| self.cluster.resume(zone))?;
+
         for connection in &mut self.connections {
             let answer = connection.receive().await?;
             let stored = answer.matches("\"SequenceNumber\"").count();

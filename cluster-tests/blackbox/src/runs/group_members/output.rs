@@ -84,6 +84,7 @@ fn judge(lines: &[(RecordId, String)], acked: &BTreeSet<RecordId>, kills: usize)
     // How often each record of each batch was printed so far.
     let mut batches: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
+
     for (record @ (key, wave), batch) in lines {
         let counts = batches.entry(batch).or_default();
         let &mut (first_batch, place) = places.entry(record).or_insert_with(|| {
@@ -94,6 +95,7 @@ fn judge(lines: &[(RecordId, String)], acked: &BTreeSet<RecordId>, kills: usize)
             counts.push(0);
             (batch, counts.len() - 1)
         });
+
         if first_batch != batch {
             violations.push(format!("{record:?} is in the batches {first_batch} and {batch}"));
             continue;
@@ -103,6 +105,7 @@ fn judge(lines: &[(RecordId, String)], acked: &BTreeSet<RecordId>, kills: usize)
             violations.push(format!("{record:?} is repeated without the beginning of {batch}"));
         }
     }
+
     let missing = acked.iter().filter(|record| !places.contains_key(record));
     violations.extend(missing.map(|record| format!("{record:?} is never printed")));
     let ends = || batches.values().filter_map(|counts| counts.first().zip(counts.last()));
@@ -110,6 +113,7 @@ fn judge(lines: &[(RecordId, String)], acked: &BTreeSet<RecordId>, kills: usize)
     if cut > kills {
         violations.push(format!("{cut} printings of batches are incomplete after {kills} kills"));
     }
+
     violations.truncate(VIOLATIONS_MAX);
     let repeated = ends().filter(|(begun, _)| **begun > 1).count();
     Verdict { acked: acked.len(), batches: batches.len(), repeated, cut, violations }

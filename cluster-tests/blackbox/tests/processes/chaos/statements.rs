@@ -84,6 +84,7 @@ async fn streams_that_only_share_a_name_are_refused() -> anyhow::Result<()> {
     let create = async || Ok(run(&cluster, "stream create chaos --shards 1 --wait", 0).await.ok());
     admin::wait("the new stream", PROCESS_LIMIT, create).await?;
     run(&cluster, READ, 0).await?;
+
     has_all(&run(&cluster, "verify h.jsonl", 2).await?[1], &["two different streams"])?;
     for line in ["put chaos new --history h.jsonl", READ] {
         run(&cluster, line, 0).await?;
@@ -94,6 +95,7 @@ async fn streams_that_only_share_a_name_are_refused() -> anyhow::Result<()> {
             &["two different streams named chaos", "new files"],
         )?;
     }
+
     for case in 0..12 {
         let shard = case % 3;
         let second = 100 + u64::from(case % 2);
@@ -128,6 +130,7 @@ async fn each_fault_that_could_affect_the_records_counts_once() -> anyhow::Resul
         .await?;
         has_all(&run(&cluster, "report h.jsonl", 0).await?[0], &[says])?;
     }
+
     for case in 0..18 {
         let nodes = &["a", "b", "c"][case % 3..];
         let recorders = case / 6;

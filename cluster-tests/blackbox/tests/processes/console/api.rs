@@ -76,6 +76,7 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
     let create = json!({"do": "create", "stream": "s", "shards": 1});
     let probe =
         json!({"stream": "s", "shard": 0, "node": "az-b", "id": 1, "number": 1, "cut_off_ms": 1});
+
     let mut taken = vec![];
     for (case, headers) in [
         ("no origin", &[token][..]),
@@ -89,6 +90,7 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
             taken.extend((page.post(path, headers, body).await? != 403).then_some(case));
         }
     }
+
     for (method, path) in [
         ("GET", "/console/api/token"),
         ("GET", "/console/api/cluster"),
@@ -101,6 +103,7 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
         let answer = raw_http::exchange(to, "other.example", method, path, &headers, b"").await?;
         taken.extend((!answer.starts_with(b"HTTP/1.1 403")).then_some(path));
     }
+
     for method in ["OPTIONS", "GET"] {
         let answer =
             raw_http::send(&page.address, method, "/console/api/token", &[origin], b"", LIMIT)
@@ -109,10 +112,12 @@ async fn only_its_own_pages_change_something() -> anyhow::Result<()> {
         let policy = answer.header("content-security-policy").unwrap_or_default();
         taken.extend((!policy.contains("frame-ancestors 'none'")).then_some("a frame"));
     }
+
     for (path, body) in [("fault", &heal), ("probe", &probe)] {
         let afar = page.post(path, &[origin, token, ("forwarded", "for=unknown")], body).await?;
         taken.extend((afar != 401).then_some("a fault from another machine"));
     }
+
     ensure!(taken.is_empty(), "not refused: {taken:?}");
     assert_eq!(page.post("fault", &[origin, (TOKEN, &other.token)], &heal).await?, 200);
     halts(&cluster, &page).await.with_context(|| cluster.last_words())
@@ -157,6 +162,7 @@ async fn a_key_is_found_page_by_page_through_splits_and_merges() -> anyhow::Resu
     let page = Page::of(&cluster, "az-a").await?;
     let kill = json!({"do": "halt", "az": "az-b", "how": "kill"});
     assert_eq!(page.order("fault", kill).await?, 403, "faults are off");
+
     let mut stored = vec![];
     for (change, shards, sizes) in [
         // The two large entries do not fit into one step of the search.
@@ -174,6 +180,7 @@ async fn a_key_is_found_page_by_page_through_splits_and_merges() -> anyhow::Resu
         Ok((page.ask("keys?stream=s&shard=3").await?["counted"] == 40).then_some(()))
     })
     .await?;
+
     let mut found = vec![];
     let mut next = Some(String::new());
     while let Some(from) = next {
@@ -183,6 +190,7 @@ async fn a_key_is_found_page_by_page_through_splits_and_merges() -> anyhow::Resu
         next = answer["next"].as_str().map(|next| format!("&next={next}"));
     }
     assert_eq!(found, stored);
+
     admin::wait("the hour to show the puts, the split and the merge", LIMIT, async || {
         let hour = page.ask("hour").await?;
         let has_acks =

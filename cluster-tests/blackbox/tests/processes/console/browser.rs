@@ -59,6 +59,7 @@ impl Browser {
             .stderr(File::create(&log)?)
             .process_group(0)
             .spawn()?;
+
         let to = process.stdin.take().context("no pipe")?;
         let from = BufReader::new(process.stdout.take().context("no pipe")?);
         let mut browser = Browser {
@@ -70,6 +71,7 @@ impl Browser {
             errors: vec![],
             _profile: profile,
         };
+
         let tab = browser.call("Target.createTarget", json!({ "url": "about:blank" })).await;
         let tab = tab.with_context(|| std::fs::read_to_string(log).unwrap_or_default())?;
         let tab = json!({ "targetId": tab["targetId"], "flatten": true });

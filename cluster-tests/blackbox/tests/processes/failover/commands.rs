@@ -102,6 +102,7 @@ impl Put {
                 open.insert(self.lines, id);
             }
         });
+
         self.child.stdin.as_mut().context("no stdin")?.write_all(&input).await?;
         while !open.is_empty() {
             let printed = self.next().await?;
@@ -113,6 +114,7 @@ impl Put {
                 "unknown" => Event::Unknown(id),
                 other => anyhow::bail!("{other:?} is not an outcome"),
             };
+
             if !matches!(event, Event::Acked(..)) {
                 self.failed.push(id);
                 self.has_failed = true;

@@ -24,9 +24,11 @@ async fn a_producer_and_a_group_follow_the_leader_over_published_ports() -> anyh
     };
     let published = cluster.peers().into_iter().rev().map(|peer| format!("published.{peer}"));
     let client = Client::connect(published, options)?;
+
     let stream = STREAM.parse()?;
     let mut batches = client.group(&stream, "g").await?.into_stream();
     let producer = client.producer(&stream).await?;
+
     for data in ["before", "after"] {
         if data == "after" {
             let zones =
@@ -36,6 +38,7 @@ async fn a_producer_and_a_group_follow_the_leader_over_published_ports() -> anyh
         producer.send(Record::new("k", data)?).await;
         producer.flush().await?;
     }
+
     // The failover may fence a commit, and that batch is then repeated.
     let mut read = Vec::new();
     while read.len() < 2 {

@@ -41,6 +41,7 @@ fn by_default_only_local_pages_pass() {
     ] {
         assert!(passes(&default, local), "{local}");
     }
+
     for foreign in [
         "null",
         "file://",
@@ -60,6 +61,7 @@ fn by_default_only_local_pages_pass() {
         assert!(!passes(&default, foreign), "{foreign}");
         assert!(passes(&any, foreign), "{foreign}");
     }
+
     let both = request(&[("origin", "http://localhost"), ("origin", "https://other.example")]);
     assert!(default.check_origin(&both).is_err());
 }

@@ -184,6 +184,7 @@ fn any_input_gets_a_modelled_answer_and_the_same_one_in_both_encodings() {
     let (api, tokens) = world();
     let config =
         ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() };
+
     let mut members = vec![];
     for name in NAMES {
         members.push((Just(name), prop::option::weighted(0.3, value(tokens.clone()))));
@@ -192,6 +193,7 @@ fn any_input_gets_a_modelled_answer_and_the_same_one_in_both_encodings() {
         let given = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
         Value::Object(given.collect())
     });
+
     let ran =
         TestRunner::new(config).run(&(select(&OPERATIONS[..]), input), |(operation, input)| {
             let (status, body) = answer(&api, post(operation, input.to_string()));

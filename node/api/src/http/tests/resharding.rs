@@ -211,11 +211,13 @@ async fn what_only_the_metadata_know_is_told_in_the_same_words() {
         server.scale(4).await.is_error(400, name, text);
         server.mode("ON_DEMAND").await.is_error(400, name, text);
     }
+
     server.fake.fail_changes(Error::BadRange("x".into()));
     let refused = server.merge("0", "1").await.json();
     assert!(refused["message"].as_str().unwrap().ends_with("eligible for merging"), "{refused}");
     let refused = server.split("0", "5").await.json();
     assert!(refused["message"].as_str().unwrap().starts_with("NewStartingHashKey 5 "), "{refused}");
+
     server.fake.fail_changes(Error::Unknown("x".into()));
     assert_eq!(server.split("0", "5").await.status, 500);
     server.fake.fail_changes(Error::Unavailable("no leader".into()));

@@ -33,6 +33,7 @@ async fn a_stream_is_described_as_aws_does() {
         "HasMoreShards": false,
     }});
     assert_eq!(creating, expected);
+
     server.fake.set_status("s", StreamStatus::Active);
     let active = server.call("DescribeStream", json!({"StreamARN": ARN})).await.ok();
     let shards = &active["StreamDescription"]["Shards"];
@@ -49,6 +50,7 @@ async fn a_stream_is_described_as_aws_does() {
             "SequenceNumberRange": {"StartingSequenceNumber": start},
         })
     );
+
     let summary = server.call("DescribeStreamSummary", json!({"StreamName": "s"})).await.ok();
     let common = expected["StreamDescription"].as_object_mut().unwrap();
     common.retain(|name, _| name != "Shards" && name != "HasMoreShards");

@@ -321,6 +321,7 @@ mod tests {
             let got = check(json!({"Namespace": "n", "MetricData": [good, bad.clone()]}));
             assert_eq!(got.err().map(|failure| failure.name), Some(kind), "{bad}");
         }
+
         let many = json!({"Namespace": "n", "MetricData": vec![json!({"MetricName": "m", "Value": 1}); 1_001]});
         for (bad, kind) in [
             (json!({"MetricData": [{"MetricName": "m", "Value": 1}]}), MISSING),

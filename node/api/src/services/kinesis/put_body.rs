@@ -360,6 +360,7 @@ mod tests {
             assert!(bad != good, "{bad}");
             assert!(many(Protocol::Json11, bad.clone()).is_none(), "{bad}");
         }
+
         let of = |count| vec![("k".to_owned(), None, vec![]); count];
         for protocol in BOTH {
             assert_eq!(many(protocol, body(protocol, &of(500))).map(|all| all.len()), Some(500));

@@ -44,9 +44,11 @@ impl Chain {
                         -x509 -addext subjectAltName=DNS:HOST` or `openssl x509 -req -extfile FILE`"
                 .to_owned());
         }
+
         // Clients ignore extra certificates that they cannot read.
         let others = (1..certificates.len()).flat_map(read);
         let whole = others.fold(leaf, |whole, (other, _)| whole.and(other));
+
         let key = provider().key_provider.load_private_key(key(key_file)?).map_err(|_| {
             format!("the key is damaged, or its type or size is not supported: {SUPPORTED_KEYS}")
         })?;

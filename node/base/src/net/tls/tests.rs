@@ -177,11 +177,13 @@ fn unusable_files_are_explained() {
         let at = der.windows(old.len()).position(|window| window == old).unwrap();
         [&der[..at], new, &der[at + old.len()..]].concat()
     };
+
     let version_1 = patched(&der, &[0xa0, 3, 2, 1, 2], &[0xa0, 3, 2, 1, 0]);
     // From the object identifier of P-256 to that of P-192.
     let key_der = &tristream_http::pem::sections(key.as_bytes()).unwrap()[0].der;
     let other_curve = patched(key_der, &[0x3d, 3, 1, 7], &[0x3d, 3, 1, 1]);
     let old_encryption = key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES,00\n\n", 1);
+
     for (certificate, key, advice) in [
         (section("CERTIFICATE", &version_1), key.clone(), "issue one of version 3"),
         (pem.clone(), section("PRIVATE KEY", &other_curve), "generate an ECDSA key on P-256"),
@@ -198,6 +200,7 @@ fn unusable_files_are_explained() {
         let error = Chain::parse(certificate.as_bytes(), key.as_bytes()).err().expect(advice);
         assert!(error.contains(advice), "{advice}: {error}");
     }
+
     let binary = Chain::parse(&der, key.as_bytes()).err().unwrap();
     assert!(binary.contains("openssl x509 -inform der"), "{binary}");
 }

@@ -184,6 +184,7 @@ impl World {
             let trips = if it.is_warm { 1 } else { 5 };
             world.round_trip(&it.wires).is_some_and(|time| world.ms >= it.from + trips * time)
         };
+
         let mut shares = [[0; 2]; 3];
         let wires = self.wires;
         for (wire, way) in (0..6).map(|at| (at / 2, at % 2)).filter(|it| !wires[it.0].is_cut) {
@@ -196,6 +197,7 @@ impl World {
                 self.wires[wire].kbits[way] * STEP_MS / 8 / (load + probes.count() as u64).max(1);
             self.bytes[wire][way] += load * shares[wire][way];
         }
+
         let mut flows = std::mem::take(&mut self.flows);
         let mut findings = Vec::new();
         let now = self.ms;
@@ -207,6 +209,7 @@ impl World {
                 it.wires.iter().for_each(|wire| self.bytes[*wire][it.way] += sent);
                 it.left -= sent;
             }
+
             let time = ms(self.ms - it.from);
             let mut found = |finding| findings.push((it.peer, finding));
             match it.path {
@@ -233,6 +236,7 @@ impl World {
                 _ => {}
             }
         }
+
         flows.retain(|it| it.left > 0);
         // Another path reports once both of its directions have ended.
         findings.retain(|(peer, finding)| match finding {

@@ -200,6 +200,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, S> 
                 return Some(Err(error));
             }
         };
+
         if self.pipeline.is_none() {
             let request = self.request().await?;
             self.state = State::AwaitingResponse;
@@ -210,12 +211,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, S> 
             if planted!(LearnerCounts) && has_successor_acknowledged(self.to, &request).await {
                 return Some(Ok(Ok(request.entries.last().map(|entry| entry.log_id))));
             }
+
             let before = acknowledgments.before(self.to.group, &request.vote);
             match Pipeline::open(self.to, request).await {
                 Ok(pipeline) => self.pipeline = Some((pipeline, before)),
                 Err(error) => return Some(Err(error)),
             }
         }
+
         let (pipeline, before) = self.pipeline.as_mut()?;
         if pipeline.catch_up_bytes() > 0 && backlog.take_expired(self.to.group) {
             return Some(Err(unreachable("the entries that are being sent have expired")));

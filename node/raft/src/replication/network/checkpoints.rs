@@ -43,6 +43,7 @@ impl Connection {
         let peer = self.transport.liveness.get(self.to);
         let bytes = snapshot.snapshot.len();
         let more_pieces = (bytes.saturating_sub(1) / PIECE_BYTES) as u32;
+
         let permit = backlog.try_catch_up_permit();
         if let Some(peer) = peer
             && !self.group.is_meta()
@@ -58,6 +59,7 @@ impl Connection {
                 "the peer is not responding, or other groups are ahead in the queue",
             ));
         }
+
         let message = wire::GroupSnapshot {
             group: self.group.0,
             vote: Some(convert::to_wire_vote(&vote)),
@@ -77,6 +79,7 @@ impl Connection {
             }
             client.install_snapshot(message.clone()).await
         };
+
         let deadline = (deadline + TIME_PER_PIECE * more_pieces) * (1 << self.snapshot_timeouts);
         let begun = Instant::now();
         let response = call(deadline, install).await;
@@ -84,6 +87,7 @@ impl Connection {
         if begun.elapsed() >= deadline {
             self.snapshot_timeouts = DOUBLINGS_MAX.min(self.snapshot_timeouts + 1);
         }
+
         if let (Err(error), Some(peer), 1..) = (&response, peer, more_pieces) {
             let mut returns = peer.returns();
             if peer.health().responds {
@@ -93,6 +97,7 @@ impl Connection {
             }
             let _ = timeout(PAUSE_PER_PIECE * more_pieces, returns.changed()).await;
         }
+
         let vote = convert::required_vote(response?.vote.as_ref()).map_err(unreachable)?;
         Ok(SnapshotResponse::new(vote))
     }

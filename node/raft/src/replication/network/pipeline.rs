@@ -138,6 +138,7 @@ impl<'s> Pipeline<'s> {
             if self.input_ended && !self.is_busy() {
                 return None;
             }
+
             let has_to_send = self.has_to_send();
             let change = self.changed_lag().filter(|_| has_to_send);
             if let Some(lag) = change
@@ -147,6 +148,7 @@ impl<'s> Pipeline<'s> {
                 connection = self.session.connection.clone();
                 continue;
             }
+
             let wants_input = !self.input_ended
                 && !has_to_send
                 && self.in_flight.len() < IN_FLIGHT_MAX

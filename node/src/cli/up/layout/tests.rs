@@ -185,15 +185,18 @@ fn tuning_is_written_once_and_stands() {
         enable_faults: Some(Switch::On),
         fault_token: Some("quote \" and sixteen".to_owned()),
     };
+
     let layout = prepare_with(dir.path(), None, None, &tuning).expect("prepared");
     for place in &layout.places {
         let config = node::load(&place.config).expect("a node reads it");
         assert_eq!(Tuning::of(&config), tuning);
     }
+
     fs::remove_file(&layout.places[1].config).expect("lost");
     prepare(dir.path(), None, None).expect("no flag contradicts");
     let anew = node::load(&layout.places[1].config).expect("written anew");
     assert_eq!(Tuning::of(&anew), tuning, "as the others are");
+
     let other = Tuning { retention_override: Some(91), ..Tuning::default() };
     let refused = prepare_with(dir.path(), None, None, &other).expect_err("contradicts");
     let text = format!("{refused:#}");

@@ -89,6 +89,7 @@ fn generated_patterns_agree_with_java() {
             (0..random.random_range(1..=most)).map(|_| *parts.choose(&mut random).unwrap()),
         )
     };
+
     let mut patterns = Vec::from_iter((0..15_000).map(|_| text(&tokens, 5)));
     patterns.extend((0..5_000).map(|_| format!("[{}]", text(&tokens, 4))));
     let letters = Vec::from_iter("aaabA1<>-~&#,.{]\\_ \t\x0b\u{a0}".split(""));
@@ -96,12 +97,14 @@ fn generated_patterns_agree_with_java() {
     patterns.extend(CASES.map(|it| it.0.to_owned()));
     // Whether `\b` takes é for a letter depends on the version of Java.
     lines.extend(CASES.iter().flat_map(|it| [it.1, it.2]).map(|it| it.replace('é', "e")));
+
     let root = TempDir::new().unwrap();
     let files = [("Starts.java", JAVA), ("p", &patterns.join("\0")), ("l", &lines.join("\0"))];
     files.iter().for_each(|it| fs::write(root.path().join(it.0), it.1).unwrap());
     let output = Command::new("java").args(files.map(|it| it.0)).current_dir(&root).output();
     let rows = String::from_utf8(output.unwrap().stdout).unwrap();
     assert_eq!(rows.lines().count(), patterns.len());
+
     let mut valid = 0;
     let mut compared = 0;
     let mut wrong = vec![];
@@ -113,6 +116,7 @@ fn generated_patterns_agree_with_java() {
             lines.iter().zip(row.chars()).find(|it| starts(&splitter, it.0) != (it.1 == '1'));
         wrong.extend(found.map(|it| format!("{pattern}   {it:?}")));
     }
+
     println!("{valid} valid in Java, {compared} compared, {} differ", wrong.len());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert!(compared * 10 > valid * 8, "{}", wrong.join("\n"));

@@ -72,14 +72,17 @@ impl Model {
         let mut random = StdRng::seed_from_u64(seed);
         // The real clock never catches up, so it has no influence.
         world.now += 86_400_000;
+
         fs::create_dir(world.path("pods")).unwrap();
         symlink(LOGS[2], world.path("pod.log")).unwrap();
         for number in 0..if matches!(seed % 50, 21 | 24 | 49) { 130 } else { 0 } {
             File::create(world.path(&format!("idle-{number}.log"))).unwrap();
         }
+
         let header = "h".repeat([0, 10, 300, 1100][random.random_range(0..4_usize)]);
         world.settings.splitter.header_lines =
             usize::from(!header.is_empty() && seed.is_multiple_of(3));
+
         Model {
             header,
             actions: 13 + i32::from(seed.is_multiple_of(2)),
@@ -116,6 +119,7 @@ impl Model {
                 self.unreported += u64::from(is_skipped);
                 self.history.push(format!("odd {kind}"));
             }
+
             match self.random.random_range(0..self.actions) {
                 0..=4 => self.write(log),
                 5 => self.rename(log, &rotated),
@@ -134,12 +138,14 @@ impl Model {
             }
             self.let_agent_act();
         }
+
         for log in 0..3 {
             // The last line has no line ending.
             self.writers[log].1.pop();
             self.flush(log);
             self.writers[log].0 = None;
         }
+
         let mut flow = self.flow.take().unwrap_or_else(|| self.world.start());
         let stored = [0, 900_000, 900_000].map(|it| self.world.drain(&mut flow, it)).concat();
         self.flow = Some(flow);
@@ -153,6 +159,7 @@ impl Model {
         let mut odd = Vec::from_iter(stored.extract_if(.., |it| it.starts_with("odd")));
         odd.sort_by_key(|text| self.odd_lines.iter().position(|it| it == text));
         assert_eq!((&odd, self.unreported), (&self.odd_lines, 0), "{history}");
+
         let sends_headers =
             !self.header.is_empty() && self.world.settings.splitter.header_lines == 0;
         stored.retain(|text| !sends_headers || *text != self.header);
@@ -162,6 +169,7 @@ impl Model {
             self.lines.iter().any(|line| line.is_destroyed && is_piece(line))
         });
         assert!(pieces.count() as u64 <= self.unended, "a piece is not reported: {history}");
+
         let mut expected = vec![];
         for line in &self.lines {
             if !line.is_destroyed || stored.contains(&line.text) {
@@ -170,6 +178,7 @@ impl Model {
                 bytes_missing += line.text.len() as u64 + 1;
             }
         }
+
         // A line ends with the number of its log, and the sort is stable.
         let key = |text: &String| {
             let log = usize::from(text.bytes().next_back().unwrap_or(0) % 3);
@@ -178,6 +187,7 @@ impl Model {
         stored.sort_by_key(key);
         expected.sort_by_key(key);
         assert_eq!(stored, expected, "{history}");
+
         assert!(self.bytes_lost >= bytes_missing, "a loss is not reported: {history}");
         assert!(self.has_destroyed || self.bytes_lost == 0, "a false alarm: {history}");
         let may_repeat = self.has_destroyed || sends_headers;

@@ -17,12 +17,14 @@ pub(super) fn make(world: &World, kind: u8, number: u32) -> (Vec<String>, bool) 
     let name = OsStr::from_bytes(if kind == 0 { b"caf\xe9.log" } else { b"lastlog" });
     let file = File::create(directory.join(name)).unwrap();
     let link = |target: &str, name: &str| symlink(target, directory.join(name)).unwrap();
+
     let lines = ["a", "b"].map(|it| format!("odd {number}{it}"));
     let header = format!("header {number}\n").repeat(world.settings.splitter.header_lines);
     let first = format!("{header}{}\n", lines[0]);
     let second = format!("{}\n", lines[1]);
     let mut start = 0;
     let mut gap = 0;
+
     match kind {
         1 => {
             let login = [&b"\x11\x22\x33\x66pts/0"[..], &[0; 27], b"192.0.2.1", &[0; 247]].concat();
@@ -46,6 +48,7 @@ pub(super) fn make(world: &World, kind: u8, number: u32) -> (Vec<String>, bool) 
         8 => rustix::fs::mkfifoat(rustix::fs::CWD, directory.join("log"), 0o600.into()).unwrap(),
         _ => {}
     }
+
     file.write_all_at(first.as_bytes(), start).unwrap();
     file.write_all_at(second.as_bytes(), start + first.len() as u64 + gap).unwrap();
     (lines.into(), false)

@@ -89,11 +89,13 @@ async fn requests_that_reach_no_operation() {
         ("POST", PLAIN, LIST, b"{}", plain(404, UNKNOWN_OPERATION)),
         ("POST", PLAIN, "a.b", b"{}", plain(404, UNKNOWN_OPERATION)),
     ];
+
     // 5: an unknown target.
     for target in UNKNOWN.into_iter().chain(["x", ""]) {
         rows.push(("POST", JSON, target, b"{}", bare(JSON, UNKNOWN_OPERATION)));
         rows.push(("POST", CBOR, target, b"\xbf\xff", bare(CBOR, UNKNOWN_OPERATION)));
     }
+
     let server = TestServer::new().await;
     for (method, content_type, target, body, (status, answered_in, answer)) in rows {
         let asked = format!("{method} {content_type:?} {target:?} {}", body.escape_ascii());

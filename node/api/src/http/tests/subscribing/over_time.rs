@@ -66,6 +66,7 @@ async fn a_subscriber_that_reads_nothing_holds_back_no_other_one() {
     const WINDOW_BYTES: u32 = 64 << 10;
     let server = TestServer::with_stream("s", 1).await;
     let consumers = [server.register("idle").await, server.register("eager").await];
+
     // Both share a connection. Its windows are full at a known size, unlike the buffers of a
     // socket.
     let socket = TcpStream::connect(&server.address).await.unwrap();
@@ -74,6 +75,7 @@ async fn a_subscriber_that_reads_nothing_holds_back_no_other_one() {
     client.initial_stream_window_size(WINDOW_BYTES);
     let (mut sender, connection) = client.handshake(TokioIo::new(socket)).await.unwrap();
     drive(async { connection.await.is_ok() });
+
     let mut subscribe = async |consumer: &str| {
         let request = post("SubscribeToShard", from_the_oldest(consumer));
         let (parts, body) = sender.send_request(request).await.unwrap().into_parts();
@@ -82,6 +84,7 @@ async fn a_subscriber_that_reads_nothing_holds_back_no_other_one() {
         assert_eq!(subscription.next().await.unwrap().0, "initial-response");
         subscription
     };
+
     let sent: Vec<String> =
         ('A'..='P').map(|letter| letter.to_string().repeat(WINDOW_BYTES as usize)).collect();
     let test = async {

@@ -75,6 +75,7 @@ async fn serve(peer: Peer, connection: DuplexStream) {
             .then_some(wire::ForwardedAnswer { id: sent.id, answer })
             .ok_or(Status::internal("broken"))
     }
+
     let hang_up = Arc::new(Notify::new());
     let hung_up = hang_up.clone();
     let service =
@@ -89,6 +90,7 @@ async fn serve(peer: Peer, connection: DuplexStream) {
                     (Peer::Swallows, false) | (Peer::Frozen, _) => pending().await,
                     _ => {}
                 }
+
                 let puts =
                     tower::service_fn(|puts: Request<tonic::Streaming<wire::ForwardedPut>>| {
                         let answers =
@@ -102,6 +104,7 @@ async fn serve(peer: Peer, connection: DuplexStream) {
                     let identity = wire::ProbeResponse { cluster, az, ..Default::default() };
                     std::future::ready(Ok::<_, Status>(Response::new(identity)))
                 });
+
                 if request.uri().path().ends_with("/Probe") {
                     let mut grpc = tonic::server::Grpc::new(tonic_prost::ProstCodec::default());
                     return Ok(grpc.unary(probe, request).await);
@@ -113,6 +116,7 @@ async fn serve(peer: Peer, connection: DuplexStream) {
                 })
             }
         });
+
     let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     tokio::select! {
         _ = server.serve_connection(TokioIo::new(connection), service) => {}
