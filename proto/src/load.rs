@@ -75,7 +75,8 @@ pub fn cut(need: f64, sampled: &[HashKey], observed: Duration) -> Cut {
 /// The key that divides a sorted sample into halves; `None` if the sample is too small or has only
 /// one distinct key.
 pub fn median_key(sampled: &[HashKey], observed: Duration) -> Option<HashKey> {
-    median(sampled).filter(|_| is_representative(sampled, observed)).map(|median| median.at)
+    let median = median(sampled)?;
+    if is_representative(sampled, observed) { Some(median.at) } else { None }
 }
 
 /// The key that overloads a shard, if no split can help.

@@ -191,7 +191,7 @@ pub fn unescape(text: &str) -> Vec<u8> {
     let mut rest = text.as_bytes();
     let mut out = Vec::with_capacity(text.len());
     while let Some((&first, tail)) = rest.split_first() {
-        let escaped = tail.get(..2).filter(|_| first == b'%').and_then(hex_byte);
+        let escaped = if first == b'%' { tail.get(..2).and_then(hex_byte) } else { None };
         out.push(escaped.unwrap_or(if first == b'+' { b' ' } else { first }));
         rest = &tail[if escaped.is_some() { 2 } else { 0 }..];
     }

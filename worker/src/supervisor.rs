@@ -217,5 +217,5 @@ impl Supervisor {
 fn news(last: &mut Option<String>, error: Option<anyhow::Error>) -> Option<String> {
     let error = error.map(|error| format!("{error:#}"));
     let is_new = std::mem::replace(last, error.clone()) != error;
-    error.filter(|_| is_new)
+    if is_new { error } else { None }
 }

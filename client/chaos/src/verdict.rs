@@ -205,7 +205,8 @@ impl Report {
 
     /// Why there is no verdict, unless something was found wrong all the same.
     pub(crate) fn why_undecided(&self) -> Option<&str> {
-        self.inconclusive.as_deref().filter(|_| self.failed_checks.is_empty() && !self.has_failed())
+        let is_clean_so_far = self.failed_checks.is_empty() && !self.has_failed();
+        if is_clean_so_far { self.inconclusive.as_deref() } else { None }
     }
 
     /// The user's faults in a run of `--load-only`, without the harmless ones.

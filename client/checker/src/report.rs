@@ -89,7 +89,8 @@ impl Proof {
         let survival = promises.iter().find(|it| it.finding.promise == wording::SURVIVE);
         let logs = survival.and_then(|it| logs::Logs::of(&it.finding, &run));
         for promise in &mut promises {
-            let logs = logs.as_ref().filter(|_| promise.finding.promise == wording::SURVIVE);
+            let logs =
+                if promise.finding.promise == wording::SURVIVE { logs.as_ref() } else { None };
             let acker = logs.map(|logs| logs.before.leader.as_str());
             promise.story = story::of(&promise.finding, acker, &run, &nodes, &shards);
         }

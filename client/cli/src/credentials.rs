@@ -46,7 +46,9 @@ pub(crate) fn signer(source: Source) -> Signer {
         let port = port.map(str::to_owned);
         Box::pin(async move {
             let mut key = source.key().await.map_err(status)?;
-            if let Some(port) = port.filter(|_| key.names_role()) {
+            if let Some(port) = port
+                && key.names_role()
+            {
                 let advice = "with role_arn, set AWS_ENDPOINT_URL_STS to a node's HTTPS URL";
                 let sts = local_sts(&port).ok_or_else(|| Status::unauthenticated(advice))?;
                 let own =

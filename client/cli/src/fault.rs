@@ -448,7 +448,7 @@ async fn heal(
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let folder = Folder::open(data_dir).ok();
-    let folder = folder.filter(|_| Folder::is_meant(data_dir, &endpoints.endpoints));
+    let folder = if Folder::is_meant(data_dir, &endpoints.endpoints) { folder } else { None };
     let endpoints = match &folder {
         Some(folder) if !folder.is_stopped() => endpoints.within_up(data_dir),
         _ => endpoints.clone(),

@@ -39,7 +39,9 @@ impl Port {
         limits: Limits,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
         let has_token = head.headers_ref().is_some_and(|all| all.contains_key(AUTHORIZATION));
-        if let Some(key) = self.key.as_ref().filter(|_| !has_token) {
+        if let Some(key) = self.key.as_ref()
+            && !has_token
+        {
             let key = key.prepare(&self.address, &mut head).await?;
             head = sign(head, &self.address, &body, &key, when::now())?;
         }

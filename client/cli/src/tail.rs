@@ -166,7 +166,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
 
         history.end(&event, stop_at.as_ref()).await?;
-        if let Some(end) = event.end.as_ref().filter(|_| !args.shard.is_empty()) {
+        if let Some(end) = event.end.as_ref()
+            && !args.shard.is_empty()
+        {
             screen::say(end_message(event.shard, end));
         }
         if stop_at.as_mut().is_some_and(|stop_at| stop_at.reached(&event)) {

@@ -221,7 +221,9 @@ impl Source {
         let recipe = {
             let state = self.state.lock();
             let is_new = state.session.as_ref().is_some_and(|it| it.issued.elapsed() < PAUSE);
-            if let Some(key) = state.valid_key().filter(|_| is_new) {
+            if let Some(key) = state.valid_key()
+                && is_new
+            {
                 return Ok(key);
             }
             if let Some((error, _)) = state.failure.as_ref().filter(|it| it.1.elapsed() < PAUSE) {

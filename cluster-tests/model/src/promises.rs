@@ -30,7 +30,10 @@ fn acked_records_survive(_: &World, state: &State) -> Option<String> {
 }
 
 fn nothing_stored_twice(_: &World, state: &State) -> Option<String> {
-    let twice = members(state.stored_twice()).next().filter(|_| !state.is_beyond_the_window())?;
+    let twice = members(state.stored_twice()).next()?;
+    if state.is_beyond_the_window() {
+        return None;
+    }
     Some(format!("Record {} is stored twice.", names(twice.bit)))
 }
 

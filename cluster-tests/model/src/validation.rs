@@ -163,7 +163,10 @@ impl<'a> Run<'a> {
             self.count(action, after.is_some());
         }
 
-        let Some(view) = after.filter(|_| *outcome == expected) else { return Ok(()) };
+        if *outcome != expected {
+            return Ok(());
+        }
+        let Some(view) = after else { return Ok(()) };
         for stream in view.streams.values() {
             for listed in stream.all_shards() {
                 let shard = self.shards.entry(listed.group).or_insert_with(|| Shard {
@@ -211,7 +214,8 @@ impl<'a> Run<'a> {
 
     fn propose(&mut self, group: GroupId, term: Term, command: &Bytes) -> Result<(), Refusal> {
         self.elect(group, term)?;
-        let to_commit = self.to_commit.get_mut(&(group, term)).filter(|_| is_proposed(command));
+        let to_commit =
+            if is_proposed(command) { self.to_commit.get_mut(&(group, term)) } else { None };
         let Some(to_commit) = to_commit else { return Ok(()) };
         let is_doomed = to_commit.is_empty();
         let will_commit = to_commit.pop_front_if(|next| *next == command).is_some();

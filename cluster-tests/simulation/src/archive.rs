@@ -204,7 +204,9 @@ impl Cluster {
             archive.note_records(history, self.now);
             // In between it is not known which records a recovery was allowed to lose.
             if stage < Stage::Confirmed || phase >= Phase::Audit {
-                changed.extend(archive.purged.keys().filter(|_| phase == Phase::Done));
+                if phase == Phase::Done {
+                    changed.extend(archive.purged.keys());
+                }
                 changed.into_iter().for_each(|group| archive.check_purged(group, history, phase));
                 archive.check_records_of_points(history);
             }

@@ -233,7 +233,7 @@ impl Store for Access {
         let read = |bucket: &mut Bucket| {
             let is_hidden = parse(key).is_some_and(|(.., number)| number % 2 == 0)
                 && bucket.hits(Trouble::MissingObject, "bucket_missing_objects");
-            let body = bucket.objects.get(key).filter(|_| !is_hidden);
+            let body = if is_hidden { None } else { bucket.objects.get(key) };
             let body = body.ok_or_else(|| Error::Missing(key.to_owned()))?;
             let Range { start, end } = range.unwrap_or(0..u64::MAX);
             let body = body.slice(body.len().min(start as usize)..body.len().min(end as usize));

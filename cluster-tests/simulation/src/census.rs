@@ -219,9 +219,9 @@ impl Cluster {
         // In a grown cluster every node has the metadata, and only the membership says which three
         // vote.
         let is_grown = !view.layout.is_empty();
-        let mut voters: Vec<NodeId> = match newest.filter(|_| is_grown) {
-            Some(status) => status.members.clone(),
-            None => (1..=3).map(|founder| view.in_place_of(NodeId(founder))).collect(),
+        let mut voters: Vec<NodeId> = match newest {
+            Some(status) if is_grown => status.members.clone(),
+            _ => (1..=3).map(|founder| view.in_place_of(NodeId(founder))).collect(),
         };
         voters.retain(|node| !view.layout.removed.contains(node));
 

@@ -291,7 +291,7 @@ async fn read_replica_once(
         let event = replica.next(&mut records).await?;
         // The newest record may have expired; the reader must still pass its place.
         let next = history::SequenceNumber::parse(&event.next_sequence_number);
-        let passed = next.filter(|_| board.expires());
+        let passed = if board.expires() { next } else { None };
         let reached = ends.is_none_or(|ends| {
             let has = records.last().is_some_and(|newest| newest.position.number >= *ends);
             has || passed.is_some_and(|next| next > *ends)
@@ -301,7 +301,9 @@ async fn read_replica_once(
             break;
         }
     }
-    if let Some(first) = records.first().filter(|_| board.expires()) {
+    if let Some(first) = records.first()
+        && board.expires()
+    {
         still_begins_with(first, board, node, shard).await?;
     }
     Ok(records)

@@ -129,7 +129,7 @@ fn marked(disk: &SimulatedDisk) -> Option<u64> {
     let salt = crc32c::crc32c(identity_on(disk)?.nonce.as_bytes());
     let block = |slot: &[u8]| {
         let is_intact = blocks::u32_at(slot, 16)? == crc32c::crc32c_append(salt, &slot[..16]);
-        blocks::u64_at(slot, 8).filter(|_| is_intact)
+        if is_intact { blocks::u64_at(slot, 8) } else { None }
     };
     disk.synced(Path::new(WATERMARK)).ok()?.chunks(SECTOR).filter_map(block).max()
 }

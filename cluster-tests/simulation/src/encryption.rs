@@ -84,7 +84,7 @@ impl Secrecy {
 
     pub(super) fn violations(&self) -> impl Iterator<Item = String> {
         let is_clear = |id: &&RecordId| self.clear.contains(id) && !self.encrypted.contains(id);
-        let claim = self.claimed.iter().find(is_clear).filter(|_| !self.was_noted);
+        let claim = if self.was_noted { None } else { self.claimed.iter().find(is_clear) };
         let claim = claim.map(|id| format!("record {} was called encrypted, and is not", id.0));
         self.leak.clone().into_iter().chain(claim)
     }

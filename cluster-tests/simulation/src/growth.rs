@@ -114,7 +114,7 @@ impl Growth {
             Some(format!("{} {what}", name(node)))
         };
         let moving = || {
-            let order = self.view.moves().next().filter(|_| milestone == Milestone::Whole);
+            let order = if milestone == Milestone::Whole { self.view.moves().next() } else { None };
             order.map(|order| format!("a move has not ended: {order:?}"))
         };
         self.standings.iter().enumerate().find_map(of_node).or_else(moving)
@@ -181,10 +181,12 @@ impl Cluster {
         let has_changed = newer.is_some();
         let view = newer.unwrap_or_else(|| before.clone());
         self.growth.view = view.clone();
-        for Order { group, to, reason } in before.moves().filter(|_| has_changed) {
-            let lists = |view: &View| view.replicas(group).is_some_and(|it| it.contains(&to));
-            let has_moved = lists(&view) && !lists(&before);
-            self.count(&format!("moves_for_{}", reason.name()), has_moved.into());
+        if has_changed {
+            for Order { group, to, reason } in before.moves() {
+                let lists = |view: &View| view.replicas(group).is_some_and(|it| it.contains(&to));
+                let has_moved = lists(&view) && !lists(&before);
+                self.count(&format!("moves_for_{}", reason.name()), has_moved.into());
+            }
         }
         for node in 0..self.places.len() {
             if (has_changed || self.growth.standings[node] != Standing::Member)

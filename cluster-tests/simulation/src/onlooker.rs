@@ -42,7 +42,10 @@ impl Onlooker {
         let Some(stream) = view.stream(&board.stream) else { return };
         for (group, Status { term, last_index, committed, matched, .. }) in window.replicas() {
             let shard = stream.map.shards().iter().find(|shard| shard.group == group);
-            let Some(shard) = shard.filter(|_| !matched.is_empty()) else { continue };
+            let Some(shard) = shard else { continue };
+            if matched.is_empty() {
+                continue;
+            }
             let matched = matched.into_iter().filter_map(|(node, index)| {
                 Some((names::name(names::node_of(&view, node)?).to_owned(), index.unwrap_or(0)))
             });
@@ -157,7 +160,9 @@ impl Cluster {
             Fault::EmptyDisk { node, .. } => !self.places[node].has_a_strange_disk(),
             _ => false,
         };
-        if let Some((kind, nodes, lasts, what)) = band(fault, count).filter(|_| !missed) {
+        if let Some((kind, nodes, lasts, what)) = band(fault, count)
+            && !missed
+        {
             onlooker.faults += 1;
             let id = onlooker.faults.to_string();
             onlooker.lasting.push((self.now + lasts, id.clone()));

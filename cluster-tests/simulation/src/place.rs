@@ -265,7 +265,7 @@ impl Place {
             failpoints: self.traps.clone(),
         };
 
-        let archive = self.archive.get().filter(|_| !self.awaits_archive());
+        let archive = if self.awaits_archive() { None } else { self.archive.get() };
         let options = node::Options::core_only().with_archive(archive.map(|it| it.0.of(process)));
         let node = match Node::start_with(self.config(), world, options).await {
             Ok(node) => node,

@@ -73,7 +73,11 @@ impl Cluster {
     /// happened.
     pub(super) fn lose_majority(&mut self, zones: &[usize], waiting: usize) -> bool {
         let is_free = self.recovery.stage == Stage::Whole && self.damaged().next().is_none();
-        let Some(lost) = self.choose_lost(zones).filter(|_| is_free) else { return false };
+        let Some(lost) = self.choose_lost(zones) else { return false };
+        if !is_free {
+            return false;
+        }
+
         tracing::info!(?lost, "a majority is lost");
         for &(node, id) in &lost {
             self.recovery.lost.push((node, id, self.places[node].disk().snapshot()));

@@ -195,7 +195,9 @@ impl Cluster {
     /// Begins the fault `old_disk`.
     pub(super) fn copy_to_restore(&mut self, node: usize, age: u64, back_after: u64) {
         let is_free = self.replacement.node().is_none() && self.can_spare(node);
-        if let Some(copy) = self.snapshot(node).filter(|_| is_free) {
+        if let Some(copy) = self.snapshot(node)
+            && is_free
+        {
             self.replacement.node = node;
             self.replacement.stage = Stage::Copied(copy, back_after);
             self.after(age, Undo::Restore);

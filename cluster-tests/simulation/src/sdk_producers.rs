@@ -40,7 +40,10 @@ pub(super) async fn producer(number: u64, seed: u64, board: Arc<Board>) -> turmo
         loop {
             let retry = call.attempt(random.random_range(0..3)).await?;
             let lost = (is_lossy && random.random_bool(0.8)).then_some(Duration::ZERO);
-            let Some(pause) = lost.or(retry).filter(|_| call.has_attempts_left()) else { break };
+            let Some(pause) = lost.or(retry) else { break };
+            if !call.has_attempts_left() {
+                break;
+            }
             sleep(pause + Duration::from_millis(random.random_range(20..200))).await;
         }
         last = call.end().or(last);

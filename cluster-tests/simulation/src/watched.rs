@@ -125,7 +125,9 @@ impl Disk for WatchedDisk {
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
-        if let Some(secrets) = self.secrets.as_ref().filter(|_| path == Path::new(SECRET_FILE)) {
+        if let Some(secrets) = self.secrets.as_ref()
+            && path == Path::new(SECRET_FILE)
+        {
             return secrets.open(path, how);
         }
         let file = self.disk.open(path, how)?;

@@ -66,7 +66,7 @@ async fn read(cluster: &Cluster, seat: usize, from: &str) -> Option<usize> {
         None => page.clone(),
     };
     let is_whole = !page.stale && !end.stale && end.body["ChildShards"].is_array();
-    page.body["Records"].as_array().filter(|_| is_whole).map(Vec::len)
+    if is_whole { page.body["Records"].as_array().map(Vec::len) } else { None }
 }
 
 #[tokio::test(flavor = "multi_thread")]

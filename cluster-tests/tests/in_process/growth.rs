@@ -227,7 +227,8 @@ async fn a_recording_names_an_added_node_and_notes_its_moves() -> anyhow::Result
     let mut notes = Vec::new();
     wait_until("a move is noted", async || {
         notes.extend(onlooker.look().await.notes);
-        if let Some(status) = client.cluster_status().await.ok().filter(|_| onlooker.wants_status())
+        if let Some(status) = client.cluster_status().await.ok()
+            && onlooker.wants_status()
         {
             notes.extend(onlooker.take_status(status));
         }

@@ -51,7 +51,7 @@ pub(crate) fn wrap(magic: &[u8; 4], content: &[u8]) -> Vec<u8> {
 
 /// The inverse of [`wrap`]. More bytes may follow.
 pub(crate) fn unwrap<'a>(magic: &[u8; 4], key: &str, bytes: &'a [u8]) -> Result<&'a [u8]> {
-    let rest = bytes.strip_prefix(magic).filter(|_| bytes.len() >= ENVELOPE_BYTES);
+    let rest = if bytes.len() >= ENVELOPE_BYTES { bytes.strip_prefix(magic) } else { None };
     let mut rest = rest.ok_or_else(|| damaged(key, "it has no header"))?;
     let format = rest.get_u8();
     let length = rest.get_u32_le();

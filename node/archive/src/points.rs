@@ -49,12 +49,16 @@ pub struct State {
 impl State {
     /// The prefix, while the cluster may write to it.
     pub fn writable(&self) -> Option<&str> {
-        self.prefix.as_deref().filter(|_| self.halted.is_none())
+        if self.halted.is_none() { self.prefix.as_deref() } else { None }
     }
 
     /// The state after a restore or a recovery.
     pub fn succeeded(&self, adopts: bool) -> State {
-        let adopted = self.adopted.iter().chain(&self.prefix).filter(|_| adopts).cloned().collect();
+        let adopted = if adopts {
+            self.adopted.iter().chain(&self.prefix).cloned().collect()
+        } else {
+            Default::default()
+        };
         let former = self.prefix.clone().or(self.former.clone());
         State { url: self.url.clone(), former, adopted, ..State::default() }
     }
@@ -133,7 +137,10 @@ impl Archive {
     #[boxed]
     pub async fn check_location(&self, state: &State) -> Result<()> {
         let prefix = state.prefix.as_ref().or(state.former.as_ref());
-        let Some(prefix) = prefix.filter(|_| state.url != self.settings().url) else {
+        if state.url == self.settings().url {
+            return Ok(());
+        }
+        let Some(prefix) = prefix else {
             return Ok(());
         };
         self.find_marker(prefix).await?;

@@ -76,7 +76,7 @@ impl<'a> Credential<'a> {
     fn in_header(text: &'a str) -> Option<Credential<'a>> {
         let (algorithm, mut parameters) = authorization(text);
         let credential = parameters.find_map(|text| text.strip_prefix("Credential="))?;
-        Credential::parse(credential).filter(|_| algorithm.starts_with("AWS4-"))
+        if algorithm.starts_with("AWS4-") { Credential::parse(credential) } else { None }
     }
 
     /// A query may escape the slashes. Nothing else in a credential needs an escape.

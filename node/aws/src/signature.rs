@@ -247,5 +247,5 @@ fn http_time(text: &str) -> Option<Timestamp> {
 
 /// Parses decimal digits without a sign.
 fn number(text: &str) -> Option<u32> {
-    text.parse().ok().filter(|_| !text.starts_with('+'))
+    if text.starts_with('+') { None } else { text.parse().ok() }
 }

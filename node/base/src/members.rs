@@ -119,7 +119,10 @@ pub fn succession<'a>(
 ) -> impl Iterator<Item = NodeId> {
     let mut newest = node;
     let later = successors.into_iter().filter_map(move |successor| {
-        newest = Some(successor.node).filter(|_| successor.replaces == Some(newest))?;
+        if successor.replaces != Some(newest) {
+            return None;
+        }
+        newest = successor.node;
         Some(newest)
     });
     std::iter::once(node).chain(later)
@@ -352,7 +355,10 @@ impl<T> PerPeer<T> {
             return Some(value);
         }
         let members = self.roster.now();
-        let value = (self.make)(members.get(node).filter(|_| node != members.me)?)?;
+        if node == members.me {
+            return None;
+        }
+        let value = (self.make)(members.get(node)?)?;
         Some(slot.get_or_init(|| Box::new(value)))
     }
 

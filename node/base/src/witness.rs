@@ -59,7 +59,7 @@ impl Marks {
     fn decode(bytes: &[u8]) -> Option<Marks> {
         let (crc, json) = std::str::from_utf8(bytes).ok()?.trim_end().split_once(' ')?;
         let is_intact = u32::from_str_radix(crc, 16) == Ok(crc32c::crc32c(json.as_bytes()));
-        serde_json::from_str(json).ok().filter(|_| is_intact)
+        if is_intact { serde_json::from_str(json).ok() } else { None }
     }
 
     /// Whether this directory lacks a block that a peer was told of. The process that told it must

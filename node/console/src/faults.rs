@@ -104,7 +104,9 @@ impl Console {
             if let Some(processes) = self.parts.processes.get() {
                 return processes.halted(&member.name);
             }
-            self.host().filter(|_| zone != self.me())?;
+            if self.host().is_none() || zone == self.me() {
+                return None;
+            }
             let ask = async move { console.host()?.halted(&member.peer).await };
             self.halts[zone].get(&self.parts.tasks, Duration::ZERO, ask).await?
         };
@@ -141,11 +143,11 @@ impl Console {
         order: &Value,
         right: FaultRight<'_>,
     ) -> Result<(), Error> {
-        match self.parts.faults.as_ref().filter(|_| zone == self.me()) {
-            Some(own) => {
+        match &self.parts.faults {
+            Some(own) if zone == self.me() => {
                 own.inject(order).await.map(drop).map_err(|why| Error::Invalid(why.to_string()))
             }
-            None => self.pass_on(zone, Request::post(PATH), order.to_string(), right).await,
+            _ => self.pass_on(zone, Request::post(PATH), order.to_string(), right).await,
         }
     }
 
@@ -166,7 +168,9 @@ impl Console {
     }
 
     async fn heal(&self, zone: usize, right: FaultRight<'_>) -> Result<(), Error> {
-        if let Some(own) = self.parts.faults.as_ref().filter(|_| zone == self.me()) {
+        if let Some(own) = self.parts.faults.as_ref()
+            && zone == self.me()
+        {
             own.heal_any(None);
             return Ok(());
         }

@@ -461,7 +461,7 @@ impl Inner {
         let age_ms =
             |at: Option<tokio::time::Instant>| at.map(|at| at.elapsed().as_millis() as u64);
         Status {
-            leader: metrics.current_leader.filter(|_| runs).map(NodeId),
+            leader: if runs { metrics.current_leader.map(NodeId) } else { None },
             proof_age_ms: age_ms(self.last_evidence(&metrics)),
             lease_ms: self.config.lease().as_millis() as u64,
             term: metrics.current_term,

@@ -137,7 +137,9 @@ impl ArchiveFlags {
         let Some(mut settings) = all.settings()? else { return Ok(None) };
         if (&all.url, &all.endpoint, &all.region) != (&saved.url, &saved.endpoint, &saved.region) {
             let refused = format!("--archive {} is refused, and nothing was started", settings.url);
-            if let Some(dir) = all.directory().filter(|_| saved.url.is_none()) {
+            if let Some(dir) = all.directory()
+                && saved.url.is_none()
+            {
                 durable::create_dir_all(dir, 0o700).context(refused.clone())?;
             }
             settings.deadline = PROBE_TIME;

@@ -49,7 +49,8 @@ impl Halts {
         config: &mut Config,
         signals: &mut StopSignals,
     ) -> anyhow::Result<Option<Halts>> {
-        if let Some(file) = flags.fault_token_file.as_ref().filter(|_| config.enable_faults)
+        if let Some(file) = flags.fault_token_file.as_ref()
+            && config.enable_faults
             && config.fault_token.is_none()
         {
             config.fault_token = Some(FaultToken::ensure(file)?);
@@ -142,7 +143,7 @@ impl Host for Halts {
     }
 
     fn end_halt<'a>(&'a self, peer: &'a str, is_entitled: bool) -> BoxFuture<'a, bool> {
-        let token = self.config.fault_token.as_deref().filter(|_| is_entitled);
+        let token = if is_entitled { self.config.fault_token.as_deref() } else { None };
         Box::pin(tristream_cli::end_halt(peer, token))
     }
 }

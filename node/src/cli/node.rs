@@ -198,7 +198,9 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let mut is_fault = false;
     let _pid_file = PidFile::write(&data_dir)
         .with_context(|| format!("cannot write {}", data_dir.join(pid_file::NAME).display()))?;
-    if let Some(siblings) = Siblings::of(&data_dir).filter(|_| allows_faults) {
+    if let Some(siblings) = Siblings::of(&data_dir)
+        && allows_faults
+    {
         node.lend_processes(siblings);
     }
 
@@ -262,7 +264,7 @@ impl Args {
     /// Ends the command with this error, and with the exit status of its reason if the caller has
     /// asked for that.
     fn fail(&self, stop: Option<Stop>, error: anyhow::Error) -> anyhow::Result<ExitCode> {
-        let refusal = stop.and_then(Refusal::of).filter(|_| self.detailed_exit_status);
+        let refusal = if self.detailed_exit_status { stop.and_then(Refusal::of) } else { None };
         let Some(refusal) = refusal else { return Err(error) };
         screen::say(format!("{NAME}: {error:#}"));
         Ok(ExitCode::from(refusal as u8))

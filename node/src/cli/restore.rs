@@ -137,7 +137,7 @@ async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
     let mut location = point.archive.settings().url.clone();
     let server =
         args.archive_endpoint.clone().or_else(|| std::env::var("AWS_ENDPOINT_URL_S3").ok());
-    let server = server.filter(|_| location.starts_with("s3://"));
+    let server = if location.starts_with("s3://") { server } else { None };
     location.extend(server.map(|server| format!(" at {server}")));
     let open = |path: &Path| {
         ProgressFile::open(path, &location)
@@ -161,7 +161,9 @@ async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (archive, point) = open_archive(&args).await?.unzip();
-    if let Some(point) = point.as_ref().filter(|_| args.verify) {
+    if let Some(point) = point.as_ref()
+        && args.verify
+    {
         return verify(point, &args).await;
     }
 
@@ -194,7 +196,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let restoring = restore::run_newest(&args.source, choice, secrets.as_ref(), &dir, az, now);
     let mut outcome = Box::pin(restoring).await?;
     outcome.warnings.extend(archive.as_ref().map(|_| UNCHECKED.to_owned()));
-    archive.filter(|_| args.az.is_none()).map_or(Ok(()), |archive| archive.save(&dir))?;
+    if let Some(archive) = archive
+        && args.az.is_none()
+    {
+        archive.save(&dir)?;
+    }
     let Outcome { report, rewound_groups, warnings } = &outcome;
     if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
         secrets::ensure_with(dir, secrets)?;
@@ -220,7 +226,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ));
     }
     warnings.iter().for_each(|warning| screen::say(format!("WARNING: {warning}")));
-    if let Some(id) = report.secret_id.as_ref().filter(|_| up_secrets.is_none()) {
+    if let Some(id) = report.secret_id.as_ref()
+        && up_secrets.is_none()
+    {
         screen::say(format!("The cluster is secured: all three nodes need the secret {id}."));
     }
 

@@ -55,10 +55,12 @@ impl SecurityFlags {
             .extend(self.trusted_proxy.iter().filter(|it| !it.is_empty()).cloned());
         if !is_from_file {
             let shared = self.secrets.as_ref().filter(|dir| !dir.is_empty()).map(Path::new);
-            let shared = shared.filter(|_| self.secret_file.is_none());
+            let shared = if self.secret_file.is_none() { shared } else { None };
             config.secret_file =
                 shared.map(|dir| dir.join(secrets::SECRET)).or(self.secret_file.clone());
-            if let Some(dir) = shared.filter(|_| config.secure) {
+            if let Some(dir) = shared
+                && config.secure
+            {
                 ensure(dir, [&*config.data_dir])?;
             }
         }
@@ -85,7 +87,10 @@ pub(super) fn secret_file_of_up(folder: &Path, config: &Config) -> Option<PathBu
     let folder = std::path::absolute(Path::new(".").join(folder)).ok()?;
     let is_of_up = config.data_dir == Path::new(".") && *folder.file_name()? == *config.name();
     let has_own = folder.join(secrets::SECRET).exists();
-    Some(folder.parent()?.join(UP_SECRETS).join(secrets::SECRET)).filter(|_| is_of_up && !has_own)
+    if !is_of_up || has_own {
+        return None;
+    }
+    Some(folder.parent()?.join(UP_SECRETS).join(secrets::SECRET))
 }
 
 /// Whether the node in this directory has saved that its cluster is enforced.

@@ -219,7 +219,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         screen::say(format!("tristream: {notice}"));
     }
-    if let Some(warning) = layout.exposure_warning()?.filter(|_| !is_secure) {
+    if let Some(warning) = layout.exposure_warning()?
+        && !is_secure
+    {
         screen::say(format!("tristream: {warning}"));
     }
 

@@ -296,7 +296,11 @@ fn take_bytes(row: &mut &[u8]) -> Option<Vec<u8>> {
 }
 
 fn take_value(row: &mut &[u8], depth: usize) -> Option<Value> {
-    let tag = *row.split_off_first().filter(|_| depth <= DEPTH_MAX)?;
+    let tag = *row.split_off_first()?;
+    if depth > DEPTH_MAX {
+        return None;
+    }
+
     let count = 0..if tag >= 7 { decode_varint(row).ok()? } else { 0 };
     Some(match tag {
         1 => Value::S(String::from_utf8(take_bytes(row)?).ok()?),

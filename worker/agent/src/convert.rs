@@ -176,7 +176,8 @@ impl Step {
                 let value =
                     |group| Some(groups.as_ref()?.get(group)?.as_str()).filter(|it| *it != "-");
                 let is_whole = groups.as_ref().is_some_and(|it| it[0].trim() == text.trim());
-                let kept = unmatched.as_ref().filter(|_| !is_whole).map(|name| (name, Some(text)));
+                let kept =
+                    if is_whole { None } else { unmatched.as_ref().map(|name| (name, Some(text))) };
                 let fit = (!is_whole && kept.is_none()).then_some(Fit::PartlyMatched);
                 Ok((
                     object(names.iter().map(|(name, group)| (name, value(*group))).chain(kept)),
@@ -221,7 +222,7 @@ fn fields(mut rest: &str, delimiter: &Delimiter, trims: bool) -> Option<(Vec<Str
         let (plain, after) = delimiter.split(rest).unzip();
         let plain = plain.unwrap_or(rest);
         let whole = &field[..field.len() - rest.len() + plain.len()];
-        let quoted = quoted.filter(|_| plain.trim().is_empty());
+        let quoted = if plain.trim().is_empty() { quoted } else { None };
         let kept = if trims { whole.trim() } else { whole };
         is_trimmed |= quoted.is_none() && kept != whole;
         fields.push(quoted.unwrap_or_else(|| kept.to_owned()));

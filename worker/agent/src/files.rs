@@ -144,7 +144,9 @@ impl Files {
     pub(crate) fn scan(&mut self, at_end: bool, now: u64) {
         self.is_stale = self.is_stale || !self.suspects.is_empty() || !self.listing.refresh(now);
         for identity in self.listing.recent.clone() {
-            if let Some(rank) = self.ranks.get(&identity).filter(|_| !self.is_stale) {
+            if let Some(rank) = self.ranks.get(&identity)
+                && !self.is_stale
+            {
                 self.observe(*rank, self.listing.files[&identity].1, now);
             }
         }

@@ -171,7 +171,9 @@ impl Splitter {
             _ => true,
         };
 
-        if let Some(start) = self.start.as_ref().filter(|_| is_record) {
+        if let Some(start) = self.start.as_ref()
+            && is_record
+        {
             while within == Within::Start {
                 let (line, bytes, next) = match self.line(window, used) {
                     None if window.is_final => break,

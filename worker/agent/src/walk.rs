@@ -18,7 +18,7 @@ type Errors = Vec<(PathBuf, io::Error)>;
 pub(crate) fn matches(pattern: &str, errors: &mut Errors) -> Vec<PathBuf> {
     let mut paths = vec![PathBuf::from("/")];
     for part in pattern.split('/').filter(|it| !it.is_empty()) {
-        let wildcard = Pattern::new(part).ok().filter(|_| part.contains(['*', '?', '[']));
+        let wildcard = if part.contains(['*', '?', '[']) { Pattern::new(part).ok() } else { None };
         let mut entered = BTreeSet::new();
         for parent in std::mem::take(&mut paths) {
             let found = match &wildcard {

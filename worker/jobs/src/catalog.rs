@@ -124,14 +124,14 @@ impl fmt::Display for Name {
 
 /// Parses a URL whose path no server can resolve to another one. The error completes a sentence.
 pub fn parse_url(text: &str) -> Result<Uri, &'static str> {
-    let url = text.parse::<Uri>().ok().filter(|_| !text.contains('#'));
+    let url = if text.contains('#') { None } else { text.parse::<Uri>().ok() };
     let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
     let url = url.ok_or("must be an http or https URL")?;
     let authority = url.authority().map_or("", |authority| authority.as_str());
     if authority.contains('@') {
         return Err("must not have a user or a password");
     }
-    let port = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
+    let port = if authority.ends_with(']') { None } else { authority.rsplit_once(':') };
     if port.is_some_and(|(_, port)| port.parse::<u16>().is_err()) {
         return Err("has an invalid port");
     }

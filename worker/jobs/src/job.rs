@@ -134,7 +134,7 @@ impl Job {
         };
         let of =
             |name| role(&Fields::new(configuration).at(name)).ok().filter(|it| *it != plan.role);
-        let bucket = of("S3Configuration").filter(|_| destination != "ExtendedS3");
+        let bucket = if destination != "ExtendedS3" { of("S3Configuration") } else { None };
         let is_apart = configuration["S3BackupMode"] == "Enabled";
         let backup = if is_apart { of("S3BackupConfiguration") } else { bucket.clone() };
         [bucket, backup]

@@ -284,7 +284,10 @@ impl Type {
         const MARKS: [char; 8] = ['{', '}', '[', ']', '(', ')', ',', '"'];
         if matches!(self, Type::Chars(_) | Type::Bytes(_) | Type::Struct(_)) {
             let inner = text.trim_ascii().strip_prefix('{').and_then(|it| it.strip_suffix('}'));
-            let Some(inner) = inner.filter(|_| self.has_time()) else { return self.unparsed(text) };
+            if !self.has_time() {
+                return self.unparsed(text);
+            }
+            let Some(inner) = inner else { return self.unparsed(text) };
             return Ok(format!("{{{}}}", items(inner, std::iter::repeat(self), reading)?));
         }
         let convert = |part: &str| {

@@ -265,7 +265,10 @@ impl Columns {
     /// kinds that suit its values better: that of most values, and then by how many they can hold.
     pub(crate) fn keep_types(&mut self) -> Vec<(usize, Vec<usize>)> {
         let changed = self.columns.iter_mut().enumerate().filter_map(|(at, column)| {
-            let most = column.most().filter(|_| !column.is_declared)?;
+            if column.is_declared {
+                return None;
+            }
+            let most = column.most()?;
             let earlier = column.sql_type.as_deref().map(kind).filter(|it| *it != most)?;
             // Of two kinds that hold as many values, the narrower one comes first.
             let mut kinds = [NUMBER, 2, 0, 1];

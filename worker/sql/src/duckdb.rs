@@ -152,7 +152,9 @@ fn finite(row: String) -> String {
     let mut is_escaped = false;
     while let Some(next) = rest.chars().next() {
         let word = ["NaN", "Infinity", "-Infinity"].iter().find_map(|it| rest.strip_prefix(it));
-        if let Some(after) = word.filter(|_| !is_quoted) {
+        if let Some(after) = word
+            && !is_quoted
+        {
             result.extend(["\"", &rest[..rest.len() - after.len()], "\""]);
             rest = after;
             continue;

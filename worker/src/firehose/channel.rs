@@ -42,9 +42,9 @@ impl ChannelWork {
         let unlisted = || Trouble::new("Worker.NotListed", "a bucket is not listed");
         let prepare = |bucket: Bucket, owner: &str, class| {
             let bucket = bucket.with_owner_and_class(owner, class)?;
-            match kms_key.filter(|_| !settings.ignores_kms_keys) {
-                Some(key) => bucket.with_kms_key(key),
-                None => Ok(bucket),
+            match kms_key {
+                Some(key) if !settings.ignores_kms_keys => bucket.with_kms_key(key),
+                _ => Ok(bucket),
             }
         };
         let bucket = settings.bucket(&form.name).ok_or_else(unlisted)?;

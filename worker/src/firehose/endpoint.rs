@@ -137,7 +137,9 @@ async fn persist(
         };
         let trouble = match outcome {
             Err(Refusal::Unreachable(trouble) | Refusal::Unclear(trouble)) => {
-                first_failure = first_failure.filter(|_| doubt.suspects_records());
+                if first_failure.is_some() && !doubt.suspects_records() {
+                    first_failure = None;
+                }
                 trouble
             }
             Err(Refusal::Failed(trouble) | Refusal::Refused(trouble))

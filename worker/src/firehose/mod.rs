@@ -149,12 +149,16 @@ impl Firehose {
         self.objects.function_arn = self.transformer.as_ref().map(|it| it.function_arn.clone());
         let buckets = [&mut self.objects].into_iter().chain(&mut self.backup);
         for (objects, key) in buckets.zip([&self.extras.kms_key, &self.extras.backup_kms_key]) {
-            if let Some(key) = key.as_ref().filter(|_| !settings.ignores_kms_keys) {
+            if let Some(key) = key.as_ref()
+                && !settings.ignores_kms_keys
+            {
                 objects.bucket = objects.bucket.clone().with_kms_key(key)?;
             }
         }
         let keys = partitions::keys(&self.objects.form.prefix, KeySource::Query);
-        if let Some(query) = self.extras.query.clone().filter(|_| !keys.is_empty()) {
+        if let Some(query) = self.extras.query.clone()
+            && !keys.is_empty()
+        {
             self.query = Some(Query::new(query, keys).await?);
         }
         Ok(())

@@ -131,7 +131,8 @@ impl Objects {
                 "sequenceNumber": record.sequence_number.to_string(),
                 "subSequenceNumber": record.subsequence_number,
             });
-            if let Some(arn) = self.function_arn.as_deref().filter(|_| kind == "processing-failed")
+            if let Some(arn) = self.function_arn.as_deref()
+                && kind == "processing-failed"
             {
                 line["lambdaArn"] = arn.into();
             }

@@ -70,7 +70,10 @@ impl Post for Splunk<'_> {
             None => Err(Refusal::Failed(Trouble::new(REFUSED, "the response is not Splunk's"))),
         };
         let is_none_taken = matches!(outcome, Err(Refusal::Invalid(0, _) | Refusal::Suspect(0)));
-        if let Some(ack) = ack.filter(|_| !is_none_taken && !records.is_empty()) {
+        if let Some(ack) = ack
+            && !is_none_taken
+            && !records.is_empty()
+        {
             self.wait(ack, cookies, progress).await?;
         }
         outcome
@@ -134,7 +137,9 @@ impl Splunk<'_> {
             exchange(self.server, head, body.into(), ["Splunk.Unreachable", REFUSED]).await?;
         for line in response.headers().get_all(SET_COOKIE) {
             let pair = line.to_str().unwrap_or_default().split(';').next().unwrap_or_default();
-            if let Some((name, _)) = pair.split_once('=').filter(|_| cookies.len() < COOKIES_MAX) {
+            if let Some((name, _)) = pair.split_once('=')
+                && cookies.len() < COOKIES_MAX
+            {
                 cookies.insert(name.trim().to_owned(), pair.trim().to_owned());
             }
         }

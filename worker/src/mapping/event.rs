@@ -88,7 +88,9 @@ impl Source {
             },
         });
 
-        if let Some(trouble) = chunk.trouble.as_ref().filter(|_| condition != TOO_OLD) {
+        if let Some(trouble) = chunk.trouble.as_ref()
+            && condition != TOO_OLD
+        {
             let has_returned = [ITEM_FAILURE, INVALID_RESPONSE].contains(&trouble.code);
             document["responseContext"] = json!({
                 "statusCode": 200,

@@ -23,7 +23,9 @@ pub(super) fn parse<'a>(text: &'a str, format: &str) -> Option<([i32; 8], &'a st
     let year = century.map_or(get('Y').unwrap_or(1900), |it| it * 100 + get('y').unwrap_or(0));
     let mut month = get('m').unwrap_or(1);
     let mut day = get('d').unwrap_or(0);
-    if let Some(ordinal) = get('j').filter(|_| get('m').and(get('d')).is_none()) {
+    if let Some(ordinal) = get('j')
+        && get('m').and(get('d')).is_none()
+    {
         let date = NaiveDate::from_yo_opt(year, ordinal as u32)?;
         month = date.month() as i32;
         day = date.day() as i32;

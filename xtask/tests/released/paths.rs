@@ -244,7 +244,9 @@ impl Crates {
         listed: &mut BTreeMap<Items, String>,
         lines: &mut String,
     ) {
-        if let Some(earlier) = listed.get(&items).filter(|_| !items.is_empty()) {
+        if let Some(earlier) = listed.get(&items)
+            && !items.is_empty()
+        {
             return lines.push_str(&format!("{path} = {earlier}\n"));
         }
         listed.insert(items.clone(), path.to_owned());

@@ -43,13 +43,15 @@ impl Run<'_> {
     /// Takes a last look at the nodes, after the recovery, and adds all deaths to the outcome.
     pub(crate) async fn add_deaths(&self, outcome: &mut Outcome) {
         self.look_at_all().await;
-        for node in self.cluster.nodes.iter().filter(|_| outcome.not_healed.is_some()) {
-            let seen = self.monitor.borrow().lineages.get(&node.name).copied();
-            if let Some((_, after_ms)) = seen
-                && node.port.health("/healthz", PATIENCE).await == Health::Gone
-                && !self.cluster.is_halted(node).await
-            {
-                self.note_death(node, after_ms, None);
+        if outcome.not_healed.is_some() {
+            for node in &self.cluster.nodes {
+                let seen = self.monitor.borrow().lineages.get(&node.name).copied();
+                if let Some((_, after_ms)) = seen
+                    && node.port.health("/healthz", PATIENCE).await == Health::Gone
+                    && !self.cluster.is_halted(node).await
+                {
+                    self.note_death(node, after_ms, None);
+                }
             }
         }
         outcome.deaths.clone_from(&self.monitor.borrow().deaths);

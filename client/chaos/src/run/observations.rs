@@ -115,7 +115,7 @@ pub(crate) fn troubled_zones(node: &Node, fault: &Value) -> Vec<String> {
         "throttle" | "lost_response" | "archive_outage" | "flip_bit" => Vec::new(),
         "delay" | "slow_disk" if delay_ms <= HARMLESS_DELAY_MS => Vec::new(),
         _ => {
-            let other_end = fault["az"][0].as_str().filter(|_| fault["az"][1].is_null());
+            let other_end = if fault["az"][1].is_null() { fault["az"][0].as_str() } else { None };
             other_end.into_iter().chain([&*node.zone]).map(str::to_owned).collect()
         }
     }

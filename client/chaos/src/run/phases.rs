@@ -209,9 +209,9 @@ impl Run<'_> {
         let mut rng = SmallRng::seed_from_u64(self.seed);
         let mut is_first = true;
         loop {
-            let outage = self.plan.archive_outage().filter(|_| self.cluster.has_archive);
+            let outage = if self.cluster.has_archive { self.plan.archive_outage() } else { None };
             let round = self.plan.round(&mut rng, &self.cluster.nodes, is_first);
-            let limit = self.recover_within.filter(|_| is_first);
+            let limit = if is_first { self.recover_within } else { None };
             let lasting =
                 limit.and_then(|it| self.plan.lasting(self.seed, &self.cluster.nodes, it));
             for step in round.into_iter().chain(lasting).chain(outage) {

@@ -38,7 +38,7 @@ impl Expect {
             let mut note = noting(&mut all, report.is_disturbed(&window));
             let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
 
-            let of_script = self.new_leader_within.filter(|_| event.kind != Kind::Split);
+            let of_script = if event.kind != Kind::Split { self.new_leader_within } else { None };
             if let Some(limit) = expect.new_leader_within.or(of_script) {
                 let (met, observed) = match failover_ms.map(|ms| ms.saturating_sub(*stalled_ms)) {
                     Some(ms) => (ms <= limit, format!("{ms} ms")),

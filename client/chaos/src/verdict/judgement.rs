@@ -157,8 +157,10 @@ impl Report {
             }
             // At a lower durability, the loss of records that were already read has a verdict of
             // its own.
-            for verdict in verdicts.into_iter().filter(|_| is_read) {
-                self.add(verdict, history);
+            if is_read {
+                for verdict in verdicts {
+                    self.add(verdict, history);
+                }
             }
         });
     }

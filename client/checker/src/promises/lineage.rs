@@ -53,7 +53,9 @@ impl<'a> Lineage<'a> {
             // Stops at the ancestor's generation, so it ends even if the lists contradict each
             // other.
             let own = self.generation(shard);
-            if let Some(seen) = self.get(shard).filter(|_| own > self.generation(ancestor)) {
+            if let Some(seen) = self.get(shard)
+                && own > self.generation(ancestor)
+            {
                 let elders = seen.parents.iter().map(String::as_str);
                 open.extend(elders.filter(|parent| self.generation(parent) < own));
             }

@@ -63,7 +63,10 @@ pub fn check(history: &History) -> Verdict {
                     (About::default(), words)
                 });
 
-                let Some(next) = next.filter(|_| is_explained) else { break };
+                if !is_explained {
+                    break;
+                }
+                let Some(next) = next else { break };
                 candidates = next;
             }
             Step::Ended(_) => {}

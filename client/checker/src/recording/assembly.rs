@@ -194,7 +194,7 @@ impl<'a> Survey<'a> {
                 let copy = contents.iter().find_map(|contents| any.get(contents).copied());
                 foreign += 1;
                 doubtful += usize::from(copy.is_some());
-                *id = copy.filter(|_| all_puts);
+                *id = if all_puts { copy } else { None };
             }
         }
 

@@ -147,7 +147,9 @@ impl Facts {
         }
 
         for (number, data, at) in acks {
-            if let Some(index) = index_of(number).filter(|_| found.get(number) != Some(&data)) {
+            if let Some(index) = index_of(number)
+                && found.get(number) != Some(&data)
+            {
                 facts.lost.entry(index).or_default().entry(number.clone()).or_insert(at);
             }
         }

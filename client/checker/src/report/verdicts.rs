@@ -97,7 +97,7 @@ pub(super) fn of(run: &Timeline<'_>, judgement: &Judgement) -> Vec<Promise> {
         match (own(words), case) {
             (Some(own), _) if knows_best || own.broken > 0 || !is_broken => {
                 let needs_advice = own.checked == 0 && words.promise == DURABLE;
-                Promise::new(words, own, advice.filter(|_| needs_advice))
+                Promise::new(words, own, if needs_advice { advice } else { None })
             }
             (_, Some((case, finding))) => {
                 let shown = if case.ruling == Ruling::NotApplicable { &nothing } else { finding };

@@ -72,7 +72,7 @@ impl Folder {
             let endpoint = endpoint.trim_start_matches("http://");
             let is_loopback =
                 ["127.", "localhost:", "[::1]"].iter().any(|it| endpoint.starts_with(it));
-            let from = endpoint.rfind(':').filter(|_| is_loopback).unwrap_or(0);
+            let from = if is_loopback { endpoint.rfind(':').unwrap_or(0) } else { 0 };
             settings.contains(&format!("{}\"", &endpoint[from..]))
         };
         let is_default = endpoints.join(",") == crate::endpoints::DEFAULT;

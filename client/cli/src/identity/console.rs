@@ -76,7 +76,7 @@ async fn endpoint_instead(
     let ports = reach::cluster(&session.client, status).await;
     let port = ports.inspect_err(|error| screen::say(format!("warning: {error}"))).ok()?.pop()?;
     let is_node = status.nodes.iter().any(|node| node.kinesis == port.address);
-    public(&format!("http://{}", port.address)).ok().filter(|_| !is_node)
+    if is_node { None } else { public(&format!("http://{}", port.address)).ok() }
 }
 
 /// The link that logs in, and whether it uses TLS or loopback.
@@ -94,7 +94,7 @@ fn login(
 
 /// The console's link below a public URL, and whether it uses TLS or loopback.
 fn public(url: &str) -> anyhow::Result<(String, bool)> {
-    let uri = url.parse::<http::Uri>().ok().filter(|_| !url.contains(['?', '#']));
+    let uri = if url.contains(['?', '#']) { None } else { url.parse::<http::Uri>().ok() };
     let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     let uri = uri.with_context(|| {
         format!(

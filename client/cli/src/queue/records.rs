@@ -87,7 +87,9 @@ impl Queue {
                 }
 
                 count += records.len();
-                self.held.extend(records.iter().filter(|_| holds).map(|it| (id(it), entry(it))));
+                if holds {
+                    self.held.extend(records.iter().map(|it| (id(it), entry(it))));
+                }
                 for record in &records {
                     screen::line(line(record, json)?)?;
                 }

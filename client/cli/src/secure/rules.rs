@@ -48,7 +48,9 @@ pub(super) fn check(goal: Goal, state: &State, known: Option<&Secrets>) -> anyho
         );
     }
 
-    if let Some(known) = known.filter(|_| is_rotation) {
+    if let Some(known) = known
+        && is_rotation
+    {
         let is_current = known.newest().id() == state.secret_id;
         ensure!(
             goal != Goal::Rotated || !is_current || known.all().len() == 1,

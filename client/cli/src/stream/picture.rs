@@ -239,7 +239,9 @@ impl Frame {
             None => "no leader".to_owned(),
         };
         let mut lines = vec![(format!("shard {}", node.id.index()), ink), (records, ink)];
-        if let Some(leader) = node.leader.as_ref().filter(|_| shard.is_open()) {
+        if let Some(leader) = node.leader.as_ref()
+            && shard.is_open()
+        {
             lines.push((format!("led by {leader}"), ink));
         }
         label(svg, area, &lines);

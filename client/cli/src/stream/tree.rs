@@ -129,7 +129,10 @@ fn lines(lineage: &Lineage) -> Vec<Line> {
         let branches = cut(&format!("{stem}{joint}"));
         let is_pointer = !seen.insert(shard);
         lines.push(Line { branches, shard, is_pointer });
-        let Some(node) = lineage.get(shard).filter(|_| !is_pointer) else { continue };
+        if is_pointer {
+            continue;
+        }
+        let Some(node) = lineage.get(shard) else { continue };
         let stem = match is_last {
             None => stem,
             Some(true) => stem + "  ",

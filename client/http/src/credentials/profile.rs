@@ -230,7 +230,9 @@ fn values(text: &str, headers: &[String]) -> Values {
             let header = header.strip_suffix(']').unwrap_or_default();
             is_inside =
                 headers.iter().any(|it| it.split_whitespace().eq(header.split_whitespace()));
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
+        } else if let Some((key, value)) = line.split_once('=')
+            && is_inside
+        {
             values.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
         }
     }

@@ -92,7 +92,8 @@ async fn call(address: &str, operation: &str, body: Value) -> anyhow::Result<Val
 async fn open_shards(address: &str) -> anyhow::Result<Option<u64>> {
     let told = call(address, "DescribeStreamSummary", json!({ "StreamName": STREAM })).await?;
     let summary = &told["StreamDescriptionSummary"];
-    Ok(summary["OpenShardCount"].as_u64().filter(|_| summary["StreamStatus"] == "ACTIVE"))
+    let is_active = summary["StreamStatus"] == "ACTIVE";
+    Ok(if is_active { summary["OpenShardCount"].as_u64() } else { None })
 }
 
 async fn wait_active(address: &str, shards: u32) -> anyhow::Result<()> {

@@ -102,7 +102,7 @@ async fn read_all(client: &Client) -> anyhow::Result<Expected> {
             let page = client.get_records().shard_iterator(iterator).send().await?;
             all.extend(page.records().iter().map(describe));
             let has_more = page.millis_behind_latest() != Some(0);
-            next = page.next_shard_iterator.filter(|_| has_more);
+            next = if has_more { page.next_shard_iterator } else { None };
         }
     }
     all.sort();

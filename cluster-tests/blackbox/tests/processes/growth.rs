@@ -83,7 +83,7 @@ async fn count(address: &str, stream: &str) -> anyhow::Result<usize> {
             let page = client.get_records().shard_iterator(from).send().await?;
             records += page.records().len();
             let is_behind = page.millis_behind_latest() > Some(0);
-            iterator = page.next_shard_iterator().map(str::to_owned).filter(|_| is_behind);
+            iterator = if is_behind { page.next_shard_iterator().map(str::to_owned) } else { None };
         }
     }
     Ok(records)

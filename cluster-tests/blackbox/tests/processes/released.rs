@@ -186,7 +186,8 @@ fn metrics(text: &str, lines: &mut Lines) {
     for line in text.lines() {
         if let Some(family) = line.strip_prefix("# TYPE ") {
             lines.insert(format!("metric {family}"));
-        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#'))
+        } else if let Some((name, labels)) = line.split_once('{')
+            && !line.starts_with('#')
         {
             let labels = labels.split(',').filter_map(|label| label.split_once('='));
             lines.extend(labels.map(|(label, _)| format!("label {name} {label}")));

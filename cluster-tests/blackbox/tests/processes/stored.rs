@@ -321,7 +321,7 @@ async fn read(
             records.push((shard.to_owned(), record.sequence_number().to_owned(), key, digest));
         }
         let behind = answer.millis_behind_latest().unwrap_or_default();
-        iterator = answer.next_shard_iterator().map(str::to_owned).filter(|_| behind > 0);
+        iterator = if behind > 0 { answer.next_shard_iterator().map(str::to_owned) } else { None };
     }
     Ok(records)
 }

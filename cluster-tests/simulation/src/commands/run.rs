@@ -107,7 +107,10 @@ pub(super) enum Faults {
 impl Faults {
     /// The value of `--faults`, unless it is the default.
     fn word(self) -> Option<String> {
-        let value = self.to_possible_value().filter(|_| self != Faults::Mixed)?;
+        if self == Faults::Mixed {
+            return None;
+        }
+        let value = self.to_possible_value()?;
         Some(value.get_name().to_owned())
     }
 

@@ -53,7 +53,9 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
             say(&format!("{words}\n{}", script.print()?))?
         }
 
-        if let Some(path) = arguments.save.as_ref().filter(|_| number == 0) {
+        if let Some(path) = arguments.save.as_ref()
+            && number == 0
+        {
             std::fs::write(path, script.print()?)
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }

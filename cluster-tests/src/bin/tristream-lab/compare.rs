@@ -62,7 +62,9 @@ pub(super) fn run(arguments: Arguments) -> anyhow::Result<bool> {
     } else {
         [&TABLE[..], &QUIET_AND_SMALL, &READS].concat()
     };
-    loads.extend(QUEUES.into_iter().filter(|_| !workload.is_empty()));
+    if !workload.is_empty() {
+        loads.extend(QUEUES);
+    }
     loads.retain(|load| workload.is_empty() || workload.iter().any(|name| name == load.name));
     let settings = Settings { binaries: binary, nats, loads, runs, seconds };
     let work = interruptible(Box::pin(compare::run(&settings, &complain)));

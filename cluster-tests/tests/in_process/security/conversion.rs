@@ -128,12 +128,14 @@ async fn a_cluster_is_secured_under_load_although_a_node_is_killed_midway() -> R
     };
     let mut of_root = with_sdk(&cluster, "root", &secret.root_key())?;
 
-    for zone in ZONES.into_iter().filter(|_| is_upgraded) {
-        progress(&of_root).await?;
-        cluster.terminate(zone).await?;
-        cluster.use_binary(binary::tristream()?);
-        cluster.restart(zone)?;
-        cluster.wait_ready(zone).await?;
+    if is_upgraded {
+        for zone in ZONES {
+            progress(&of_root).await?;
+            cluster.terminate(zone).await?;
+            cluster.use_binary(binary::tristream()?);
+            cluster.restart(zone)?;
+            cluster.wait_ready(zone).await?;
+        }
     }
     admin::wait("the newest cluster version", LIMIT, async || {
         Ok((admin::view(&cluster.addresses()[0]).await?.cluster_version >= Some(6)).then_some(()))

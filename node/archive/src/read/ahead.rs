@@ -74,7 +74,9 @@ async fn fetch_after(archive: &Archive, group: GroupId, span: &ArchivedSpan, mut
             let known = cache.block(group, &place, Need::No);
             let fetch =
                 known.unwrap_or_else(|| archive.cached_block(group, &place, Need::UntilPassed));
-            small.extend(fetch.downgrade().filter(|_| is_small));
+            if is_small {
+                small.extend(fetch.downgrade());
+            }
             bytes += size;
             blocks += 1;
             last = place;

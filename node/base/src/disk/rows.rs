@@ -65,7 +65,7 @@ impl Sled {
 
     /// Calls sled, unless it has failed before. It may hang after a failure.
     fn guarded<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> io::Result<T> {
-        let db = self.db.as_ref().filter(|_| !self.has_failed.get());
+        let db = if self.has_failed.get() { None } else { self.db.as_ref() };
         let db = db.ok_or_else(|| io::Error::other("sled has failed before"))?;
         caught(|| call(db)).inspect_err(|_| self.has_failed.set(true))
     }
@@ -97,7 +97,10 @@ impl Rows for Sled {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], direction: Direction) -> Scan<'_> {
-        let Some(db) = self.db.as_ref().filter(|_| from < to) else {
+        if from >= to {
+            return Box::new(std::iter::empty());
+        }
+        let Some(db) = &self.db else {
             return Box::new(std::iter::empty());
         };
         let mut rows = direction.order(db.range(from..to));

@@ -119,7 +119,11 @@ fn trusting(bundle: Option<String>) -> anyhow::Result<Web> {
 /// KMS's error as Kinesis names it. `None` if KMS itself has failed, or something else has
 /// responded.
 fn refusal(status: StatusCode, output: &Value) -> Option<KeyError> {
-    let kind = output["__type"].as_str().filter(|_| status.is_client_error())?;
+    if !status.is_client_error() {
+        return None;
+    }
+
+    let kind = output["__type"].as_str()?;
     let kind = kind.rsplit('#').next().unwrap_or(kind);
     let name = match kind {
         "NotFoundException" | "InvalidArnException" => "KMSNotFoundException",

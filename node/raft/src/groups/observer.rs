@@ -75,10 +75,14 @@ impl Registry {
             // This includes a leader without a quorum, whose followers all lag.
             let here = status.leader == Some(self.me);
             leads.extend(here.then_some(*id));
-            for (node, matched) in status.matched.iter().filter(|_| here) {
-                let lag = status.last_index.map_or(0, |last| last + 1)
-                    - matched.map_or(0, |at| at + 1).min(status.last_index.map_or(0, |l| l + 1));
-                self.metrics.set_replica_lag(id.0, node.0, lag);
+            if here {
+                for (node, matched) in &status.matched {
+                    let lag = status.last_index.map_or(0, |last| last + 1)
+                        - matched
+                            .map_or(0, |at| at + 1)
+                            .min(status.last_index.map_or(0, |l| l + 1));
+                    self.metrics.set_replica_lag(id.0, node.0, lag);
+                }
             }
         }
 

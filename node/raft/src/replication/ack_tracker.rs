@@ -136,7 +136,10 @@ impl Copies {
     /// created it, in which case the caller must report its sync.
     pub(crate) fn appended(&self, group: GroupId, entries: &[Entry]) -> Option<EntryId> {
         let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Command);
-        let last = commands.clone().next_back().filter(|_| group.is_shard())?.id;
+        if !group.is_shard() {
+            return None;
+        }
+        let last = commands.clone().next_back()?.id;
         if !self.is_own(last) {
             if self.levels().set == Durability::QuorumMemory
                 && let Some(report) = self.reporters.lock().get(&last.node)

@@ -299,7 +299,7 @@ fn date(text: &str, test: fn(Ordering) -> bool) -> Result<Operand, String> {
         .or_else(|_| DateTime::parse_from_rfc3339(&format!("{text}T00:00:00Z")))
         .or_else(|_| DateTime::parse_from_str(text, "%Y-%m-%dT%H:%M%#z"));
     // The lengths exclude what is more likely a year, a day without hyphens, or milliseconds.
-    let epoch = text.parse().ok().filter(|_| (9..=11).contains(&text.len()));
+    let epoch = if (9..=11).contains(&text.len()) { text.parse().ok() } else { None };
     let seconds = time.ok().map(|it| it.timestamp()).or(epoch);
     let seconds =
         seconds.ok_or("must be a time such as 2030-01-31T12:00:00Z, or seconds since 1970")?;

@@ -119,13 +119,15 @@ impl Layout {
                 new_settings(place.number, &nodes, &inherited)
             };
 
-            let listen = listen.or(model.as_ref().filter(|_| !exists).and_then(wildcard));
+            let listen = if exists { listen } else { listen.or(model.as_ref().and_then(wildcard)) };
             let edited = settings::apply(&text, tuning, &nodes, listen)
                 .with_context(|| format!("cannot apply the flags to {path}"))?;
             if !exists || !edited.flags.is_empty() {
                 unwritten.push((place.clone(), edited.text));
             }
-            changed_by.extend(edited.flags.into_iter().filter(|_| exists));
+            if exists {
+                changed_by.extend(edited.flags);
+            }
             place.kinesis_listen = edited.kinesis_listen;
         }
 

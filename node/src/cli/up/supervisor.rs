@@ -140,7 +140,7 @@ impl Up {
         if let Some(endpoint) = &self.endpoint {
             endpoint.introduce(place);
         }
-        let former = arrival::identity(&place.dir).filter(|_| rejoins).map(|it| it.nonce);
+        let former = if rejoins { arrival::identity(&place.dir).map(|it| it.nonce) } else { None };
         let child = Child::spawn(
             place,
             self.layout.places.len(),

@@ -60,7 +60,9 @@ impl TlsPorts {
         for place in &layout.places {
             let config = node::load(&place.config)?;
             let known = config.tls_listen.as_deref();
-            if let Some(own) = known.filter(|_| !config.tls_is_optional) {
+            if let Some(own) = known
+                && !config.tls_is_optional
+            {
                 let path = place.config.display();
                 ensure!(
                     port.is_none(),
@@ -72,9 +74,9 @@ impl TlsPorts {
 
             let host = listen.map(listen::as_host);
             let host = host.as_deref().or(known.map(listen::host)).unwrap_or(&earlier_host);
-            let port = match known.and_then(listen::port).filter(|_| port.is_none()) {
-                Some(known) => known,
-                None => first_port(layout, port, earlier_first)? + place.number,
+            let port = match known.and_then(listen::port) {
+                Some(known) if port.is_none() => known,
+                _ => first_port(layout, port, earlier_first)? + place.number,
             };
             let address = format!("{host}:{port}");
             earlier_host = listen::host(&address).to_owned();

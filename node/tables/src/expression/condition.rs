@@ -115,7 +115,7 @@ fn at_most(left: &Value, right: &Value) -> bool {
 
 /// The bytes of two strings or of two binary values.
 fn texts<'a>(left: &'a Value, right: &'a Value) -> Option<(&'a [u8], &'a [u8])> {
-    left.bytes().zip(right.bytes()).filter(|_| left.kind() == right.kind())
+    if left.kind() == right.kind() { left.bytes().zip(right.bytes()) } else { None }
 }
 
 fn contains(whole: &Value, part: &Value) -> bool {

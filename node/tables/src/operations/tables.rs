@@ -211,7 +211,7 @@ pub(crate) fn list(call: &Call) -> Result<Request> {
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
         let has_more = names.len() > limit;
         names.truncate(limit);
-        let last = names.last().filter(|_| has_more);
+        let last = if has_more { names.last() } else { None };
         Ok(Json::new().with("TableNames", &names).with_some("LastEvaluatedTableName", last))
     }))
 }

@@ -146,7 +146,8 @@ impl Write {
         if let Some(condition) = &self.condition
             && !condition.holds(old.as_ref().unwrap_or(&Item::new()))
         {
-            return Ok(Outcome::Failed(old.filter(|_| self.returns_old_on_failure)));
+            let returned = if self.returns_old_on_failure { old } else { None };
+            return Ok(Outcome::Failed(returned));
         }
         let new = match self.kind {
             Kind::Put => Some(self.item.clone()),
@@ -155,7 +156,8 @@ impl Write {
             Kind::Update => {
                 let new = self.update.apply(old.as_ref().unwrap_or(&self.item))?;
                 check_item(&new, too_large)?;
-                Some(new).filter(|_| old.is_some() || !self.update.only_removes())
+                let has_item = old.is_some() || !self.update.only_removes();
+                if has_item { Some(new) } else { None }
             }
         };
         if let Some(new) = &new {
@@ -340,7 +342,7 @@ pub(crate) fn transaction(call: &Call) -> Result<Request> {
             // The caller keeps the response for repeated calls, so its items are limited like a
             // page.
             returned_bytes += item.as_ref().map_or(0, item_size);
-            let item = item.filter(|_| returned_bytes <= PAGE_BYTES_MAX);
+            let item = if returned_bytes <= PAGE_BYTES_MAX { item } else { None };
             codes.push(code);
             reasons.push(without_nulls(json!({"Code": code, "Message": message, "Item": item})));
         }

@@ -77,7 +77,7 @@ impl Tail {
     /// Takes over what was remembered at the truncation of this file.
     pub(crate) fn succeed(&mut self, earlier: Cursor) {
         self.cursor.header = earlier.header;
-        self.cursor.former = earlier.former.filter(|_| self.is_unread());
+        self.cursor.former = if self.is_unread() { earlier.former } else { None };
         if let Some(former) = &mut self.cursor.former {
             former.truncated.take_if(|it| self.changed > *it + RETURN_MILLIS);
         }

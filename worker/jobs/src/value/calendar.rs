@@ -55,7 +55,10 @@ pub(super) fn instant(
 
     let date = NaiveDate::from_ymd_opt(year, month, day)
         .filter(|date| weekday.is_none_or(|it| it == date.weekday().number_from_monday()));
-    let date = date.filter(|_| scan.0.is_empty()).ok_or(Misfit::Form)?;
+    if !scan.0.is_empty() {
+        return Err(Misfit::Form);
+    }
+    let date = date.ok_or(Misfit::Form)?;
     let local = date.and_time(NaiveTime::MIN).checked_add_signed(time.unwrap_or_default());
     let local = local.ok_or(Misfit::Range)?;
 

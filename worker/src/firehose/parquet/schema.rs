@@ -37,7 +37,10 @@ impl Column {
                 let kind = text[at..].trim().to_owned();
                 // This is the end of an unclosed struct or map.
                 let is_cut = name.contains('<') && name.ends_with([':', ',']);
-                Some(Column { rule: parse(&kind, 0).filter(|_| !is_cut)?, name, kind, reading })
+                if is_cut {
+                    return None;
+                }
+                Some(Column { rule: parse(&kind, 0)?, name, kind, reading })
             });
             let column = column.with_context(|| {
                 format!("the column {text:?} must be a name and one of {TYPES}")
@@ -55,7 +58,11 @@ impl Column {
 }
 
 fn parse(text: &str, depth: usize) -> Option<Rule> {
-    let text = Some(text.trim()).filter(|_| depth < DEPTH_MAX)?;
+    if depth >= DEPTH_MAX {
+        return None;
+    }
+
+    let text = text.trim();
     let (name, rest) = text.split_at(text.find(['<', '(']).unwrap_or(text.len()));
     let name = name.trim().to_ascii_lowercase();
     let (open, close) =

@@ -48,7 +48,9 @@ impl Wanted {
             let mut splitter = Splitter::new(separator);
             let rows = lines.iter().filter_map(|(number, line)| splitter.push(*number, line));
             let mut rows: Vec<Row> = rows.filter(|row| !row.is_blank()).collect();
-            rows.extend(splitter.finish().filter(|_| is_last));
+            if is_last {
+                rows.extend(splitter.finish());
+            }
             if let Some((fit, at)) =
                 (0..rows.len()).filter_map(|at| Some((self.fit(&rows, at)?, at))).min()
             {
@@ -61,7 +63,11 @@ impl Wanted {
         candidates.sort_by_key(|(rank, _)| *rank);
         let mut candidates = candidates.into_iter();
         let Some((rank, found)) = candidates.next() else {
-            let Some(column) = self.column.as_ref().filter(|_| is_last) else { return Ok(None) };
+            if !is_last {
+                return Ok(None);
+            }
+            let Some(column) = &self.column else { return Ok(None) };
+
             // The message lists the columns of the row that is most likely the header.
             let any =
                 Wanted { separators: self.separators.clone(), column: None, has_header: true };

@@ -94,7 +94,9 @@ impl Splitter {
             self.open = Some(row);
             return None;
         }
-        if let Some(flaw) = row.flaw.as_mut().filter(|_| number > row.line) {
+        if let Some(flaw) = row.flaw.as_mut()
+            && number > row.line
+        {
             *flaw += &format!(" (the row continues to line {number})");
         }
         self.split(&mut row);

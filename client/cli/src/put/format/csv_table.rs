@@ -179,7 +179,9 @@ impl Body {
         if row.is_blank() {
             return;
         }
-        if let Some(header) = self.header.as_ref().filter(|_| row.flaw.is_none()) {
+        if let Some(header) = self.header.as_ref()
+            && row.flaw.is_none()
+        {
             let columns = header.fields.len();
             let width = row.width();
             // In a table of one column, a value may well equal the name of the column.

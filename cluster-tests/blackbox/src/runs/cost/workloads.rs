@@ -104,20 +104,21 @@ impl Workload {
     /// sizes.
     pub(super) async fn warm_up(self, cluster: &Cluster) -> anyhow::Result<Producer<'_>> {
         let mut iterators = Vec::new();
-        for zone in ZONES.iter().filter(|_| self.has_readers) {
-            let mut node = Connection::open(cluster, zone).await?;
-            for shard in 0..self.shards {
-                let shard = format!("shardId-{shard:012}");
-                let ask =
-                    json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "LATEST"});
-                // The deadlines of a read are not slowed, so it can time out under callgrind. It is
-                // not counted.
-                let page = admin::wait("a read of the shard", CALL_LIMIT, async || {
-                    let iterator = node.call("GetShardIterator", ask.clone()).await?;
-                    node.call("GetRecords", iterator).await.map(Some)
-                })
-                .await?;
-                iterators.push(page["NextShardIterator"].clone());
+        if self.has_readers {
+            for zone in ZONES {
+                let mut node = Connection::open(cluster, zone).await?;
+                for shard in 0..self.shards {
+                    let shard = format!("shardId-{shard:012}");
+                    let ask = json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "LATEST"});
+                    // The deadlines of a read are not slowed, so it can time out under callgrind. It is
+                    // not counted.
+                    let page = admin::wait("a read of the shard", CALL_LIMIT, async || {
+                        let iterator = node.call("GetShardIterator", ask.clone()).await?;
+                        node.call("GetRecords", iterator).await.map(Some)
+                    })
+                    .await?;
+                    iterators.push(page["NextShardIterator"].clone());
+                }
             }
         }
 

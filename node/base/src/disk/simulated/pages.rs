@@ -34,7 +34,9 @@ impl Pages {
 
     /// Cuts the bytes, or appends zeros.
     pub(super) fn resize(&mut self, len: usize) {
-        if let Some(Some(last)) = self.pages.get_mut(len / PAGE_BYTES).filter(|_| len < self.len) {
+        if let Some(Some(last)) = self.pages.get_mut(len / PAGE_BYTES)
+            && len < self.len
+        {
             Arc::make_mut(last)[len % PAGE_BYTES..].fill(0);
         }
         self.pages.resize(len.div_ceil(PAGE_BYTES), None);
