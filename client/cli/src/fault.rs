@@ -64,11 +64,11 @@ pub struct Args {
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
-    what: What,
+    what: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum Action {
     /// Block the messages between these nodes and the other zones.
     #[command(after_help = "Example:\n  tristream fault partition --az az-b --for 30s")]
     Partition(Between),
@@ -226,7 +226,7 @@ enum What {
     HoldParent,
 }
 
-impl What {
+impl Action {
     /// The nodes and the body for the fault API, unless the command has more to do than to send
     /// that.
     fn order(&self, endpoints: &[String]) -> Option<(&[String], Value)> {
@@ -241,41 +241,41 @@ impl What {
 
         let one = std::slice::from_ref;
         Some(match self {
-            What::Pause(Nodes { data_dir, .. })
-            | What::Kill(Nodes { data_dir, .. })
-            | What::Wipe { data_dir, .. }
+            Action::Pause(Nodes { data_dir, .. })
+            | Action::Kill(Nodes { data_dir, .. })
+            | Action::Wipe { data_dir, .. }
                 if Folder::is_meant(data_dir, endpoints) =>
             {
                 return None;
             }
             // Beside a running `up`, another endpoint may be a mistake, which `wipe::run` refuses.
-            What::Wipe { data_dir, .. }
+            Action::Wipe { data_dir, .. }
                 if Folder::open(data_dir).is_ok_and(|folder| folder.up().is_some()) =>
             {
                 return None;
             }
-            What::Pause(it) => timed("pause", &it.az, it.last.unwrap_or(60_000)),
-            What::Kill(it) => timed("kill", &it.az, it.last.unwrap_or(60_000)),
-            What::Wipe { node, .. } => timed("wipe", one(node), 1),
-            What::PowerLoss(it) => {
+            Action::Pause(it) => timed("pause", &it.az, it.last.unwrap_or(60_000)),
+            Action::Kill(it) => timed("kill", &it.az, it.last.unwrap_or(60_000)),
+            Action::Wipe { node, .. } => timed("wipe", one(node), 1),
+            Action::PowerLoss(it) => {
                 (&it.az, json!({ "fault": "power_loss", "after_ms": 500, "for_ms": it.last }))
             }
-            What::Stop(it) => timed("stop", &it.az, it.last),
-            What::StalledDisk(it) => timed("stalled_disk", &it.az, it.last),
-            What::FullDisk(it) => timed("full_disk", &it.az, it.last),
-            What::ArchiveOutage { az, last } => timed("archive_outage", az, *last),
-            What::SlowDisk { nodes, by } => {
+            Action::Stop(it) => timed("stop", &it.az, it.last),
+            Action::StalledDisk(it) => timed("stalled_disk", &it.az, it.last),
+            Action::FullDisk(it) => timed("full_disk", &it.az, it.last),
+            Action::ArchiveOutage { az, last } => timed("archive_outage", az, *last),
+            Action::SlowDisk { nodes, by } => {
                 (&nodes.az, json!({ "fault": "slow_disk", "delay_ms": by, "for_ms": nodes.last }))
             }
-            What::FlipBit { node, stream } => {
+            Action::FlipBit { node, stream } => {
                 (one(node), json!({ "fault": "flip_bit", "stream": stream, "for_ms": 10_000 }))
             }
-            What::Throttle(it) => calls("throttle", it),
-            What::InternalError(it) => calls("internal_error", it),
-            What::Unavailable(it) => calls("unavailable", it),
-            What::ExpiredIterator(it) => calls("expired_iterator", it),
-            What::PartialPut(it) => calls("partial_put", it),
-            What::LostResponse(it) => calls("lost_response", it),
+            Action::Throttle(it) => calls("throttle", it),
+            Action::InternalError(it) => calls("internal_error", it),
+            Action::Unavailable(it) => calls("unavailable", it),
+            Action::ExpiredIterator(it) => calls("expired_iterator", it),
+            Action::PartialPut(it) => calls("partial_put", it),
+            Action::LostResponse(it) => calls("lost_response", it),
             _ => return None,
         })
     }
@@ -331,8 +331,8 @@ struct Between {
     #[arg(long, value_name = "ZONE", value_delimiter = ',')]
     from: Vec<String>,
     /// Affect only messages that the nodes in --az send (to) or receive (from).
-    #[arg(long, value_enum, default_value_t = Way::Both)]
-    direction: Way,
+    #[arg(long, value_enum, default_value_t = Direction::Both)]
+    direction: Direction,
     /// End the fault after this time, such as 30s or 2m. At most 10m.
     #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
     last: u64,
@@ -340,7 +340,7 @@ struct Between {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Way {
+enum Direction {
     Both,
     To,
     From,
@@ -386,7 +386,7 @@ impl Done {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Args { endpoints, token, json, what } = args;
-    if matches!(what, What::HoldParent) {
+    if matches!(what, Action::HoldParent) {
         return own_halt::hold_parent().await;
     }
 
@@ -397,17 +397,17 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 
     let done = match what {
-        What::Partition(between) => transport::partition(&admin, between).await?,
-        What::Delay { between, by, jitter } => {
+        Action::Partition(between) => transport::partition(&admin, between).await?,
+        Action::Delay { between, by, jitter } => {
             transport::delay(&admin, between, by, jitter).await?
         }
-        What::NarrowLink { between, kbits } => transport::narrow(&admin, between, kbits).await?,
-        What::GrayLink { between, bytes_max } => {
+        Action::NarrowLink { between, kbits } => transport::narrow(&admin, between, kbits).await?,
+        Action::GrayLink { between, bytes_max } => {
             transport::gray(&admin, between, bytes_max).await?
         }
-        What::Loss { between, share } => transport::loss(&admin, between, share).await?,
-        What::Pause(nodes) => return process::pause(nodes, json).await,
-        What::Resume(nodes) if !Folder::is_meant(&nodes.data_dir, &endpoints.endpoints) => {
+        Action::Loss { between, share } => transport::loss(&admin, between, share).await?,
+        Action::Pause(nodes) => return process::pause(nodes, json).await,
+        Action::Resume(nodes) if !Folder::is_meant(&nodes.data_dir, &endpoints.endpoints) => {
             let pause = Some(tristream_proto::processes::Halt::Pause);
             let done = Box::pin(remote::end_halts(&admin, &nodes.az, pause)).await?;
             ensure!(
@@ -417,14 +417,18 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             );
             done
         }
-        What::Resume(nodes) => process::resume(&Folder::open(&nodes.data_dir)?, &nodes.az).await?,
-        What::Kill(nodes) => return process::kill(nodes, json).await,
-        What::Wipe { node, data_dir } => {
+        Action::Resume(nodes) => {
+            process::resume(&Folder::open(&nodes.data_dir)?, &nodes.az).await?
+        }
+        Action::Kill(nodes) => return process::kill(nodes, json).await,
+        Action::Wipe { node, data_dir } => {
             return wipe::run(&endpoints, &Folder::open(&data_dir)?, &node, json).await;
         }
-        What::Heal { az, data_dir } => return heal(&endpoints, token, &az, &data_dir, json).await,
-        What::List => transport::list(&admin).await?,
-        What::Token => {
+        Action::Heal { az, data_dir } => {
+            return heal(&endpoints, token, &az, &data_dir, json).await;
+        }
+        Action::List => transport::list(&admin).await?,
+        Action::Token => {
             let words = token.context(
                 "there is no fault token: start the nodes with TRISTREAM_ENABLE_FAULTS=1, and give them and \
                  this command the same TRISTREAM_FAULT_TOKEN_FILE (with compose, run it in `docker compose run \
@@ -432,7 +436,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             )?;
             vec![Done { json: json!({ "token": words }), words }]
         }
-        _ => unreachable!("`What::order` covers the other commands"),
+        _ => unreachable!("`Action::order` covers the other commands"),
     };
 
     done.iter().try_for_each(|done| done.print(json))?;

@@ -30,14 +30,14 @@ fn hasty() -> Options {
 }
 
 #[derive(Clone, Copy)]
-enum Way {
+enum LinkFault {
     Cut,
     Freeze,
 }
 
 /// The leader loses both links while writers go on, some of them through the leader's own HTTP
 /// port.
-async fn a_leader_alone(way: Way) -> anyhow::Result<()> {
+async fn a_leader_alone(fault: LinkFault) -> anyhow::Result<()> {
     let cluster = Cluster::start(Storage::Simulated).await?;
     cluster.create_stream(STREAM, 1).await?;
     let client = cluster.client(&[0, 1, 2], hasty())?;
@@ -46,9 +46,9 @@ async fn a_leader_alone(way: Way) -> anyhow::Result<()> {
 
     let old = cluster.leader(&[0, 1, 2], STREAM).await?;
     let rest: Vec<usize> = (0..3).filter(|seat| *seat != old).collect();
-    match way {
-        Way::Cut => cluster.wires().isolate(old),
-        Way::Freeze => cluster.wires().freeze_out(old),
+    match fault {
+        LinkFault::Cut => cluster.wires().isolate(old),
+        LinkFault::Freeze => cluster.wires().freeze_out(old),
     }
     let cut = Instant::now();
     let mut alone = Vec::new();
@@ -97,12 +97,12 @@ async fn a_leader_alone(way: Way) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_cut_off_acks_nothing_and_the_rest_agree() -> anyhow::Result<()> {
-    a_leader_alone(Way::Cut).await
+    a_leader_alone(LinkFault::Cut).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_frozen_out_acks_nothing_and_the_rest_agree() -> anyhow::Result<()> {
-    a_leader_alone(Way::Freeze).await
+    a_leader_alone(LinkFault::Freeze).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,11 +1,11 @@
-//! Secured clusters: every door, accounts and policies, the conversion of a running cluster, and
+//! Secured clusters: every entry point, accounts and policies, the conversion of a running cluster, and
 //! its secret.
 
 #![allow(clippy::unwrap_used)]
 
 mod audit;
 mod conversion;
-mod doors;
+mod entry_points;
 mod inheritance;
 mod jobs;
 mod policies;

@@ -1,7 +1,7 @@
 //! Runs blocks of the pages against a cluster.
 //!
-//! The README's `sh` blocks are all run, and those of other pages that say so: by this test (`<!-- run by: manual -->`,
-//! which the README may leave out) or by another step of `.ci/run`.
+//! The README's `sh` blocks are all run, and those of other pages that say so: by this test
+//! (`<!-- run by: manual -->`, which the README may leave out) or by another step of `.ci/run`.
 //!
 //! The blocks of a page run here one after another in one shell, in an empty folder, against a
 //! cluster of their own. It is on the default ports, its data are in `./tristream-data`, and it

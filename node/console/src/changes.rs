@@ -24,12 +24,12 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub struct Change {
     stream: StreamName,
     #[serde(flatten)]
-    what: What,
+    what: Action,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
-enum What {
+enum Action {
     Create { shards: NonZeroU32 },
     Put { key: String, data: String },
     Split { shard: ShardId },
@@ -41,11 +41,11 @@ impl Change {
     /// The action that it needs, and on which stream.
     pub fn permission(&self) -> (&'static str, &StreamName) {
         let action = match self.what {
-            What::Create { .. } => "kinesis:CreateStream",
-            What::Put { .. } => "kinesis:PutRecord",
-            What::Split { .. } => "kinesis:SplitShard",
-            What::Merge { .. } => "kinesis:MergeShards",
-            What::Scale { .. } => "kinesis:UpdateShardCount",
+            Action::Create { .. } => "kinesis:CreateStream",
+            Action::Put { .. } => "kinesis:PutRecord",
+            Action::Split { .. } => "kinesis:SplitShard",
+            Action::Merge { .. } => "kinesis:MergeShards",
+            Action::Scale { .. } => "kinesis:UpdateShardCount",
         };
         (action, &self.stream)
     }
@@ -58,8 +58,8 @@ impl Console {
         let router = &self.parts.router;
         let Change { stream: name, what } = change;
         match what {
-            What::Put { key, data } => return self.put(&name, &key, data).await,
-            What::Create { shards } => {
+            Action::Put { key, data } => return self.put(&name, &key, data).await,
+            Action::Create { shards } => {
                 let stream = NewStream {
                     name,
                     shard_count: shards.get(),
@@ -70,16 +70,16 @@ impl Console {
                 };
                 router.create_stream(stream, DEADLINE).await?;
             }
-            What::Split { shard } => {
+            Action::Split { shard } => {
                 let stream = self.confirmed(name).await?;
                 let at = stream.map.get(shard).ok_or(Error::NoShard(shard))?.range.middle();
                 router.split_shard(&stream, shard, at, DEADLINE).await?;
             }
-            What::Merge { shard, adjacent } => {
+            Action::Merge { shard, adjacent } => {
                 let stream = self.confirmed(name).await?;
                 router.merge_shards(&stream, shard, adjacent, DEADLINE).await?;
             }
-            What::Scale { shards } => {
+            Action::Scale { shards } => {
                 let stream = self.confirmed(name).await?;
                 router.update_shard_count(&stream, shards.get(), DEADLINE).await?;
             }

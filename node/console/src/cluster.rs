@@ -143,7 +143,7 @@ impl Console {
     fn group_here(&self, group: GroupId) -> Group {
         let status = self.parts.groups.status(group).unwrap_or_default();
         (
-            self.parts.groups.led_by(group).and_then(|node| self.zone_of(node)),
+            self.parts.groups.led_by(group).and_then(|node| self.index_of(node)),
             (group, status.term, 0.0, 0),
         )
     }

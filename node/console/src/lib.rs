@@ -141,10 +141,11 @@ impl Console {
 
     /// The place of this node.
     fn me(&self) -> usize {
-        self.zone_of(self.parts.groups.me()).unwrap_or_default()
+        self.index_of(self.parts.groups.me()).unwrap_or_default()
     }
 
-    fn zone_of(&self, node: NodeId) -> Option<usize> {
+    /// The index of a node among the members.
+    fn index_of(&self, node: NodeId) -> Option<usize> {
         self.zone_named(&self.parts.router.members().get(node)?.name)
     }
 

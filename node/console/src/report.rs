@@ -157,7 +157,7 @@ impl Console {
             let known = status.matched.iter().filter_map(|(node, at)| Some((*node, (*at)?)));
             for (node, matched) in known.filter(|(node, _)| !members.is_gone(*node)) {
                 let lacks = status.committed.unwrap_or_default().saturating_sub(matched);
-                if let Some(zone) = self.zone_of(node)
+                if let Some(zone) = self.index_of(node)
                     && lacks > 0
                 {
                     lags.push((group, zone, lacks, Some(matched) < status.purged));

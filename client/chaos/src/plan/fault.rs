@@ -141,8 +141,17 @@ pub(crate) struct Part<'a> {
 
 impl Fault {
     pub(crate) fn new(kind: Kind, targets: Vec<(Target, Duration)>) -> Fault {
-        let (at, peer, is_inbound, delay_ms, permille, limit, expect) = Default::default();
-        Fault { kind, at, targets, peer, is_inbound, delay_ms, permille, limit, expect }
+        Fault {
+            kind,
+            at: Duration::ZERO,
+            targets,
+            peer: None,
+            is_inbound: false,
+            delay_ms: (0, 0),
+            permille: 0,
+            limit: 0,
+            expect: Expect::default(),
+        }
     }
 
     pub(crate) fn archive_outage(lasts: Duration) -> Fault {

@@ -114,14 +114,14 @@ pub(super) async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<
     let client = args.endpoints.client()?;
     let mut connected = Vec::new();
     for number in 0..args.calls {
-        let way = if args.http {
+        let transport = if args.http {
             let address = &nodes[number as usize % nodes.len()];
-            Way::Http(Connection::open(address, Limits::KINESIS).await?)
+            Transport::Http(Connection::open(address, Limits::KINESIS).await?)
         } else {
-            Way::Native(client.clone())
+            Transport::Native(client.clone())
         };
         let load = Load::new(ground.stream.clone(), args);
-        connected.push(Caller { number, way, load, next: 0 });
+        connected.push(Caller { number, transport, load, next: 0 });
     }
 
     // Connecting under load could outlast the warm-up, and the CPU time would then cover only a
@@ -183,7 +183,7 @@ impl Load {
     }
 }
 
-enum Way {
+enum Transport {
     Native(Client),
     Http(Connection),
 }
@@ -191,7 +191,7 @@ enum Way {
 /// Makes one call after the other.
 struct Caller {
     number: u32,
-    way: Way,
+    transport: Transport,
     load: Load,
     /// Number of the next record, which makes its key.
     next: u64,
@@ -227,9 +227,9 @@ impl Caller {
         let one_key = self.load.one_key;
         let keys =
             (first..self.next).map(|at| format!("{number}-{}", if one_key { first } else { at }));
-        match &mut self.way {
-            Way::Native(client) => put_native(client, &self.load, keys).await,
-            Way::Http(connection) => put_http(connection, &self.load, keys).await,
+        match &mut self.transport {
+            Transport::Native(client) => put_native(client, &self.load, keys).await,
+            Transport::Http(connection) => put_http(connection, &self.load, keys).await,
         }
     }
 }
@@ -341,7 +341,7 @@ impl Report {
 
     fn show(&self, args: &Args) -> Vec<String> {
         let Args { calls, batch, bytes, shards, .. } = args;
-        let way = if args.http { "HTTP" } else { "native client" };
+        let transport = if args.http { "HTTP" } else { "native client" };
         let cost = self.cost.per_million(self.tally.acked);
         let heads = ["RECORDS/S", "MIB/S", "P50 MS", "P99 MS", "MAX MS", "CPU US: NODES", "CLIENT"];
         let mut table = Table::new(&heads.map(|head| (head, Align::Right)), 0);
@@ -359,7 +359,7 @@ impl Report {
         ]);
         let mut lines = vec![
             format!(
-                "{way}, {shards} shards, {calls} calls at a time, {batch} records of {bytes} bytes in each"
+                "{transport}, {shards} shards, {calls} calls at a time, {batch} records of {bytes} bytes in each"
             ),
             String::new(),
         ];

@@ -101,19 +101,19 @@ impl Report {
 /// One way to walk: through this node, and whether the leader of one of the stream's shards dies
 /// meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Way {
+struct Variant {
     zone: &'static str,
     kill: bool,
 }
 
-/// The ways of the client with this number.
-fn ways(number: usize, quick: bool) -> Vec<Way> {
+/// The variants of the client with this number.
+fn variants(number: usize, quick: bool) -> Vec<Variant> {
     let own = ZONES[number % ZONES.len()];
     if quick {
-        return vec![Way { zone: own, kill: false }];
+        return vec![Variant { zone: own, kill: false }];
     }
-    let calm = ZONES.into_iter().map(|zone| Way { zone, kill: false });
-    calm.chain([Way { zone: own, kill: true }]).collect()
+    let calm = ZONES.into_iter().map(|zone| Variant { zone, kill: false });
+    calm.chain([Variant { zone: own, kill: true }]).collect()
 }
 
 /// Installs the clients, starts a cluster, and lets every client walk. An error means that it could
@@ -124,7 +124,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     let mut ready = Vec::new();
     for (number, client) in clients.into_iter().enumerate() {
         progress(&format!("{} is being installed", client.name));
-        let ways = ways(number, settings.quick);
+        let variants = variants(number, settings.quick);
         match kit::install_for(client).await {
             Ok(None) if client.isolated && !isolated::is_inside() => {
                 progress(&format!(
@@ -133,7 +133,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
                 ));
                 rows.extend(isolated::run(client, settings).await?);
             }
-            Ok(None) => ready.push((client, ways)),
+            Ok(None) => ready.push((client, variants)),
             Ok(Some(missing)) => rows.push(not_tried(client, Outcome::Skipped, missing)),
             Err(error) => rows.push(not_tried(client, Outcome::Failed, format!("{error:#}"))),
         }
@@ -150,9 +150,9 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     };
 
     let mut cluster = Cluster::start(secured::options(settings.secure)).await?;
-    for (client, ways) in ready.iter().filter(|(client, _)| client.kcl.is_none()) {
-        for way in ways {
-            report(walk(&mut cluster, client, *way).await?);
+    for (client, variants) in ready.iter().filter(|(client, _)| client.kcl.is_none()) {
+        for variant in variants {
+            report(walk(&mut cluster, client, *variant).await?);
         }
     }
     cluster.stop().await?;
@@ -186,9 +186,13 @@ fn not_tried(client: &Client, outcome: Outcome, why: String) -> Row {
     Row { client: client.name, version, node, outcome, why, seconds: 0 }
 }
 
-async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyhow::Result<Row> {
-    let address = cluster.kinesis(way.zone)?;
-    let tls = cluster.tls(way.zone)?;
+async fn walk(
+    cluster: &mut Cluster,
+    client: &'static Client,
+    variant: Variant,
+) -> anyhow::Result<Row> {
+    let address = cluster.kinesis(variant.zone)?;
+    let tls = cluster.tls(variant.zone)?;
     if tls.is_none() && secured::secrets_dir(cluster).is_some() {
         bail!("the nodes have no TLS port");
     }
@@ -196,15 +200,16 @@ async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyho
         return Ok(not_tried(client, Outcome::Skipped, "the nodes have no TLS port".to_owned()));
     }
 
-    let stream = format!("{}-{}-{}", client.name, way.zone, if way.kill { "kill" } else { "calm" });
+    let stream =
+        format!("{}-{}-{}", client.name, variant.zone, if variant.kill { "kill" } else { "calm" });
     let login = Login::create(cluster, client, &stream).await?;
     let servers = Servers { node: &address, tls: tls.as_deref(), login: login.as_ref() };
 
     let mut killed = None;
     // The client goes on at once, while the other nodes take over.
     let halfway = async || {
-        if way.kill {
-            let zone = leader_elsewhere(cluster, &stream, way.zone).await?;
+        if variant.kill {
+            let zone = leader_elsewhere(cluster, &stream, variant.zone).await?;
             cluster.strike(zone)?;
             killed = Some(zone);
         }
@@ -212,14 +217,14 @@ async fn walk(cluster: &mut Cluster, client: &'static Client, way: Way) -> anyho
     };
     let mut walked = process::walk(client, &servers, &stream, halfway).await;
 
-    let mut node = way.zone.to_owned();
+    let mut node = variant.zone.to_owned();
     if let Some(zone) = killed {
         node = format!("{node}, leader in {zone} killed");
         cluster.wait_gone(zone).await?;
         cluster.restart(zone)?;
         cluster.wait_ready(zone).await?;
         admin::wait(&format!("{zone} to catch up"), RECOVERY_LIMIT, async || {
-            Ok(secured::view(cluster, way.zone).await?.has_caught_up(zone).then_some(()))
+            Ok(secured::view(cluster, variant.zone).await?.has_caught_up(zone).then_some(()))
         })
         .await?;
     }
@@ -261,15 +266,15 @@ mod tests {
     #[test]
     fn a_quick_run_takes_the_nodes_in_turn() {
         let zones: Vec<&str> =
-            (0..4).flat_map(|number| ways(number, true)).map(|w| w.zone).collect();
+            (0..4).flat_map(|number| variants(number, true)).map(|w| w.zone).collect();
         assert_eq!(zones, ["az-a", "az-b", "az-c", "az-a"]);
     }
 
     #[test]
     fn a_full_run_meets_every_node_and_one_kill() {
-        let ways = ways(1, false);
-        assert_eq!(ways.iter().filter(|way| !way.kill).count(), 3);
-        assert_eq!(ways.iter().filter(|way| way.kill).count(), 1);
+        let variants = variants(1, false);
+        assert_eq!(variants.iter().filter(|variant| !variant.kill).count(), 3);
+        assert_eq!(variants.iter().filter(|variant| variant.kill).count(), 1);
     }
 
     #[test]

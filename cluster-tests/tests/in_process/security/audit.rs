@@ -1,13 +1,13 @@
 //! The audit log has one line for each call of every operation, with its real outcome and its
 //! resource.
 
-use super::doors::{Door, Request, doors, knock, source};
+use super::entry_points::{EntryPoint, Request, entry_points, knock, source};
 use super::requests::{Grpc, Signer};
 use super::*;
 
 /// Whether the node has carried out a call, by its response.
-fn has_succeeded(door: &Door, said: &str) -> bool {
-    let Request::Grpc(method, _) = &door.request else { return said.starts_with('2') };
+fn has_succeeded(entry_point: &EntryPoint, said: &str) -> bool {
+    let Request::Grpc(method, _) = &entry_point.request else { return said.starts_with('2') };
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/v1")).unwrap();
     let protos: String = files.map(|it| source(it.unwrap().path().to_str().unwrap())).collect();
     let after = |text: &str, start: &str| Some(text.split_once(start)?.1.to_owned());
@@ -30,15 +30,19 @@ async fn every_operation_is_audited_once_with_its_outcome_and_resource() -> Resu
     options.up_arguments.push("--enable-faults".to_owned());
     options.variables.push(("TRISTREAM_AUDIT_DATA_CALLS", "1"));
     let mut cluster = Cluster::start(options).await?;
-    let doors = doors(&cluster, "target").await?;
+    let entry_points = entry_points(&cluster, "target").await?;
     let grpc = Grpc::over_tls(&cluster).await?;
     let mut expected = Vec::new();
     for (name, action) in [("denied", "s3:*"), ("observer", "tristream:Observe"), ("allowed", "*")]
     {
         let key = user(&cluster, name, allow(action, "*")).await?;
-        for door in &doors {
-            let (said, _) = knock(&cluster, &grpc, door, Signer::Key(&key)).await?;
-            expected.push((name.to_owned(), door.name.clone(), has_succeeded(door, &said)));
+        for entry_point in &entry_points {
+            let (said, _) = knock(&cluster, &grpc, entry_point, Signer::Key(&key)).await?;
+            expected.push((
+                name.to_owned(),
+                entry_point.name.clone(),
+                has_succeeded(entry_point, &said),
+            ));
         }
     }
     drop(grpc);
@@ -52,7 +56,8 @@ async fn every_operation_is_audited_once_with_its_outcome_and_resource() -> Resu
         let Some(user) = event["userIdentity"]["userName"].as_str() else { continue };
         let name = event["eventName"].as_str().unwrap();
         // Some operations of other services are named like one of Kinesis.
-        let mut namesakes = doors.iter().filter(|it| it.name == name).map(|it| it.is_of_stream);
+        let mut namesakes =
+            entry_points.iter().filter(|it| it.name == name).map(|it| it.is_of_stream);
         let is_of_stream = match event["eventSource"].as_str().unwrap() {
             "kinesis.amazonaws.com" => namesakes.any(|it| it),
             _ => namesakes.all(|it| it),

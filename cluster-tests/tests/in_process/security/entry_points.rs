@@ -23,7 +23,7 @@ const FOR_ANY_KEY: [&str; 3] = ["GetCallerIdentity", "Probe", "IssueToken"];
 const OF_THE_ACCOUNT: [&str; 5] =
     ["AccountSettings", "DescribeLimits", "ListStreams", "Queue", "Channel"];
 
-pub(super) struct Door {
+pub(super) struct EntryPoint {
     /// Its `eventName`.
     pub(super) name: String,
     pub(super) request: Request,
@@ -53,16 +53,16 @@ fn declared(text: &str, start: &str, end: &str) -> Vec<String> {
     found.map(|(name, _)| name.to_owned()).collect()
 }
 
-fn aws_doors(named: &Named) -> Vec<Door> {
+fn aws_entry_points(named: &Named) -> Vec<EntryPoint> {
     let stream = named.stream;
     let stream_arn = arn(HOME, named.stream);
-    let door = |name: &str, request, is_of_stream| Door {
+    let entry_point = |name: &str, request, is_of_stream| EntryPoint {
         name: name.to_owned(),
         request: Request::Http(request),
         is_of_stream,
     };
 
-    let mut doors = Vec::new();
+    let mut entry_points = Vec::new();
     for service in SERVICES {
         match (service.model.signing_name, &service.handler) {
             ("kinesis", _) => {
@@ -74,15 +74,23 @@ fn aws_doors(named: &Named) -> Vec<Door> {
                     declared(&source("node/api/src/services/kinesis/mod.rs"), "(\"", "\", Target::")
                 {
                     let is_of_stream = !OF_THE_ACCOUNT.iter().any(|word| name.contains(word));
-                    doors.push(door(&name, Http::kinesis(&name, &body), is_of_stream));
+                    entry_points.push(entry_point(
+                        &name,
+                        Http::kinesis(&name, &body),
+                        is_of_stream,
+                    ));
                 }
                 // Valid puts take a shorter path.
                 let record = json!({"PartitionKey": "secret-key", "Data": "c2VjcmV0LWRhdGE="});
                 let many = json!({"StreamName": stream, "Records": [record]});
                 let mut one = record;
                 one["StreamARN"] = json!(stream_arn);
-                doors.push(door("PutRecord", Http::kinesis("PutRecord", &one), true));
-                doors.push(door("PutRecords", Http::kinesis("PutRecords", &many), true));
+                entry_points.push(entry_point("PutRecord", Http::kinesis("PutRecord", &one), true));
+                entry_points.push(entry_point(
+                    "PutRecords",
+                    Http::kinesis("PutRecords", &many),
+                    true,
+                ));
             }
             ("dynamodb", _) => {
                 let table = json!({"TableName": stream});
@@ -100,7 +108,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
                         body.to_string(),
                     );
                     let is_served = operations.contains(&format!(" {name} => "));
-                    doors.push(door(
+                    entry_points.push(entry_point(
                         name,
                         request,
                         is_served && !["ListTables", "DescribeLimits"].contains(name),
@@ -116,7 +124,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
                     );
                     let request =
                         Http::aws(signing_name, "application/x-www-form-urlencoded", None, form);
-                    doors.push(door(operation.name, request, false));
+                    entry_points.push(entry_point(operation.name, request, false));
                 }
             }
             ("firehose" | "lambda", _) => {}
@@ -130,7 +138,7 @@ fn aws_doors(named: &Named) -> Vec<Door> {
         let body = json!({"DeliveryStreamName": stream});
         let request =
             Http::aws("firehose", "application/x-amz-json-1.1", Some(target), body.to_string());
-        doors.push(door(&name, request, false));
+        entry_points.push(entry_point(&name, request, false));
     }
 
     let lambda = operations("lambda");
@@ -146,17 +154,17 @@ fn aws_doors(named: &Named) -> Vec<Door> {
             "\"",
         );
         let path = path[0].replace(['{', '}'], "");
-        doors.push(door(name, Http::rest("lambda", method, &path), false));
+        entry_points.push(entry_point(name, Http::rest("lambda", method, &path), false));
     }
 
-    doors
+    entry_points
 }
 
-fn grpc_doors(named: &Named) -> Vec<Door> {
+fn grpc_entry_points(named: &Named) -> Vec<EntryPoint> {
     let stream = named.stream.to_owned();
     let incarnation = named.incarnation;
     let group = "g".to_owned();
-    let mut doors = Vec::new();
+    let mut entry_points = Vec::new();
 
     for file in std::fs::read_dir(binary::workspace_root().join("proto/v1")).unwrap() {
         let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
@@ -203,7 +211,7 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
                 let is_for_nodes = ["Raft", "Relay", "Peer", "Survivor", "Archiver"]
                     .contains(&service)
                     && method != "Probe";
-                doors.push(Door {
+                entry_points.push(EntryPoint {
                     name: if is_for_nodes { "NodeCall".to_owned() } else { method.clone() },
                     is_of_stream: ["Tristream", "ConsumerGroups", "Cursors"].contains(&service)
                         && !["ListStreams", "ClusterStatus"].contains(&method.as_str()),
@@ -212,10 +220,10 @@ fn grpc_doors(named: &Named) -> Vec<Door> {
             }
         }
     }
-    doors
+    entry_points
 }
 
-fn page_doors(named: &Named) -> Vec<Door> {
+fn page_entry_points(named: &Named) -> Vec<EntryPoint> {
     let put =
         json!({"stream": named.stream, "do": "put", "key": "secret-key", "data": "secret-data"})
             .to_string();
@@ -238,25 +246,31 @@ fn page_doors(named: &Named) -> Vec<Door> {
         let path = format!("/console/api/{question}?stream={}", named.stream);
         pages.push(("GetConsole", Http::page("GET", &path, "")));
     }
-    let door = |(name, page): (&str, _)| Door {
+    let entry_point = |(name, page): (&str, _)| EntryPoint {
         name: name.to_owned(),
         request: Request::Http(page),
         is_of_stream: false,
     };
-    pages.into_iter().map(door).collect()
+    pages.into_iter().map(entry_point).collect()
 }
 
-pub(super) async fn doors(cluster: &Cluster, stream: &'static str) -> Result<Vec<Door>> {
+pub(super) async fn entry_points(
+    cluster: &Cluster,
+    stream: &'static str,
+) -> Result<Vec<EntryPoint>> {
     run(cluster, &format!("stream create {stream} --shards 1 --wait")).await?;
     let key = root(cluster);
     let start = json!({"StreamName": stream, "ShardId": "shardId-000000000000", "ShardIteratorType": "LATEST"});
     let iterator = kinesis(cluster, Signer::Key(&key), "GetShardIterator", start).await.unwrap()["ShardIterator"].take();
     let incarnation = native(cluster, &key)?.describe_stream(&stream.parse()?).await?.incarnation.0;
     let named = Named { stream, iterator, incarnation };
-    let mut doors: Vec<Door> =
-        [aws_doors, grpc_doors, page_doors].iter().flat_map(|doors| doors(&named)).collect();
-    doors.sort_by_key(|door| door.name == "DeleteStream");
-    Ok(doors)
+    let mut entry_points: Vec<EntryPoint> =
+        [aws_entry_points, grpc_entry_points, page_entry_points]
+            .iter()
+            .flat_map(|entry_points| entry_points(&named))
+            .collect();
+    entry_points.sort_by_key(|entry_point| entry_point.name == "DeleteStream");
+    Ok(entry_points)
 }
 
 /// Creates a role with a policy, and returns the key and the token of a session.
@@ -293,10 +307,10 @@ fn expired(cluster: &Cluster, token: &str) -> (Credentials, String) {
 pub(super) async fn knock(
     cluster: &Cluster,
     grpc: &Grpc,
-    door: &Door,
+    entry_point: &EntryPoint,
     signer: Signer<'_>,
 ) -> Result<(String, bool)> {
-    Ok(match &door.request {
+    Ok(match &entry_point.request {
         Request::Http(request) => {
             let response = request.send(&cluster.addresses()[0], signer).await?;
             let text = String::from_utf8_lossy(&response.body).into_owned();
@@ -315,8 +329,8 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
     let mut options = secured::options(true);
     options.up_arguments.push("--enable-faults".to_owned());
     let mut cluster = Cluster::start(options).await?;
-    let of_target = doors(&cluster, "target").await?;
-    let of_other = doors(&cluster, "other").await?;
+    let of_target = entry_points(&cluster, "target").await?;
+    let of_other = entry_points(&cluster, "other").await?;
     let valid = user(&cluster, "admin", allow("*", "*")).await?;
     let revoked = another_key(&cluster, "admin").await?;
     let listed = kinesis(&cluster, Signer::Key(&revoked), "ListStreams", json!({})).await.unwrap();
@@ -338,14 +352,17 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
 
     let grpc = Grpc::over_tls(&cluster).await?;
     let mut expected = BTreeMap::new();
-    assert!(of_target.len() > 200, "only {} doors", of_target.len());
+    assert!(of_target.len() > 200, "only {} entry points", of_target.len());
     // Valid keys come last, because the audit log keeps half of its room in each minute for them.
-    for (has_key, door) in
+    for (has_key, entry_point) in
         [false, true].iter().flat_map(|it| std::iter::repeat(*it).zip(&of_target))
     {
-        let denial =
-            if door.name == "NodeCall" { "Only nodes" } else { "is not authorized to perform" };
-        let expiry = match door.request {
+        let denial = if entry_point.name == "NodeCall" {
+            "Only nodes"
+        } else {
+            "is not authorized to perform"
+        };
+        let expiry = match entry_point.request {
             Request::Http(_) => "Signature expired",
             Request::Grpc(..) => "- 5 min.): the clocks of this client and az-a differ",
         };
@@ -366,22 +383,27 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
                 (Signer::Key(&other), denial),
                 (Signer::Session(&limited.0, &limited.1), denial),
             ];
-            strangers.retain(|_| !FOR_ANY_KEY.contains(&door.name.as_str()));
+            strangers.retain(|_| !FOR_ANY_KEY.contains(&entry_point.name.as_str()));
         }
-        let knocks = strangers.iter().map(|(signer, _)| knock(&cluster, &grpc, door, *signer));
+        let knocks =
+            strangers.iter().map(|(signer, _)| knock(&cluster, &grpc, entry_point, *signer));
         for ((said, is_refusal), (signer, reason)) in
             try_join_all(knocks).await?.into_iter().zip(&strangers)
         {
-            assert!(is_refusal, "{} with {signer:?}: {said}", door.name);
-            assert!(said.contains(reason), "{} with {signer:?}: {said}", door.name);
-            *expected.entry(door.name.clone()).or_insert(0) += 1;
+            assert!(is_refusal, "{} with {signer:?}: {said}", entry_point.name);
+            assert!(said.contains(reason), "{} with {signer:?}: {said}", entry_point.name);
+            *expected.entry(entry_point.name.clone()).or_insert(0) += 1;
         }
     }
     // The last key was refused for its stream, and not for everything.
-    for door in of_other.iter().filter(|door| door.is_of_stream) {
+    for entry_point in of_other.iter().filter(|entry_point| entry_point.is_of_stream) {
         for signer in [Signer::Key(&other), Signer::Session(&limited.0, &limited.1)] {
-            let (said, _) = knock(&cluster, &grpc, door, signer).await?;
-            assert!(!said.contains("not authorized"), "{} on its own stream: {said}", door.name);
+            let (said, _) = knock(&cluster, &grpc, entry_point, signer).await?;
+            assert!(
+                !said.contains("not authorized"),
+                "{} on its own stream: {said}",
+                entry_point.name
+            );
         }
     }
     let lasting = wire::IssueTokenRequest { seconds: 86_400, ..Default::default() }.encode_to_vec();
@@ -409,7 +431,7 @@ async fn every_door_refuses_and_audits_every_kind_of_stranger() -> Result<()> {
         *audited.entry(event["eventName"].as_str().unwrap().to_owned()).or_insert(0) += count;
     }
     assert_eq!(audited, expected);
-    println!("{} doors, {} refusals", of_target.len(), expected.values().sum::<u64>());
+    println!("{} entry points, {} refusals", of_target.len(), expected.values().sum::<u64>());
     let secrets =
         [&valid, &revoked, &other, &root(&cluster)].map(|key| key.secret_access_key.clone());
     for secret in secrets.iter().map(String::as_str).chain([
