@@ -13,7 +13,6 @@ use tristream_security::policy::{Decision, Facts, Kind, Policy, Request, without
 use tristream_state::metadata::View;
 
 use super::authenticate::{Holder, Principal};
-use super::role::ASSUME;
 use super::{Guard, QueueArn, Remote, cache};
 
 /// Watching the cluster: its status, metrics and console.
@@ -27,6 +26,8 @@ pub const WORK: &str = "tristream:Work";
 
 /// Reading the records of a stream.
 pub(super) const READ: &str = "kinesis:GetRecords";
+/// Assuming a role.
+pub(super) const ASSUME: &str = "sts:AssumeRole";
 
 /// The actions that a resource policy can grant to another account.
 const SHARED: [&str; 18] = [

@@ -15,9 +15,8 @@ use tristream_state::metadata::View;
 
 use super::authenticate::{Principal, unconfirmed};
 use super::call::denied;
+use super::need::ASSUME;
 use super::{Guard, Need, Part, Remote, Resource, WORK};
-
-pub(super) const ASSUME: &str = "sts:AssumeRole";
 
 impl Guard {
     /// The role that a request names, or else its signer.

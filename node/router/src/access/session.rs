@@ -12,7 +12,7 @@ use tristream_security::session::Session;
 use tristream_state::metadata::{View, cluster_version};
 
 use super::authenticate::unconfirmed;
-use super::role::ASSUME;
+use super::need::ASSUME;
 use super::{Call, Guard, Need, Principal, Resource};
 
 /// The ARN of a session of a role.

@@ -19,8 +19,8 @@ use tristream_tables::Call;
 
 use super::items::{Group, Key};
 use super::plan::Plan;
-use super::sessions::{Assignment, Held, Seat, Term};
-use super::{creation, steps, store};
+use super::seat::{Assignment, Held, Seat};
+use super::{Term, creation, steps, store};
 use crate::router::{Error, Router};
 
 /// How often the items are read to notice a seek or a deletion. Large groups are read less often.

@@ -39,16 +39,19 @@ pub mod items;
 pub mod jobs;
 pub mod lag;
 mod plan;
+mod seat;
 mod sessions;
 mod steps;
 pub mod store;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tristream_base::entropy::Entropy;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
@@ -58,8 +61,9 @@ use tristream_raft::Leadership;
 use crate::router::{Error, Router};
 
 use items::Key;
-pub use sessions::{Assignment, Held, Session};
-use sessions::{Seat, Term};
+use seat::Seat;
+pub use seat::{Assignment, Held};
+pub use sessions::Session;
 pub use steps::{Bounds, Step};
 
 /// A member that sends no ping for this long is dead.
@@ -73,6 +77,26 @@ const OPEN_PAUSE: Duration = Duration::from_millis(100);
 const REOPEN_PERIOD: Duration = Duration::from_secs(5);
 /// How often the leader checks that a majority still follows it.
 const MAJORITY_PERIOD: Duration = Duration::from_millis(250);
+
+/// A term in which this node leads the tables.
+struct Term {
+    router: Router,
+    entropy: Arc<dyn Entropy>,
+    /// Until then, members of the previous leader may still reconnect.
+    grace_end: Instant,
+    /// Held while a group is counted and added, so that the limit on groups is exact.
+    creating: tokio::sync::Mutex<()>,
+    tasks: Tasks,
+    ended: CancellationToken,
+    groups: Mutex<BTreeMap<Key, Roll>>,
+}
+
+/// The sessions of a group that has a coordinator.
+#[derive(Default)]
+struct Roll {
+    seats: BTreeMap<String, Seat>,
+    wake: Arc<Notify>,
+}
 
 /// The consumer groups, as one node serves them. Clones are handles.
 #[derive(Clone)]

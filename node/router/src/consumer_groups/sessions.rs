@@ -8,87 +8,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tristream_base::entropy::Entropy;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
-use tristream_proto::domain::{ReadFrom, Shard, StreamName};
 
-use super::items::{Key, Lease};
-use super::{Refusal, SILENCE_MAX, coordinator};
+use super::items::Key;
+use super::seat::{Assignment, News, Seat};
+use super::{Refusal, Roll, SILENCE_MAX, Term, coordinator};
 use crate::router::{Error, Router};
 
 /// The most members of one group.
 const MEMBERS_MAX: usize = 256;
 /// The most members of all groups together.
 const SESSIONS_MAX: usize = 4_096;
-
-/// The shards that a member holds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Assignment {
-    /// The name of the cluster.
-    pub cluster: String,
-    /// The stream's name in the metadata.
-    pub stream: StreamName,
-    /// Distinguishes the group from earlier ones of its name.
-    pub instance: u64,
-    /// The shards, by rising id.
-    pub shards: Vec<Held>,
-}
-
-/// A shard of an assignment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
-    /// The shard.
-    pub shard: Shard,
-    /// Its item.
-    pub lease: Lease,
-    /// Whether the member is asked to release it.
-    pub is_recalled: bool,
-}
-
-/// The newest message for a member, if there is any yet.
-type News = Option<Result<Assignment, Error>>;
-
-/// The coordinator's side of a session.
-#[derive(Clone)]
-pub(super) struct Seat {
-    /// Where the group begins if this member creates it.
-    pub(super) start: ReadFrom,
-    instance: Option<u64>,
-    news: watch::Sender<News>,
-}
-
-impl Seat {
-    pub(super) fn new(instance: Option<u64>, start: ReadFrom) -> Seat {
-        Seat { start, instance, news: watch::Sender::new(None) }
-    }
-
-    /// The instance of the group that the member has joined. `None` for a new member.
-    pub(super) fn instance(&self) -> Option<u64> {
-        match &*self.news.borrow() {
-            Some(Ok(assignment)) => Some(assignment.instance),
-            _ => self.instance,
-        }
-    }
-
-    /// Sends an assignment if it has changed, or an error that ends the session.
-    pub(super) fn tell(&self, news: Result<Assignment, Error>) {
-        self.news.send_if_modified(|told| {
-            let is_new = told.as_ref().is_none_or(|told| told.is_ok() && *told != news);
-            if is_new {
-                *told = Some(news);
-            }
-            is_new
-        });
-    }
-
-    pub(super) fn is_refused(&self) -> bool {
-        matches!(*self.news.borrow(), Some(Err(_)))
-    }
-}
 
 /// A member's session. The member leaves its group when this is dropped.
 pub struct Session {
@@ -124,31 +59,18 @@ impl Drop for Session {
     }
 }
 
-/// A term in which this node leads the tables.
-pub(super) struct Term {
-    pub(super) router: Router,
-    pub(super) entropy: Arc<dyn Entropy>,
-    /// Until then, members of the previous leader may still reconnect.
-    pub(super) grace_end: Instant,
-    /// Held while a group is counted and added, so that the limit on groups is exact.
-    pub(super) creating: tokio::sync::Mutex<()>,
-    tasks: Tasks,
-    ended: CancellationToken,
-    groups: Mutex<BTreeMap<Key, Roll>>,
-}
-
-/// The sessions of a group that has a coordinator.
-#[derive(Default)]
-struct Roll {
-    seats: BTreeMap<String, Seat>,
-    wake: Arc<Notify>,
-}
-
 impl Term {
     pub(super) fn begin(router: Router, entropy: Arc<dyn Entropy>, tasks: Tasks) -> Arc<Term> {
-        let (creating, ended, groups) = Default::default();
         let grace_end = Instant::now() + SILENCE_MAX;
-        Arc::new(Term { router, entropy, grace_end, creating, tasks, ended, groups })
+        Arc::new(Term {
+            router,
+            entropy,
+            grace_end,
+            creating: tokio::sync::Mutex::default(),
+            tasks,
+            ended: CancellationToken::new(),
+            groups: Mutex::default(),
+        })
     }
 
     pub(super) fn end(&self) {

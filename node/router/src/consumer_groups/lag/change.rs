@@ -16,10 +16,9 @@ use tristream_tables::Call;
 
 use super::find::prefer;
 use super::gaps::{self, Sights};
-use super::kcl::{self, Table};
 use super::plan::{self, Place, Plan};
 use super::progress::{Checkpoint, Group, Lease, Source};
-use super::{Lag, MEASURE_TIME};
+use super::{Lag, MEASURE_TIME, Table, kcl};
 use crate::router::Error;
 
 /// A KCL lease that is not renewed for this time has expired, with the default settings.

@@ -15,8 +15,8 @@ use tristream_state::table_group;
 use tristream_tables::{Call, Draft, Request};
 
 use super::find::{list, prefer};
-use super::kcl::{self, Table};
 use super::progress::{Checkpoint, Lease, Leases};
+use super::{Table, kcl};
 use crate::consumer_groups::items::{self, Target};
 
 /// The shards that may have lost records, each with the last record that it still has, if any.

@@ -13,9 +13,8 @@ use tristream_proto::wire::GroupSelector;
 use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_tables::Call;
 
-use super::kcl::{self, Table};
 use super::progress::{Checkpoint, Group, Source, native_leases};
-use super::{Lag, MEASURE_TIME};
+use super::{Lag, MEASURE_TIME, Table, kcl};
 use crate::consumer_groups::items;
 use crate::router::Error;
 

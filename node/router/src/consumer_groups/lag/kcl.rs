@@ -10,6 +10,7 @@ use tristream_proto::domain::{HashKeyRange, Shard, ShardId, Timestamp};
 use tristream_state::metadata::Stream;
 use tristream_tables::Call;
 
+use super::Table;
 use super::progress::{Checkpoint, Lease, Leases};
 use crate::consumer_groups::items::Target;
 
@@ -23,13 +24,6 @@ const OWNER_REMOVED: &str = "tristreamOwnerRemovedAt";
 /// Longer owners and checkpoints are truncated.
 const TEXT_CHARS_MAX: usize = 256;
 const TRANSACTION_ITEMS_MAX: usize = 100;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Table {
-    pub(super) account: String,
-    pub(super) region: String,
-    pub(super) name: String,
-}
 
 /// The leases of a table, by the stream that they name.
 pub(super) type Streams = BTreeMap<Option<String>, Leases>;

@@ -57,6 +57,14 @@ const OVERVIEW_ROWS_MAX: usize = 200;
 const OVERVIEW_AGE_MIN: Duration = Duration::from_secs(2);
 const OVERVIEW_TIME_MAX: Duration = Duration::from_secs(4);
 
+/// The full name of a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Table {
+    account: String,
+    region: String,
+    name: String,
+}
+
 /// What [`Lag`] uses.
 pub struct Parts {
     /// Tables, streams and shards.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tristream_proto::domain::{HashKeyRange, SequenceNumber, Shard, ShardId, ShardMap, Timestamp};
 use tristream_state::metadata::Stream;
 
-use super::kcl::Table;
+use super::Table;
 use crate::consumer_groups::items;
 
 /// A KCL application that reads several streams is one group for each.

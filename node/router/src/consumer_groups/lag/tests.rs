@@ -13,10 +13,10 @@ use tristream_proto::wire::GroupLag;
 use tristream_state::metadata::{Stream, View};
 
 use super::find::{Filter, candidates};
-use super::kcl::{self, Table};
 use super::metrics::Gauges;
 use super::plan::{self, Place, Plan};
 use super::progress::{Checkpoint, Group, Lease, Source, State};
+use super::{Table, kcl};
 use crate::consumer_groups::items::Target;
 
 const HOME: (&str, &str) = ("000000000000", "us-east-1");

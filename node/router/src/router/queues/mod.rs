@@ -23,19 +23,39 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{StoredRecord, Timestamp};
-use tristream_queues::{Action, Counts};
+use tristream_queues::{Action, Counts, Ledger};
 use tristream_state::metadata::{Command, Queue, QueueChange, Stream};
 
 pub(super) use self::service::Queues;
+use self::supply::Supply;
 use crate::router::{Error, Router};
 
 /// A long poll is reissued after this time, so that it notices a new leader.
 const POLL_TIME: Duration = Duration::from_secs(1);
 /// The deadline of one attempt, without its wait.
 const ATTEMPT_TIME: Duration = Duration::from_secs(2);
+
+/// The state of the queues during one term in which this node leads the tables' group.
+struct Term {
+    router: Router,
+    tasks: Tasks,
+    ended: CancellationToken,
+    /// The read-ahead state, by queue. Only queues with a recent receive have an entry.
+    supplies: Mutex<BTreeMap<u64, Arc<Supply>>>,
+    number: u64,
+    begun: Instant,
+    ledger: Mutex<Ledger>,
+    /// The calls that wait for the next batch. Absent once the term has ended.
+    waiting: Mutex<Option<Vec<oneshot::Sender<()>>>>,
+    wake: Notify,
+}
 
 /// A request for records.
 #[derive(Clone, Copy, Debug)]

@@ -15,8 +15,7 @@ use tristream_queues::{Action, Counts, Handle, HandleKey, record_id};
 use tristream_state::metadata::Queue;
 
 use super::calls::{Call, Delivered, Entry, Reply};
-use super::term::Term;
-use super::{POLL_TIME, Receive, Received};
+use super::{POLL_TIME, Receive, Received, Term};
 use crate::router::Error;
 use crate::router::routing::leader_search::Route;
 

@@ -22,9 +22,8 @@ use tristream_proto::domain::{ReadFrom, RecordPosition, Shard, StoredRecord};
 use tristream_queues::{Action, Handle, Place};
 use tristream_state::metadata::Stream;
 
-use super::Error;
 use super::calls::{Call, Delivered, Obstacle};
-use super::term::Term;
+use super::{Error, Term};
 
 const PAGE_BYTES: usize = 128 << 10;
 /// The pages of new records that a queue holds.

@@ -4,7 +4,6 @@
 //! is in flight at a time. Invariant: a failed batch ends the term, and the next one begins from
 //! the replicated state.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,26 +19,12 @@ use tristream_raft::ProposeError;
 use tristream_state::metadata::{Queue, Stream};
 use tristream_state::table_group;
 
-use super::Router;
 use super::calls::{Call, Obstacle, Reply};
 use super::supply::Supply;
 use super::upkeep::{Gauges, TICK};
+use super::{Router, Term};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-
-pub(super) struct Term {
-    pub(super) router: Router,
-    pub(super) tasks: Tasks,
-    pub(super) ended: CancellationToken,
-    /// The read-ahead state, by queue. Only queues with a recent receive have an entry.
-    pub(super) supplies: Mutex<BTreeMap<u64, Arc<Supply>>>,
-    number: u64,
-    begun: Instant,
-    ledger: Mutex<Ledger>,
-    /// The calls that wait for the next batch. Absent once the term has ended.
-    waiting: Mutex<Option<Vec<oneshot::Sender<()>>>>,
-    wake: Notify,
-}
 
 impl Router {
     /// Serves queues whenever this node leads the tables' group. It does nothing before the cluster

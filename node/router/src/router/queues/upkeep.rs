@@ -23,8 +23,7 @@ use tristream_queues::{Counts, Extent, Place};
 use tristream_state::metadata::{Queue, QueueChange, QueueStart, Stream};
 use tristream_state::shard::Summary;
 
-use super::term::Term;
-use super::{ATTEMPT_TIME, Error, Router, calls};
+use super::{ATTEMPT_TIME, Error, Router, Term, calls};
 
 pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Shards whose starting positions are resolved at a time.

@@ -19,3 +19,13 @@ mod quota;
 pub(super) mod records;
 pub(super) mod remote_reads;
 pub(super) mod subscription_leases;
+
+use tristream_state::shard::Page;
+
+/// The result of a read from this node's replica.
+pub(crate) enum Local {
+    /// A page, and whether it may be stale.
+    Page(Page, bool),
+    /// The page would end early, because this replica lacks entries that a quorum has confirmed.
+    Behind,
+}

@@ -11,7 +11,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId, RecordPosition, Shard};
 use tristream_state::shard::{self, Page};
 
-use super::records::Local;
+use super::Local;
 use super::remote_reads::ReadSize;
 use crate::router::{Error, Router};
 

@@ -15,6 +15,7 @@ use tristream_proto::domain::{GroupId, ReadFrom, RecordPosition, Shard, Timestam
 use tristream_proto::wire;
 use tristream_state::shard::{self, Page, ReadError};
 
+use super::Local;
 use super::remote_reads::{ReadSize, is_worth_forwarding};
 use crate::router::{Error, Router};
 
@@ -31,14 +32,6 @@ const OPEN_TIME: Duration = Duration::from_millis(500);
 /// The limit on concurrent reads. Reads may wait for memory, and must not take all request slots
 /// from puts.
 pub(crate) const READS_MAX: usize = 768;
-
-/// The result of a read from this node's replica.
-pub(crate) enum Local {
-    /// A page, and whether it may be stale.
-    Page(Page, bool),
-    /// The page would end early, because this replica lacks entries that a quorum has confirmed.
-    Behind,
-}
 
 impl Router {
     /// Returns committed records from `from` on, and whether the answer may be stale. A quorum

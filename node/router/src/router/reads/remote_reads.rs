@@ -15,8 +15,8 @@ use tristream_proto::domain::{GroupId, NodeId, RecordPosition, Shard, Timestamp}
 use tristream_proto::wire;
 use tristream_state::shard::{self, Page, PageSize};
 
+use super::Local;
 use super::page_limit::PAGE_TIME;
-use super::records::Local;
 use crate::router::routing::leader_search::{Route, Search};
 use crate::router::routing::retry::{AttemptError, at_leader};
 use crate::router::{Error, Router};
