@@ -121,27 +121,25 @@ impl<'a> Run<'a> {
         length: Duration,
         narrate: &'a dyn Fn(&str),
     ) -> Run<'a> {
-        let (stop, stream, history, leaders, notes, events) = Default::default();
-        let (recover_within, monitor, whole_at, skipped) = Default::default();
         Run {
             cluster,
             plan,
             seed,
             length,
             narrate,
-            stop,
-            stream,
-            history,
-            leaders,
-            notes,
-            events,
-            recover_within,
+            stop: Default::default(),
+            stream: Default::default(),
+            history: Default::default(),
+            leaders: Default::default(),
+            notes: Default::default(),
+            events: Default::default(),
+            recover_within: Default::default(),
             allows_deaths: false,
             ends_with_power_loss: false,
             absent: RefCell::default(),
-            monitor,
-            whole_at,
-            skipped,
+            monitor: Default::default(),
+            whole_at: Default::default(),
+            skipped: Default::default(),
         }
     }
 

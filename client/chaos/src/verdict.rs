@@ -205,8 +205,8 @@ impl Report {
 
     /// Why there is no verdict, unless something was found wrong all the same.
     pub(crate) fn why_undecided(&self) -> Option<&str> {
-        let is_clean_so_far = self.failed_checks.is_empty() && !self.has_failed();
-        if is_clean_so_far { self.inconclusive.as_deref() } else { None }
+        let is_decided = !self.failed_checks.is_empty() || self.has_failed();
+        if is_decided { None } else { self.inconclusive.as_deref() }
     }
 
     /// The user's faults in a run of `--load-only`, without the harmless ones.

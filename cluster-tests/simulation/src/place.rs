@@ -130,14 +130,13 @@ impl Place {
         let stop = Notify::new();
         let state = Mutex::default();
         let disks = Mutex::new(Disks { plugged: disk, own: None });
-        let (begins_older, metrics) = Default::default();
         Place {
             node,
             seed,
             log,
             retention_seconds,
             disks,
-            begins_older,
+            begins_older: Default::default(),
             durability: OnceLock::new(),
             secrets: OnceLock::new(),
             archive: OnceLock::new(),
@@ -146,7 +145,7 @@ impl Place {
             traps: Arc::default(),
             flags: Mutex::default(),
             state,
-            metrics,
+            metrics: Default::default(),
         }
     }
 

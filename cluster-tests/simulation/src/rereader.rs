@@ -57,8 +57,10 @@ pub(super) async fn run(
 /// An acknowledged record before the last of `records` that they lack, unless it may have expired
 /// or been lost.
 fn skipped(history: &History, records: &[Stored]) -> Option<Position> {
-    let last =
-        &records.last().filter(|_| !history.expires() && history.recovery.is_none())?.position;
+    if history.expires() || history.recovery.is_some() {
+        return None;
+    }
+    let last = &records.last()?.position;
     let is_skipped = |at: &Position| {
         at.shard == last.shard
             && at < last

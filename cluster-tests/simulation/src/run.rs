@@ -399,8 +399,10 @@ fn phases(
         step(cluster, board)?;
     }
 
-    let archive = cluster.archive.as_ref().filter(|_| settings.plant.is_some());
-    if archive.is_some_and(|archive| !archive.bucket.lock().breaches.is_empty()) {
+    if settings.plant.is_some()
+        && let Some(archive) = &cluster.archive
+        && !archive.bucket.lock().breaches.is_empty()
+    {
         return Err(FOUND.to_owned());
     }
     if let Some(probes) = probes {

@@ -77,18 +77,17 @@ impl<'a> SdkCall<'a> {
         };
 
         let invocation = format!("{:032x}", random.random::<u128>());
-        let (attempts, outcomes, may_be_stored, is_stored) = Default::default();
         SdkCall {
             board,
             batch,
             operation,
             body,
             invocation,
-            attempts,
+            attempts: Default::default(),
             attempts_max,
-            outcomes,
-            may_be_stored,
-            is_stored,
+            outcomes: Default::default(),
+            may_be_stored: Default::default(),
+            is_stored: Default::default(),
         }
     }
 

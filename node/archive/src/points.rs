@@ -57,7 +57,7 @@ impl State {
         let adopted = if adopts {
             self.adopted.iter().chain(&self.prefix).cloned().collect()
         } else {
-            Default::default()
+            Vec::new()
         };
         let former = self.prefix.clone().or(self.former.clone());
         State { url: self.url.clone(), former, adopted, ..State::default() }

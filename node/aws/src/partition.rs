@@ -21,7 +21,7 @@ pub fn of(region: &str) -> &'static str {
     let number = parts.next().unwrap_or_default();
     let word = parts.next().unwrap_or_default();
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
-    let prefix = parts.next().filter(|_| is_number && !word.is_empty());
+    let prefix = if is_number && !word.is_empty() { parts.next() } else { None };
     // Each partition also has a pseudo-region, such as `aws-cn-global`.
     let global = region.strip_suffix("-global");
     let found = PARTITIONS.iter().find(|(own, id)| prefix == Some(own) || global == Some(id));

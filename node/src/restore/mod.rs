@@ -284,9 +284,13 @@ impl Restore<'_> {
         streams: &[&Stream],
         rows: Option<Bytes>,
     ) -> anyhow::Result<(Vec<RestoredShard>, BTreeSet<String>)> {
-        let (successors, layout) = Default::default();
-        let mut view =
-            View { streams: BTreeMap::new(), successors, layout, tables: None, ..old.clone() };
+        let mut view = View {
+            streams: BTreeMap::new(),
+            successors: Default::default(),
+            layout: Default::default(),
+            tables: None,
+            ..old.clone()
+        };
         let mut shards = Vec::new();
         let mut ends = Ends::new();
         let mut rewound = BTreeSet::new();
@@ -336,7 +340,7 @@ impl Restore<'_> {
                 shard: shard.id.to_string(),
                 last_sequence_number: copied.last_number,
                 continues_in: None,
-                incomplete: self.incomplete(shard, &copied).filter(|_| !is_new),
+                incomplete: if is_new { None } else { self.incomplete(shard, &copied) },
             };
             if restored.incomplete.is_some() || !self.source.is_confirmed() {
                 short.insert(shard.group, copied.last_number);

@@ -102,7 +102,8 @@ impl Column {
 
     /// The type of most values, unless there are none, or another type is declared or needed.
     fn current_type(&self) -> Option<&str> {
-        match self.chosen.or(self.most()).filter(|_| !self.is_declared) {
+        let kind = if self.is_declared { None } else { self.chosen.or(self.most()) };
+        match kind {
             Some(NUMBER) => Some(NUMBERS[self.width]),
             Some(kind) => Some(KINDS[kind]),
             None => self.sql_type.as_deref(),
@@ -196,8 +197,14 @@ impl Columns {
         let words = words.chain(query.split('"')).map(str::to_owned).collect();
         let names = METADATA.map(str::to_owned).into();
         let query = query.to_ascii_lowercase();
-        let (columns, by_field, earlier) = Default::default();
-        let mut columns = Columns { columns, by_field, names, query, words, earlier };
+        let mut columns = Columns {
+            columns: Default::default(),
+            by_field: Default::default(),
+            names,
+            query,
+            words,
+            earlier: Default::default(),
+        };
         for column in known {
             let is_keyword = KEYWORDS.split(' ').any(|it| column.name.eq_ignore_ascii_case(it));
             if !column.is_declared && !is_keyword {

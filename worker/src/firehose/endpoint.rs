@@ -137,7 +137,7 @@ async fn persist(
         };
         let trouble = match outcome {
             Err(Refusal::Unreachable(trouble) | Refusal::Unclear(trouble)) => {
-                if first_failure.is_some() && !doubt.suspects_records() {
+                if !doubt.suspects_records() {
                     first_failure = None;
                 }
                 trouble

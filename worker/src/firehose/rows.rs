@@ -25,8 +25,13 @@ impl Keys {
         ignores_case: bool,
         converts_dots: bool,
     ) -> Keys {
-        let (exact, similar) = Default::default();
-        let mut keys = Keys { exact, similar, count: 0, ignores_case, converts_dots };
+        let mut keys = Keys {
+            exact: Default::default(),
+            similar: Default::default(),
+            count: 0,
+            ignores_case,
+            converts_dots,
+        };
         for name in names {
             let normal = keys.normal(name);
             keys.exact.entry(name.to_owned()).or_default().push(keys.count);

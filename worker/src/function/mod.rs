@@ -71,8 +71,16 @@ impl Function {
     pub(crate) fn new(name: &str, reach: Reach, timeout: Duration, concurrency: usize) -> Function {
         let turns = Semaphore::new(concurrency);
         let idle = Mutex::default();
-        let (trials, failed) = Default::default();
-        Function { name: name.to_owned(), reach, timeout, concurrency, turns, idle, trials, failed }
+        Function {
+            name: name.to_owned(),
+            reach,
+            timeout,
+            concurrency,
+            turns,
+            idle,
+            trials: Default::default(),
+            failed: Default::default(),
+        }
     }
 
     /// Has the old processes replaced, so that corrected code takes effect.

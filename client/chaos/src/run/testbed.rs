@@ -44,8 +44,15 @@ pub(crate) struct Real<'a> {
 
 impl<'a> Real<'a> {
     pub(crate) fn new(run: &'a Run<'a>, stream: &'a StreamName) -> Real<'a> {
-        let (calls, has_table, owed, failures) = Default::default();
-        Real { run, stream, phase: Phase::Storm.into(), calls, has_table, owed, failures }
+        Real {
+            run,
+            stream,
+            phase: Phase::Storm.into(),
+            calls: Default::default(),
+            has_table: Default::default(),
+            owed: Default::default(),
+            failures: Default::default(),
+        }
     }
 
     /// Runs the clients until it is dropped.

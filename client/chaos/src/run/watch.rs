@@ -51,8 +51,13 @@ impl Watch {
         let since_ms = when::now().0 - HEAD_START_MS;
         let open = shards(port, &stream).await?.into_iter().filter(|shard| shard.open);
         let roots = open.map(|it| it.shard).collect();
-        let (is_ending, tally) = Default::default();
-        let watch = Watch { stream, roots, since_ms, is_ending, tally };
+        let watch = Watch {
+            stream,
+            roots,
+            since_ms,
+            is_ending: Default::default(),
+            tally: Default::default(),
+        };
         let first = watch.roots.first().context("it has no open shard")?;
         let iterator = watch.iterator(port, first, None).await?;
         call(port, "GetRecords", json!({"ShardIterator": iterator, "Limit": 1})).await?;

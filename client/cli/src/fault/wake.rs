@@ -129,8 +129,12 @@ mod tests {
             (None, true, None, "192.0.2.1", false),
             (None, false, None, "127.0.0.1", false),
         ] {
-            let (name, address) = Default::default();
-            let listener = Listener { name, address, proof: own.map(proof), is_open };
+            let listener = Listener {
+                name: Default::default(),
+                address: Default::default(),
+                proof: own.map(proof),
+                is_open,
+            };
             let datagram = json!(Request { heal: true, proof: shown.map(proof) }).to_string();
             let admitted = listener.admit(datagram.as_bytes(), from.parse().unwrap());
             assert_eq!(admitted.is_some(), is_admitted, "{own:?} {is_open} {shown:?} {from}");

@@ -51,11 +51,10 @@ fn unmoved(status: &wire::ClusterStatusResponse) -> Option<String> {
     // An older release reports no routes, and its successor has the highest id.
     let routes = || status.moves.iter().flat_map(|moves| &moves.routes);
     let receives = |name| routes().any(|it| it.reason == "replacement" && it.to == name);
-    let successor = nodes().max_by_key(|&node| (receives(node.name()), node.id));
     if unmoved.is_empty() {
         return None;
     }
-    let successor = successor?;
+    let successor = nodes().max_by_key(|&node| (receives(node.name()), node.id))?;
     let needing = |id| unmoved.iter().filter(|group| group.members.contains(&id)).count();
     Some(match nodes().find(|it| !it.alive && it.id != successor.id && needing(it.id) > 0) {
         Some(down) => {

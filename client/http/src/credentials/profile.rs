@@ -97,8 +97,10 @@ impl Environment {
         let proof = loop {
             let (key, mut values) = self.read(&name);
             // In a source profile, a key precedes a role, so a profile can be its own source.
-            let arn = values.remove("role_arn").filter(|_| seen.is_empty() || key.is_err());
-            let Some(arn) = arn else { break Proof::Key(key?) };
+            if !seen.is_empty() && key.is_ok() {
+                break Proof::Key(key?);
+            }
+            let Some(arn) = values.remove("role_arn") else { break Proof::Key(key?) };
             ensure!(!seen.contains(&name), "source_profile leads back to the profile [{name}]");
 
             let [session_name, external_id, seconds] =

@@ -106,7 +106,7 @@ struct Variant {
     kill: bool,
 }
 
-/// The variants of the client with this number.
+/// The variants of the walk for the client with this number.
 fn variants(number: usize, quick: bool) -> Vec<Variant> {
     let own = ZONES[number % ZONES.len()];
     if quick {

@@ -150,9 +150,18 @@ impl Run<'_> {
         File::create(&path)?;
         let output = Output::of(File::open(&path)?);
         let random = SmallRng::seed_from_u64(seed);
-        let (members, kills, load, producer) = Default::default();
-        let mut run =
-            Run { cluster, client, stream, random, path, output, members, kills, load, producer };
+        let mut run = Run {
+            cluster,
+            client,
+            stream,
+            random,
+            path,
+            output,
+            members: Default::default(),
+            kills: Default::default(),
+            load: Default::default(),
+            producer: Default::default(),
+        };
         run.wait_active().await?;
         run.producer.spawn(run.load.clone().run(run.client.clone(), run.stream.clone()));
         run.members = (0..MEMBERS).map(|_| run.member()).collect::<Result<_, _>>()?;

@@ -97,11 +97,9 @@ impl Rows for Sled {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], direction: Direction) -> Scan<'_> {
-        if from >= to {
-            return Box::new(std::iter::empty());
-        }
-        let Some(db) = &self.db else {
-            return Box::new(std::iter::empty());
+        let db = match &self.db {
+            Some(db) if from < to => db,
+            _ => return Box::new(std::iter::empty()),
         };
         let mut rows = direction.order(db.range(from..to));
         Box::new(std::iter::from_fn(move || {

@@ -127,8 +127,17 @@ impl Faults {
         others.dedup();
         let peers = Mutex::new(peers);
         let on = watch::Sender::new(Arc::default());
-        let (local, power, made) = Default::default();
-        let inner = Inner { peers, others, on, local, power, made, entropy, metrics, tasks };
+        let inner = Inner {
+            peers,
+            others,
+            on,
+            local: Default::default(),
+            power: Default::default(),
+            made: Default::default(),
+            entropy,
+            metrics,
+            tasks,
+        };
         Faults { inner: Arc::new(inner), zone_delay: Duration::ZERO }
     }
 

@@ -83,7 +83,10 @@ pub async fn examine<M: Machine>(
             }
             Ok(entries) => entries,
             Err(error) => {
-                let id = Faulty::of(&error).and(log.id(next)).filter(|_| !log.group().is_meta());
+                if log.group().is_meta() {
+                    return Err(error);
+                }
+                let id = Faulty::of(&error).and(log.id(next));
                 vec![super::rebuild::blank(id.ok_or(error)?)]
             }
         };

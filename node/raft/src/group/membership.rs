@@ -150,8 +150,11 @@ impl Inner {
         }
 
         let is_replaced = |node: u64| node != to.0 && members.share_zone(NodeId(node), to);
-        let all = members.members.iter().filter(|_| self.id.is_meta());
-        let learners: Vec<u64> = all.map(|member| member.node.0).collect();
+        let learners: Vec<u64> = if self.id.is_meta() {
+            members.members.iter().map(|member| member.node.0).collect()
+        } else {
+            Vec::new()
+        };
         let Some((membership, stage)) = next(now.membership(), to.0, is_replaced, &learners) else {
             // A deposed leader may have an outdated membership.
             let read = self.confirm_leadership().await.map_err(unavailable)?;

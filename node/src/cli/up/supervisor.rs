@@ -245,8 +245,11 @@ impl Up {
             let running = || self.members().filter(|(at, _)| self.nodes[*at].pid.is_some());
             let (indexes, addresses): (Vec<usize>, Vec<String>) =
                 running().map(|(at, place)| (at, place.kinesis.clone())).unzip();
-            let secured = running().filter(|_| self.is_secure);
-            let secured: Vec<PathBuf> = secured.map(|(_, place)| place.dir.clone()).collect();
+            let secured: Vec<PathBuf> = if self.is_secure {
+                running().map(|(_, place)| place.dir.clone()).collect()
+            } else {
+                Vec::new()
+            };
 
             let event = tokio::select! {
                 () = probe::all_ready(&addresses, &secured) => return Ok(()),

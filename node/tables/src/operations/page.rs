@@ -112,8 +112,9 @@ impl Page {
 
         let mut consumed = self.consumed.clone();
         consumed.read(&self.table.given, self.index.as_deref(), bytes, self.rate);
+        let only_counts = self.select.as_deref() == Some("COUNT");
         let output = Json::new()
-            .with_some("Items", Some(&items).filter(|_| self.select.as_deref() != Some("COUNT")))
+            .with_some("Items", if only_counts { None } else { Some(&items) })
             .with("Count", items.len())
             .with("ScannedCount", scanned)
             .with_some("LastEvaluatedKey", last);

@@ -64,9 +64,16 @@ pub(super) struct Facts<'a> {
 
 impl<'a> Facts<'a> {
     pub(super) fn of(recording: &'a Recording, assembly: &'a Assembly, judged: &Judgement) -> Self {
-        let (records, stored, read_back, whole, consumers) = Default::default();
         let lineage = Lineage::of(&assembly.history);
-        let mut facts = Facts { recording, lineage, records, stored, read_back, whole, consumers };
+        let mut facts = Facts {
+            recording,
+            lineage,
+            records: Default::default(),
+            stored: Default::default(),
+            read_back: Default::default(),
+            whole: Default::default(),
+            consumers: Default::default(),
+        };
         facts.add_puts(assembly, judged);
         facts.add_reads(assembly);
         facts
