@@ -1,5 +1,5 @@
-//! Secured clusters: every entry point, accounts and policies, the conversion of a running cluster, and
-//! its secret.
+//! Secured clusters: every entry point, accounts and policies, the conversion of a running cluster,
+//! and its secret.
 
 #![allow(clippy::unwrap_used)]
 

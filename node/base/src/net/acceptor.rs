@@ -1,7 +1,7 @@
 //! Accepts the connections of a port and closes those that `admission` does not admit.
 //!
-//! Invariant: the listener never closes and never fills the log. Trouble that repeats is told once a
-//! minute. Must not know what connections carry.
+//! Invariant: the listener never closes and never fills the log. Trouble that repeats is told once
+//! a minute. Must not know what connections carry.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

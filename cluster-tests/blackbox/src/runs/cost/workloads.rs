@@ -110,8 +110,8 @@ impl Workload {
                 for shard in 0..self.shards {
                     let shard = format!("shardId-{shard:012}");
                     let ask = json!({"StreamName": STREAM, "ShardId": shard, "ShardIteratorType": "LATEST"});
-                    // The deadlines of a read are not slowed, so it can time out under callgrind. It is
-                    // not counted.
+                    // The deadlines of a read are not slowed, so it can time out under callgrind.
+                    // It is not counted.
                     let page = admin::wait("a read of the shard", CALL_LIMIT, async || {
                         let iterator = node.call("GetShardIterator", ask.clone()).await?;
                         node.call("GetRecords", iterator).await.map(Some)
