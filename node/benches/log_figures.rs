@@ -4,8 +4,8 @@
 //! `cargo bench -p tristream-node --bench log_figures -- [--json] [--quick] [FIGURE..]`
 //!
 //! Each figure is the median of five runs. `--quick` does three runs with an eighth of the work,
-//! for a first look. The data lies below the target folder, at most about 6 GiB, and is removed at
-//! the end.
+//! for a first look. The data lies below the target directory, at most about 6 GiB, and is removed
+//! at the end.
 
 // A program of its own, whose output is its purpose.
 #![allow(clippy::print_stdout, clippy::print_stderr)]

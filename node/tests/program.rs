@@ -101,7 +101,7 @@ fn hang_up(process: &Child) {
 /// A cluster of `tristream up`. No process of it outlives a test, whether that fails or not.
 struct Cluster {
     up: Child,
-    folder: Arc<tempfile::TempDir>,
+    directory: Arc<tempfile::TempDir>,
     /// Port of a node for Kinesis.
     port: u16,
     /// Address of a node for native clients.
@@ -111,22 +111,22 @@ struct Cluster {
 impl Cluster {
     /// Tests run at the same time, so each has a `slot` of its own for its ports.
     fn start(slot: u16) -> Cluster {
-        Cluster::start_in(Arc::new(tempfile::tempdir().expect("a folder")), slot, &[])
+        Cluster::start_in(Arc::new(tempfile::tempdir().expect("a directory")), slot, &[])
     }
 
-    fn start_in(folder: Arc<tempfile::TempDir>, slot: u16, flags: &[&str]) -> Cluster {
+    fn start_in(directory: Arc<tempfile::TempDir>, slot: u16, flags: &[&str]) -> Cluster {
         let first = free_ports(10_000 + (std::process::id() % 18_000) as u16 + 100 * slot, 6);
         let up = program()
             .args(["up", "--port", &first.to_string(), "--peer-port", &(first + 3).to_string()])
             .args(flags)
             .arg("--data-dir")
-            .arg(folder.path())
+            .arg(directory.path())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .expect("tristream starts");
         let peer = format!("127.0.0.1:{}", first + 3);
-        let mut cluster = Cluster { up, folder, port: first, peer };
+        let mut cluster = Cluster { up, directory, port: first, peer };
         line_with(cluster.up.stdout.take().expect("piped"), "ready");
         cluster
     }
@@ -149,7 +149,7 @@ impl Cluster {
     }
 
     fn pid_file(&self, zone: &str) -> PathBuf {
-        self.folder.path().join(zone).join("node.pid")
+        self.directory.path().join(zone).join("node.pid")
     }
 
     /// The process id of a node, unless it has ended in good order.
@@ -189,9 +189,9 @@ fn a_later_start_can_enable_faults_and_move_the_ports() {
     first.succeed("stream create orders --shards 1 --wait", b"");
     first.succeed("put orders kept", b"");
     assert!(stderr(&first.run(partition, b"")).contains("--enable-faults"));
-    let folder = first.folder.clone();
+    let directory = first.directory.clone();
     drop(first);
-    let second = Cluster::start_in(folder, 2, &["--enable-faults"]);
+    let second = Cluster::start_in(directory, 2, &["--enable-faults"]);
     let read = second.succeed("tail orders --from trim-horizon --no-follow --raw", b"");
     assert_eq!(stdout(&read), "kept\n");
     second.succeed(partition, b"");
@@ -232,8 +232,8 @@ fn put_stores_lines_of_text_and_nothing_else(cluster: &Cluster) {
 
 fn the_next_up_names_every_process(cluster: &Cluster) {
     let nodes = ZONES.map(|zone| cluster.node(zone).expect("it runs"));
-    let folder = cluster.folder.path().to_str().expect("UTF-8");
-    let output = tristream(&["up", "--data-dir", folder]);
+    let directory = cluster.directory.path().to_str().expect("UTF-8");
+    let output = tristream(&["up", "--data-dir", directory]);
     let command = format!("`kill {} {}`", cluster.up.id(), nodes.join(" "));
     assert!(!output.status.success(), "{output:?}");
     assert!(stderr(&output).contains(&command), "{output:?}");
@@ -244,7 +244,7 @@ fn a_node_that_moved_is_told_from_a_dead_one(cluster: &Cluster) {
     let node = cluster.node("az-c").expect("it runs").parse().expect("a number");
     kill_process(Pid::from_raw(node).expect("a process"), Signal::TERM).expect("signalled");
     until(|| cluster.node("az-c").is_none().then_some(()));
-    let config = cluster.folder.path().join("az-c/node.toml");
+    let config = cluster.directory.path().join("az-c/node.toml");
     let old = cluster.port + 5;
     let new = free_ports(cluster.port + 6, 1);
     let settings = fs::read_to_string(&config).expect("settings");
@@ -287,7 +287,7 @@ fn a_node_left_alone_says_so_everywhere(cluster: &Cluster) {
     let status = stdout(&run("status"));
     let first = "1 of 3 nodes alive, 5 of 5 groups without a leader";
     assert!(status.contains(first), "{status}");
-    let log = cluster.folder.path().join("az-a/node.log");
+    let log = cluster.directory.path().join("az-a/node.log");
     let told = until(|| {
         let log = fs::read_to_string(&log).expect("a log");
         let told: Vec<String> =
@@ -347,25 +347,25 @@ fn a_closed_terminal_ends_all(mut cluster: Cluster) {
 /// `tristream`.
 struct Lonely {
     node: Child,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     _silent: TcpListener,
 }
 
 impl Lonely {
     fn start(mut program: Command, kinesis: &str) -> Lonely {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = silent.local_addr().expect("bound");
         let nodes = ZONES.map(|zone| format!("{zone}={address}/{address}")).join(",");
         let node = program
             .args(["node", "--az", "az-a", "--nodes", &nodes, "--http-idle", "1s"])
             .args(["--kinesis-listen", kinesis, "--peer-listen", "127.0.0.1:0", "--data-dir"])
-            .arg(folder.path())
+            .arg(directory.path())
             .env("TRISTREAM_LOG", "info")
             .stderr(Stdio::piped())
             .spawn()
             .expect("tristream starts");
-        Lonely { node, folder, _silent: silent }
+        Lonely { node, directory, _silent: silent }
     }
 }
 
@@ -412,5 +412,5 @@ fn a_closed_terminal_ends_a_node() {
     hang_up(node);
     let status = node.wait().expect("it ends");
     assert!(status.success(), "{status}");
-    assert!(!lonely.folder.path().join("node.pid").exists(), "it ended in good order");
+    assert!(!lonely.directory.path().join("node.pid").exists(), "it ended in good order");
 }

@@ -22,7 +22,7 @@ pub enum Halt {
 
 /// The processes of the three nodes.
 pub trait Processes: Send + Sync + 'static {
-    /// The folder by which `tristream fault` finds them.
+    /// The directory by which `tristream fault` finds them.
     fn folder(&self) -> &Path;
 
     /// What keeps the node of a zone from running, if anything.

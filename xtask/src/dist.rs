@@ -20,11 +20,11 @@ use archive::File;
 pub(crate) struct Options {
     /// A program that is built already. Otherwise one is built with the profile `dist`.
     pub(crate) program: Option<PathBuf>,
-    /// Whether to install the packages in a temporary folder and to run a cluster of each.
+    /// Whether to install the packages in a temporary directory and to run a cluster of each.
     pub(crate) check: bool,
 }
 
-/// The name of each shell's script, in a folder of scripts for that shell.
+/// The name of each shell's script, in a directory of scripts for that shell.
 const COMPLETIONS: [(&str, &str); 5] = [
     ("bash", "tristream.bash"),
     ("elvish", "tristream.elv"),
@@ -34,22 +34,22 @@ const COMPLETIONS: [(&str, &str); 5] = [
 ];
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let target = target_folder()?;
+    let target = target_directory()?;
     let program = match &options.program {
         Some(program) => std::path::absolute(program)?,
         None => build(&target)?,
     };
     let contents = Contents::collect(&program)?;
-    let folder = target.join("dist");
-    fs::create_dir_all(&folder)?;
+    let directory = target.join("dist");
+    fs::create_dir_all(&directory)?;
 
     let name = format!("tristream-{}-{}", contents.version, host()?);
-    let tarball = folder.join(format!("{name}.tar.gz"));
+    let tarball = directory.join(format!("{name}.tar.gz"));
     write(&tarball, &archive::tar_gz(&contents.portable(&name))?)?;
 
     let architecture = debian::architecture();
     let version = debian::version(&contents.version);
-    let deb = folder.join(format!("tristream_{version}_{architecture}.deb"));
+    let deb = directory.join(format!("tristream_{version}_{architecture}.deb"));
     let control = debian::Control { version: &version, architecture, program: &contents.program };
     write(&deb, &debian::package(&control, &contents.debian()?)?)?;
 
@@ -105,8 +105,8 @@ impl Contents {
         })
     }
 
-    /// The files of the `.tar.gz`, in one folder.
-    fn portable(&self, folder: &str) -> Vec<File> {
+    /// The files of the `.tar.gz`, in one directory.
+    fn portable(&self, directory: &str) -> Vec<File> {
         let mut files = vec![
             File::program("tristream", &self.program),
             File::plain("tristream.service", &self.unit),
@@ -117,7 +117,7 @@ impl Contents {
         }
         files.extend(self.manual.iter().map(|(path, page)| File::plain(path, page)));
         for file in &mut files {
-            file.path = format!("{folder}/{}", file.path);
+            file.path = format!("{directory}/{}", file.path);
         }
         files
     }
@@ -148,11 +148,11 @@ impl Contents {
     }
 }
 
-/// The pages, pictures and samples in a folder of the checkout and of those in it.
-fn pages(folder: &str, found: &mut Vec<(String, Vec<u8>)>) -> anyhow::Result<()> {
-    for entry in fs::read_dir(root().join(folder)).with_context(|| folder.to_owned())? {
+/// The pages, pictures and samples in a directory of the checkout and of those in it.
+fn pages(directory: &str, found: &mut Vec<(String, Vec<u8>)>) -> anyhow::Result<()> {
+    for entry in fs::read_dir(root().join(directory)).with_context(|| directory.to_owned())? {
         let entry = entry?;
-        let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+        let path = format!("{directory}/{}", entry.file_name().to_string_lossy());
         if entry.file_type()?.is_dir() {
             pages(&path, found)?;
         } else {
@@ -180,8 +180,8 @@ fn root() -> &'static Path {
     own.parent().unwrap_or(own)
 }
 
-/// Cargo's target folder: this program is TARGET/debug/xtask.
-fn target_folder() -> anyhow::Result<PathBuf> {
+/// Cargo's target directory: this program is TARGET/debug/xtask.
+fn target_directory() -> anyhow::Result<PathBuf> {
     let own = std::env::current_exe()?;
     let target = own.ancestors().nth(2).context("this program is in no target folder")?;
     Ok(target.to_path_buf())

@@ -29,7 +29,7 @@ use super::{screen, when};
 use admin::Admin;
 pub use admin::are_faults_disabled;
 pub(super) use admin::{Node, active, listed};
-use process::Folder;
+use process::UpDirectory;
 pub use process::{heal_command, record_removed};
 pub use siblings::{Halt, Siblings};
 pub use token::FaultToken;
@@ -244,13 +244,13 @@ impl Action {
             Action::Pause(Nodes { data_dir, .. })
             | Action::Kill(Nodes { data_dir, .. })
             | Action::Wipe { data_dir, .. }
-                if Folder::is_meant(data_dir, endpoints) =>
+                if UpDirectory::is_meant(data_dir, endpoints) =>
             {
                 return None;
             }
             // Beside a running `up`, another endpoint may be a mistake, which `wipe::run` refuses.
             Action::Wipe { data_dir, .. }
-                if Folder::open(data_dir).is_ok_and(|folder| folder.up().is_some()) =>
+                if UpDirectory::open(data_dir).is_ok_and(|directory| directory.up().is_some()) =>
             {
                 return None;
             }
@@ -407,7 +407,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Action::Loss { between, share } => transport::loss(&admin, between, share).await?,
         Action::Pause(nodes) => return process::pause(nodes, json).await,
-        Action::Resume(nodes) if !Folder::is_meant(&nodes.data_dir, &endpoints.endpoints) => {
+        Action::Resume(nodes) if !UpDirectory::is_meant(&nodes.data_dir, &endpoints.endpoints) => {
             let pause = Some(tristream_proto::processes::Halt::Pause);
             let done = Box::pin(remote::end_halts(&admin, &nodes.az, pause)).await?;
             ensure!(
@@ -418,11 +418,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             done
         }
         Action::Resume(nodes) => {
-            process::resume(&Folder::open(&nodes.data_dir)?, &nodes.az).await?
+            process::resume(&UpDirectory::open(&nodes.data_dir)?, &nodes.az).await?
         }
         Action::Kill(nodes) => return process::kill(nodes, json).await,
         Action::Wipe { node, data_dir } => {
-            return wipe::run(&endpoints, &Folder::open(&data_dir)?, &node, json).await;
+            return wipe::run(&endpoints, &UpDirectory::open(&data_dir)?, &node, json).await;
         }
         Action::Heal { az, data_dir } => {
             return heal(&endpoints, token, &az, &data_dir, json).await;
@@ -451,15 +451,16 @@ async fn heal(
     data_dir: &std::path::Path,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let folder = Folder::open(data_dir).ok();
-    let folder = if Folder::is_meant(data_dir, &endpoints.endpoints) { folder } else { None };
-    let endpoints = match &folder {
-        Some(folder) if !folder.is_stopped() => endpoints.within_up(data_dir),
+    let directory = UpDirectory::open(data_dir).ok();
+    let directory =
+        if UpDirectory::is_meant(data_dir, &endpoints.endpoints) { directory } else { None };
+    let endpoints = match &directory {
+        Some(directory) if !directory.is_stopped() => endpoints.within_up(data_dir),
         _ => endpoints.clone(),
     };
     let admin = &Admin::new(&endpoints, token);
-    let mut done = match &folder {
-        Some(folder) => process::heal(folder, az).await?,
+    let mut done = match &directory {
+        Some(directory) => process::heal(directory, az).await?,
         None => Box::pin(remote::end_halts(admin, az, None)).await?,
     };
     let (healed, unreached) = transport::heal(admin, az).await?;

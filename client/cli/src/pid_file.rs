@@ -1,4 +1,5 @@
-//! Pid files: `node.pid` in a node's data folder, and `up.pid` in the folder of a `tristream up`.
+//! Pid files: `node.pid` in a node's data directory, and `up.pid` in the directory of a
+//! `tristream up`.
 //!
 //! Invariant: a process that a file names counts only if it is alive and a `tristream` that runs a
 //! node (or `up`), because the system reuses process ids.
@@ -9,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, test_kill_process};
 
-/// Name of the file within a node's data folder.
+/// Name of the file within a node's data directory.
 pub const NAME: &str = "node.pid";
-/// Name of the file within a cluster's folder.
+/// Name of the file within a cluster's directory.
 pub const UP_NAME: &str = "up.pid";
 
 /// The pid file of this process. Dropping it removes the file, unless the file names another
@@ -21,13 +22,13 @@ pub struct PidFile {
 }
 
 impl PidFile {
-    /// Writes the id of this process. The caller must hold the lock of the folder; an existing file
-    /// was then left by a process that was killed.
+    /// Writes the id of this process. The caller must hold the lock of the directory; an existing
+    /// file was then left by a process that was killed.
     pub fn write(data_dir: &Path) -> io::Result<PidFile> {
         PidFile::write_at(data_dir.join(NAME))
     }
 
-    /// The same for a `tristream up` and the folder of its cluster.
+    /// The same for a `tristream up` and the directory of its cluster.
     pub fn write_up(cluster_dir: &Path) -> io::Result<PidFile> {
         PidFile::write_at(cluster_dir.join(UP_NAME))
     }
@@ -61,12 +62,12 @@ impl Drop for PidFile {
     }
 }
 
-/// The process that runs the node of this data folder.
+/// The process that runs the node of this data directory.
 pub fn node(data_dir: &Path) -> Option<Pid> {
     running(read_at(&data_dir.join(NAME))?, "node")
 }
 
-/// The process of the `tristream up` that runs the cluster of this folder.
+/// The process of the `tristream up` that runs the cluster of this directory.
 pub fn up(cluster_dir: &Path) -> Option<Pid> {
     running(read_at(&cluster_dir.join(UP_NAME))?, "up")
 }
@@ -93,7 +94,7 @@ mod tests {
 
     #[test]
     fn the_file_is_there_while_the_node_runs() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join(NAME), "1\n").expect("left by a killed process");
         let file = PidFile::write(dir.path()).expect("written");
         assert_eq!(read_at(&dir.path().join(NAME)), Some(std::process::id()));
@@ -103,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_file_of_another_process_is_left_alone() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let file = PidFile::write(dir.path()).expect("written");
         fs::write(dir.path().join(NAME), "1\n").expect("written");
         drop(file);

@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn recordings_are_added_to_and_a_torn_line_is_closed() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("history.jsonl");
         let stream: StreamName = "orders".parse().expect("a name");
         let record = Record {
@@ -215,7 +215,7 @@ mod tests {
     fn a_file_that_cannot_be_written_is_named() {
         let stream: StreamName = "orders".parse().expect("a name");
         let refused = Recording::open(Path::new("/nonexistent/x"), "put", &stream);
-        let text = format!("{:#}", refused.err().expect("no such folder"));
+        let text = format!("{:#}", refused.err().expect("no such directory"));
         assert!(text.contains("/nonexistent/x"), "{text}");
     }
 }

@@ -75,7 +75,7 @@ pub async fn interruptible<T>(work: impl Future<Output = anyhow::Result<T>>) -> 
 /// Whether a program of this name is on the path.
 pub fn is_installed(program: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| {
-        std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
+        std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
     })
 }
 

@@ -74,7 +74,7 @@ pub enum Fault {
     StalledSync { node: usize, lasts: u64 },
     /// Every operation on a node's disk waits until the fault is over.
     StalledDisk { node: usize, lasts: u64 },
-    /// The next sync of a node fails, of a file or of a folder, and its writes are not durable.
+    /// The next sync of a node fails, of a file or of a directory, and its writes are not durable.
     FailedSync {
         node: usize,
         #[serde(default)]

@@ -34,7 +34,7 @@ const ON_DEMAND_WINDOW_SECONDS: u64 = 10;
 pub(super) const DATA_DIR: &str = "/data";
 /// The reserve of free space on a disk.
 pub(super) const RESERVE_BYTES: u64 = 64 << 20;
-/// The folder of a node's log.
+/// The directory of a node's log.
 pub(super) const LOG_DIR: &str = "/data/log";
 pub(super) const WATERMARK: &str = "/data/watermark";
 

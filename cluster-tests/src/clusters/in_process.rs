@@ -46,7 +46,7 @@ const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 /// What the nodes keep their data on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Storage {
-    /// Folders of the operating system.
+    /// Directories of the operating system.
     Real,
     /// A disk in memory each, which can hold and fail syncs and lose power.
     Simulated,
@@ -57,7 +57,7 @@ pub struct Cluster {
     seats: Vec<Seat>,
     wires: Wires,
     stops: Stops,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 struct Seat {
@@ -95,7 +95,7 @@ impl Cluster {
 
     /// Three seats without running nodes.
     pub fn prepare(storage: Storage, change: impl Fn(&mut Config)) -> anyhow::Result<Cluster> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let first = crate::clusters::ports::free(6, None)?;
         let nodes: Vec<NodeAddress> = (0..3)
             .map(|seat| NodeAddress {
@@ -110,7 +110,7 @@ impl Cluster {
             let text = format!(
                 "az = {:?}\ndata_dir = {:?}\nnodes = []\n",
                 ZONES[seat],
-                folder.path().join(ZONES[seat])
+                directory.path().join(ZONES[seat])
             );
             let mut config: Config = toml::from_str(&text)?;
             config.nodes = nodes.clone();
@@ -121,7 +121,7 @@ impl Cluster {
             Ok(Seat { config, disk, clock: Arc::default(), running: None, ports: vec![] })
         };
         let seats = (0..3).map(seat).collect::<anyhow::Result<_>>()?;
-        Ok(Cluster { seats, wires, stops: Stops::default(), folder })
+        Ok(Cluster { seats, wires, stops: Stops::default(), directory })
     }
 
     /// Starts an additional node in the next zone, which the others have no address of. Returns its
@@ -132,7 +132,7 @@ impl Cluster {
         let first = &self.seats[seat % 3];
         let mut config = first.config.clone();
         let name = format!("{}-{}", config.az, seat / 3 + 1);
-        config.data_dir = self.folder.path().join(&name);
+        config.data_dir = self.directory.path().join(&name);
         config.join = true;
         config.name = Some(name);
         config.nodes.push(NodeAddress {
@@ -158,12 +158,12 @@ impl Cluster {
         &self.stops
     }
 
-    /// The folder that holds the nodes' folders, where storage is real.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    /// The directory that holds the nodes' directories, where storage is real.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
-    /// The node's data folder.
+    /// The node's data directory.
     pub fn data_dir(&self, seat: usize) -> PathBuf {
         self.seats[seat].config.data_dir.clone()
     }

@@ -76,7 +76,7 @@ async fn a_folder_from_the_past_is_noticed_and_made_whole_by_new_leaders() -> an
     let mut attempts = load.finish().await?;
     cluster.stop(PAST).await?;
     let dir = cluster.data_dir(PAST);
-    let past = cluster.folder().join("past");
+    let past = cluster.directory().join("past");
     copy(&dir, &past)?;
     cluster.run(PAST).await?;
     cluster.wait_ready(&[PAST]).await?;

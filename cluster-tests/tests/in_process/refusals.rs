@@ -32,7 +32,7 @@ fn snapshot(dir: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
 }
 
 /// Starts the node, which must refuse at once or soon after, and gives its words. Nothing below its
-/// folder may have changed.
+/// directory may have changed.
 async fn refused(cluster: &mut Cluster, seat: usize) -> anyhow::Result<String> {
     let dir = cluster.data_dir(seat);
     let before = snapshot(&dir)?;
@@ -58,7 +58,7 @@ async fn wrong_folders_and_ports_are_refused_untouched() -> anyhow::Result<()> {
     let seat = 2;
     cluster.stop(seat).await?;
     let dir = cluster.data_dir(seat);
-    let aside = cluster.folder().join("aside");
+    let aside = cluster.directory().join("aside");
 
     // A port in use.
     let listener = std::net::TcpListener::bind(cluster.kinesis(seat))?;
@@ -66,7 +66,7 @@ async fn wrong_folders_and_ports_are_refused_untouched() -> anyhow::Result<()> {
     ensure!(reason.contains("cannot listen on"), "{reason}");
     drop(listener);
 
-    // The folder of another node.
+    // The directory of another node.
     std::fs::rename(&dir, &aside)?;
     copy(&cluster.data_dir(1), &dir)?;
     let reason = refused(&mut cluster, seat).await?;
@@ -74,7 +74,7 @@ async fn wrong_folders_and_ports_are_refused_untouched() -> anyhow::Result<()> {
     std::fs::remove_dir_all(&dir)?;
     std::fs::rename(&aside, &dir)?;
 
-    // A newer format of the folder, and of the log.
+    // A newer format of the directory, and of the log.
     let identity = dir.join("identity.toml");
     let text = std::fs::read_to_string(&identity)?;
     std::fs::write(&identity, text.replace("format = 1", "format = 3"))?;
@@ -98,7 +98,7 @@ async fn wrong_folders_and_ports_are_refused_untouched() -> anyhow::Result<()> {
     ensure!(reason.contains("must not vote without it"), "{reason}");
     std::fs::rename(&aside, dir.join("log"))?;
 
-    // A file where the folder should be. (File permissions would not stop a test that runs as
+    // A file where the directory should be. (File permissions would not stop a test that runs as
     // root.)
     std::fs::rename(&dir, &aside)?;
     std::fs::write(&dir, "no folder")?;

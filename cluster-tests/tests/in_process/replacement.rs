@@ -201,7 +201,7 @@ async fn a_slow_move_is_shown_serves_reads_and_keeps_other_zones_from_being_repl
     // wait.
     cluster.stop(1).await?;
     let own = cluster.data_dir(1);
-    let empty = cluster.folder().join("empty");
+    let empty = cluster.directory().join("empty");
     cluster.config_mut(1).data_dir = empty;
     cluster.config_mut(1).join = true;
     cluster.run(1).await?;

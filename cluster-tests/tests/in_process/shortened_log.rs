@@ -75,7 +75,7 @@ async fn run(cluster: &mut Cluster, seed: u64) -> anyhow::Result<()> {
 /// records. No witness remains.
 pub(crate) async fn diverge(cluster: &mut in_process::Cluster) -> anyhow::Result<()> {
     let directory = cluster.data_dir(1);
-    let old = cluster.folder().join("old");
+    let old = cluster.directory().join("old");
     cluster.stop(2).await?;
     cluster.stop(1).await?;
     command::stdout(Command::new("cp").arg("-R").arg(&directory).arg(&old), PATIENCE).await?;

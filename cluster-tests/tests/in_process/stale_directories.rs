@@ -31,7 +31,7 @@ async fn with_copy() -> anyhow::Result<(Cluster, Vec<Attempt>, PathBuf)> {
     cluster.create_stream(STREAM, 2).await?;
     let attempts = write(&cluster, "before").await?;
     cluster.stop(SEAT).await?;
-    let copied = cluster.folder().join("copy");
+    let copied = cluster.directory().join("copy");
     copy(&cluster.data_dir(SEAT), &copied)?;
     cluster.run(SEAT).await?;
     cluster.wait_whole(SEAT).await?;

@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use serde_json::{Value, json};
 
 /// A recording of one put and one reading, which sees it or not.
-fn recording(folder: &Path, seen: bool) -> String {
+fn recording(directory: &Path, seen: bool) -> String {
     let at = json!({"shard": "s0", "sequence_number": "7"});
     let with = |event: &str, by: &str, more: Value| {
         let mut line = json!({"at_ms": 1, "by": by, "event": event});
@@ -39,7 +39,7 @@ fn recording(folder: &Path, seen: bool) -> String {
     }
     lines.push(with("observed_all", "tail-1", json!({"shard": "s0"})));
 
-    let path = folder.join(format!("{seen}.jsonl"));
+    let path = directory.join(format!("{seen}.jsonl"));
     let text: Vec<String> = lines.iter().map(Value::to_string).collect();
     std::fs::write(&path, text.join("\n")).unwrap();
     path.to_string_lossy().into_owned()
@@ -55,9 +55,9 @@ fn verify(arguments: &[&str]) -> (Option<i32>, String, String) {
 
 #[test]
 fn the_exit_status_tells_clean_from_broken_from_misuse() {
-    let folder = tempfile::tempdir().unwrap();
-    let honest = recording(folder.path(), true);
-    let lossy = recording(folder.path(), false);
+    let directory = tempfile::tempdir().unwrap();
+    let honest = recording(directory.path(), true);
+    let lossy = recording(directory.path(), false);
     let (status, out, err) = verify(&["--all-puts", &honest]);
     assert_eq!(status, Some(0), "{out}{err}");
     assert!(out.contains("acked_records_survive   held            1 checked"), "{out}");
@@ -79,9 +79,9 @@ fn the_exit_status_tells_clean_from_broken_from_misuse() {
 
 #[test]
 fn programs_get_json() {
-    let folder = tempfile::tempdir().unwrap();
-    let honest = recording(folder.path(), true);
-    let lossy = recording(folder.path(), false);
+    let directory = tempfile::tempdir().unwrap();
+    let honest = recording(directory.path(), true);
+    let lossy = recording(directory.path(), false);
     for (file, clean) in [(&honest, true), (&lossy, false)] {
         let (_, out, err) = verify(&["--json", file]);
         let judged: Value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{err}"));
@@ -95,9 +95,9 @@ fn programs_get_json() {
 
 #[test]
 fn a_page_replaces_only_a_page() {
-    let folder = tempfile::tempdir().unwrap();
-    let honest = recording(folder.path(), true);
-    let page = folder.path().join("true.html");
+    let directory = tempfile::tempdir().unwrap();
+    let honest = recording(directory.path(), true);
+    let page = directory.path().join("true.html");
     for _ in 0..2 {
         assert_eq!(verify(&[&honest]).2.trim(), format!("page: {}", page.display()));
     }
@@ -115,8 +115,8 @@ fn a_page_replaces_only_a_page() {
 #[test]
 #[ignore = "slow: .ci/run processes"]
 fn a_simulated_run_is_judged_from_its_recording() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("history.jsonl").to_string_lossy().into_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("history.jsonl").to_string_lossy().into_owned();
     let simulate = |path: &str, how: &[&str]| {
         let mut lab = Command::new(env!("CARGO_BIN_EXE_tristream-lab"));
         lab.args(["simulate", "--seeds", "1", "--tries", "0", "--history", path]);
@@ -132,7 +132,7 @@ fn a_simulated_run_is_judged_from_its_recording() {
     assert!(out.contains("order_within_shard      BROKEN"), "{out}");
 
     assert_eq!(simulate("/nowhere/at/all", &[]), Some(2));
-    let script = folder.path().join("script.json").to_string_lossy().into_owned();
+    let script = directory.path().join("script.json").to_string_lossy().into_owned();
     std::fs::write(&script, "[]").unwrap();
     assert_eq!(simulate(&script, &["--script", &script]), Some(2));
     assert_eq!(std::fs::read_to_string(&script).unwrap(), "[]", "it is there as it was");

@@ -12,7 +12,7 @@ use super::commands::is_script;
 use super::page::{Page, pages};
 use super::running::{run, script_of};
 
-const FOLDER: &str = "docs/guides/lessons";
+const DIRECTORY: &str = "docs/guides/lessons";
 const HELD: &str = "Every tested promise held";
 /// What a lesson prints, its pictures, and words in each of them.
 type Teaches = (&'static [&'static str], &'static [&'static str], &'static [&'static str]);
@@ -56,7 +56,7 @@ const TWO_CLUSTERS: &str =
 #[ignore = "slow: .ci/run processes"]
 async fn lessons_do_what_they_say() -> anyhow::Result<()> {
     let mut lessons = pages();
-    lessons.retain(|page| page.path.starts_with(FOLDER) && !page.path.ends_with("README.md"));
+    lessons.retain(|page| page.path.starts_with(DIRECTORY) && !page.path.ends_with("README.md"));
     ensure!(lessons.len() == LESSONS.len(), "say in LESSONS what each lesson must show");
     // Lessons mostly wait. Pictures that are kept should not show another lesson's load.
     let redraw = std::env::var_os("TRISTREAM_REDRAW").is_some();
@@ -68,9 +68,12 @@ async fn lessons_do_what_they_say() -> anyhow::Result<()> {
 async fn take(lesson: &Page, (says, pictures, shows): Teaches, redraw: bool) -> anyhow::Result<()> {
     let up_arguments = vec!["--enable-faults".to_owned()];
     let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
-    let folder = tempfile::tempdir()?;
-    std::os::unix::fs::symlink(cluster.data_dir(), folder.path().join("tristream-data"))?;
-    std::os::unix::fs::symlink(binary::workspace_root().join("docs"), folder.path().join("docs"))?;
+    let directory = tempfile::tempdir()?;
+    std::os::unix::fs::symlink(cluster.data_dir(), directory.path().join("tristream-data"))?;
+    std::os::unix::fs::symlink(
+        binary::workspace_root().join("docs"),
+        directory.path().join("docs"),
+    )?;
     let peers = cluster.peers().join(",");
     let kinesis = cluster.kinesis("az-a")?;
     let ports =
@@ -79,7 +82,7 @@ async fn take(lesson: &Page, (says, pictures, shows): Teaches, redraw: bool) -> 
     let name = lesson.path.display();
     let script = script_of(lesson, is_script).with_context(|| format!("{name} has no block"))?;
     let script = script.replace("tristream durability", TWO_CLUSTERS);
-    let printed = run(&format!("{ports}\n{script}"), &cluster, None, folder.path()).await;
+    let printed = run(&format!("{ports}\n{script}"), &cluster, None, directory.path()).await;
     let printed = printed.with_context(|| cluster.last_words())?;
 
     ensure!(says.iter().all(|words| printed.contains(words)), "{name} does not print {says:?}");
@@ -93,10 +96,10 @@ async fn take(lesson: &Page, (says, pictures, shows): Teaches, redraw: bool) -> 
 
     for picture in pictures {
         ensure!(lesson.text.contains(&format!("]({picture})")), "{name} does not show {picture}");
-        let drawn = std::fs::read_to_string(folder.path().join(picture))?;
+        let drawn = std::fs::read_to_string(directory.path().join(picture))?;
         ensure!(shows.iter().all(|words| drawn.contains(words)), "not all of {shows:?} in {drawn}");
         if redraw && !is_shortened {
-            std::fs::write(binary::workspace_root().join(FOLDER).join(picture), drawn)?;
+            std::fs::write(binary::workspace_root().join(DIRECTORY).join(picture), drawn)?;
         }
     }
     cluster.kill_all().await

@@ -8,7 +8,7 @@ use tristream_cluster_tests::clusters::binary::workspace_root;
 use super::page::{Page, read};
 
 /// What a path within code begins with, if it is one of this repository.
-const FOLDERS: [&str; 7] =
+const DIRECTORIES: [&str; 7] =
     [".ci/", "client/", "cluster-tests/", "docs/", "node/", "proto/", "xtask/"];
 
 /// Links to files that do not exist, or to headings that their pages do not have.
@@ -59,7 +59,7 @@ pub(super) fn missing_files(page: &Page) -> Vec<String> {
         let plain = |c: char| c.is_ascii_alphanumeric() || "./_-".contains(c);
         let placeholder =
             |part: &str| part.len() > 1 && !part.contains(|c: char| !c.is_ascii_uppercase());
-        let ours = FOLDERS.iter().any(|folder| span.starts_with(folder));
+        let ours = DIRECTORIES.iter().any(|directory| span.starts_with(directory));
         (ours || (span.contains('/') && span.ends_with(".rs")))
             && span.chars().all(plain)
             && !span.split(['/', '.']).any(placeholder)

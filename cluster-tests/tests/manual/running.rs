@@ -3,7 +3,7 @@
 //! The README's `sh` blocks are all run, and those of other pages that say so: by this test
 //! (`<!-- run by: manual -->`, which the README may leave out) or by another step of `.ci/run`.
 //!
-//! The blocks of a page run here one after another in one shell, in an empty folder, against a
+//! The blocks of a page run here one after another in one shell, in an empty directory, against a
 //! cluster of their own. It is on the default ports, its data are in `./tristream-data`, and it
 //! allows faults; `tristream`, `tristream-lab` and `aws` are on the path. So a block may use what
 //! an earlier one set or made, and none may run for ever.
@@ -84,9 +84,9 @@ async fn blocks_run() -> anyhow::Result<()> {
         let up_arguments = vec!["--enable-faults".to_owned()];
         let options = Options { ports: Some(DEFAULT_PORTS), up_arguments, ..Options::default() };
         let mut cluster = Cluster::start(options).await?;
-        let folder = tempfile::tempdir()?;
-        symlink(cluster.data_dir(), folder.path().join("tristream-data"))?;
-        let ran = run(&script, &cluster, Some(&cli), folder.path()).await;
+        let directory = tempfile::tempdir()?;
+        symlink(cluster.data_dir(), directory.path().join("tristream-data"))?;
+        let ran = run(&script, &cluster, Some(&cli), directory.path()).await;
         ran.with_context(|| cluster.last_words())?;
         // What is left must still end.
         cluster.kill_all().await?;
@@ -144,17 +144,17 @@ async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::
     let up_arguments = flags.split(' ').map(str::to_owned).collect();
     let options = Options { ports: Some((kinesis, peer)), up_arguments, ..Options::default() };
     let cluster = Cluster::start(options).await?;
-    let folder = tempfile::tempdir()?;
-    symlink(cluster.data_dir(), folder.path().join("tristream-data"))?;
+    let directory = tempfile::tempdir()?;
+    symlink(cluster.data_dir(), directory.path().join("tristream-data"))?;
     let policy = r#"{"Version": "2012-10-17", "Statement":
         [{"Effect": "Allow", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::archive/*"}]}"#;
-    fs::write(folder.path().join("write-archive.json"), policy)?;
+    fs::write(directory.path().join("write-archive.json"), policy)?;
     let script = format!(
         "export TRISTREAM_ENDPOINTS={} TRISTREAM_SECURE=1 TRISTREAM_SECRETS=tristream-data/secrets \
          TRISTREAM_SECRET_FILE=tristream-data/secrets/secret\n{script}",
         cluster.peers().join(",")
     );
-    let ran = run(&script, &cluster, Some(&cli), folder.path()).await;
+    let ran = run(&script, &cluster, Some(&cli), directory.path()).await;
     ensure!(ran.with_context(|| cluster.last_words())?.contains("az-a-2 has been removed"));
     Ok(())
 }
@@ -164,20 +164,20 @@ pub(super) async fn run(
     script: &str,
     cluster: &Cluster,
     cli: Option<&AwsCli>,
-    folder: &Path,
+    directory: &Path,
 ) -> anyhow::Result<String> {
     let mut path = vec![cluster.binary().parent().context("no folder")?.to_path_buf()];
     let lab = Path::new(env!("CARGO_BIN_EXE_tristream-lab"));
     path.extend(lab.parent().map(Path::to_path_buf));
-    path.extend(cli.and_then(AwsCli::folder));
+    path.extend(cli.and_then(AwsCli::directory));
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     let mut shell = Command::new("bash");
     shell
         .args(["-c", script])
-        .current_dir(folder)
+        .current_dir(directory)
         .env("PATH", std::env::join_paths(path)?)
         .env("AWS_EC2_METADATA_DISABLED", "true")
-        .env("HOME", folder);
+        .env("HOME", directory);
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_PROFILE", "AWS_ENDPOINT_URL"] {
         shell.env_remove(name);
     }

@@ -309,8 +309,8 @@ fn client_arguments(command: &clap::Command) -> Vec<&Arg> {
 
 /// All sources of the programs and tests but these, in one text.
 fn sources() -> String {
-    fn collect(folder: &Path, text: &mut String) {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    fn collect(directory: &Path, text: &mut String) {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             let path = entry.path();
             if path.is_dir() && !path.ends_with("tests/manual") {
                 collect(&path, text);
@@ -320,8 +320,8 @@ fn sources() -> String {
         }
     }
     let mut text = String::new();
-    for folder in ["client", "node", "worker", "cluster-tests"] {
-        collect(&workspace_root().join(folder), &mut text);
+    for directory in ["client", "node", "worker", "cluster-tests"] {
+        collect(&workspace_root().join(directory), &mut text);
     }
     text
 }
@@ -380,8 +380,8 @@ fn every_variable_is_on_the_page() {
 
 #[test]
 fn a_node_takes_the_examples_of_all_pages() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("node.toml");
     let blocks: Vec<_> = pages().iter().flat_map(Page::blocks).collect();
     // Others show a part of a file.
     let whole = blocks.iter().filter(|it| it.language == "toml" && it.text.contains("[[nodes]]"));

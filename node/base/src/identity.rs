@@ -1,8 +1,8 @@
-//! The identity of a data folder: format, AZ, nonce, and the cluster that it belongs to.
+//! The identity of a data directory: format, AZ, nonce, and the cluster that it belongs to.
 //!
-//! Owns `identity.toml`. Invariant: a folder belongs to one node of one cluster for ever; a node
-//! refuses a folder of another format, or of another node, before it changes anything in it. Must
-//! not know what else the folder holds.
+//! Owns `identity.toml`. Invariant: a directory belongs to one node of one cluster for ever; a node
+//! refuses a directory of another format, or of another node, before it changes anything in it.
+//! Must not know what else the directory holds.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,15 +36,15 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// What `identity.toml` says.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Format of the folder.
+    /// Format of the directory.
     pub format: u32,
     /// The AZ whose replicas live here.
     pub az: String,
-    /// Random number that tells this folder from any other, also from a later empty one in its
+    /// Random number that tells this directory from any other, also from a later empty one in its
     /// place.
     pub nonce: String,
-    /// Whether the log was created. A folder that had a log and has none has lost it, and is no new
-    /// node.
+    /// Whether the log was created. A directory that had a log and has none has lost it, and is no
+    /// new node.
     #[serde(default)]
     pub log_created: bool,
     /// Whether a peer has shown that the directory lacks durable writes. It never runs under its id
@@ -55,7 +55,7 @@ pub struct Identity {
     /// that its logs name. This directory founds the cluster, whichever zone it is in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_ids_from: Option<NodeId>,
-    /// Set once the folder belongs to a cluster.
+    /// Set once the directory belongs to a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<Founding>,
     /// The nodes that joined later, as far as this node has learned of them.
@@ -100,7 +100,7 @@ pub struct Founder {
     pub node: NodeId,
     /// Its AZ.
     pub az: String,
-    /// The nonce of its folder.
+    /// The nonce of its directory.
     pub nonce: String,
 }
 
@@ -112,7 +112,7 @@ impl Founding {
     }
 }
 
-/// A data folder that this process has locked.
+/// A data directory that this process has locked.
 pub struct Folder {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -120,8 +120,8 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Locks the data folder, creates it if it is missing, and reads its identity. A folder without
-    /// one gets a new identity for `az`, unless it holds a log.
+    /// Locks the data directory, creates it if it is missing, and reads its identity. A directory
+    /// without one gets a new identity for `az`, unless it holds a log.
     #[boxed]
     pub async fn open(
         disk: Arc<dyn Disk>,
@@ -139,17 +139,17 @@ impl Folder {
             };
             anyhow::Error::new(error).context(format!("data directory {shown} {what}"))
         })?;
-        let folder = Folder { disk, dir: dir.to_owned(), _lock: lock };
-        let names = folder.disk.list(dir).with_context(|| format!("cannot list {shown}"))?;
+        let directory = Folder { disk, dir: dir.to_owned(), _lock: lock };
+        let names = directory.disk.list(dir).with_context(|| format!("cannot list {shown}"))?;
         if names.iter().any(|name| name == FILE) {
-            let identity = folder.identity().await?;
+            let identity = directory.identity().await?;
             check(&identity, az, dir)?;
-            return Ok((folder, identity));
+            return Ok((directory, identity));
         }
-        check_no_log(&*folder.disk, dir)?;
+        check_no_log(&*directory.disk, dir)?;
         let identity = Identity::new(az, entropy);
-        folder.save(&identity).await?;
-        Ok((folder, identity))
+        directory.save(&identity).await?;
+        Ok((directory, identity))
     }
 
     /// Where the directory is.
@@ -325,10 +325,10 @@ mod tests {
     #[tokio::test]
     async fn a_folder_keeps_its_identity() {
         let dir = tempfile::tempdir().unwrap();
-        let (folder, mut identity) = open(dir.path(), "az-a").await.unwrap();
+        let (directory, mut identity) = open(dir.path(), "az-a").await.unwrap();
         identity.log_created = true;
-        folder.save(&identity).await.unwrap();
-        drop(folder);
+        directory.save(&identity).await.unwrap();
+        drop(directory);
         assert_eq!(open(dir.path(), "az-a").await.unwrap().1, identity);
     }
 

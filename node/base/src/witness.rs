@@ -110,8 +110,8 @@ impl Witness {
 
     /// Reads the file of marks, if there is one.
     #[boxed]
-    pub async fn load(&self, folder: &Folder) {
-        match folder.read(FILE).await.map(|bytes| Marks::decode(&bytes)) {
+    pub async fn load(&self, directory: &Folder) {
+        match directory.read(FILE).await.map(|bytes| Marks::decode(&bytes)) {
             Ok(Some(marks)) => self.state.send_modify(|state| state.marks = marks),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Ok(None) | Err(_) => tracing::info!(

@@ -30,8 +30,8 @@ pub(crate) fn on_worker<T: Send + 'static>(
     runtime.block_on(async { tokio::spawn(work).await.expect("the work ends well") })
 }
 
-/// A folder for data below the target folder; removed when it is dropped.
-pub(crate) fn folder() -> tempfile::TempDir {
+/// A directory for data below the target directory; removed when it is dropped.
+pub(crate) fn directory() -> tempfile::TempDir {
     let tmp = env!("CARGO_TARGET_TMPDIR");
     std::fs::create_dir_all(tmp).expect("the target folder can be written");
     tempfile::Builder::new().prefix("bench-log-").tempdir_in(tmp).expect("a temporary folder")

@@ -17,7 +17,7 @@ use tristream_proto::domain::GroupId;
 use super::{Figure, Size, listed, median};
 use crate::bench::disk::{BenchDisk, Sync};
 use crate::bench::load::Load;
-use crate::bench::{Bench, TAIL_BYTES, config, folder, on_worker};
+use crate::bench::{Bench, TAIL_BYTES, config, directory, on_worker};
 
 /// The first argument of a child.
 pub(crate) const CHILD: &str = "--child";
@@ -27,7 +27,7 @@ const GROUPS: u64 = 256;
 
 /// What a child does: `sparse DIR BYTES`, `real DIR BYTES` (both end like a crash), `open DIR`.
 pub(crate) fn child(args: &[String]) {
-    let dir = PathBuf::from(args.get(1).expect("a folder"));
+    let dir = PathBuf::from(args.get(1).expect("a directory"));
     let bytes = args.get(2).and_then(|bytes| bytes.parse().ok()).unwrap_or(0);
     let runtime = Runtime::new().expect("a runtime");
     let what = args[0].clone();
@@ -110,10 +110,10 @@ fn forget_cached(dir: &Path) {
 /// Resident memory with 50 GB of sealed segments, in the writer, and in a process that opens the
 /// log and reads a group.
 pub(crate) fn memory(size: Size) -> Vec<Figure> {
-    let folder = folder();
+    let directory = directory();
     let bytes = 50_000_000_000 / size.part;
-    let written = run_child("sparse", folder.path(), bytes);
-    let opened = run_child("open", folder.path(), 0);
+    let written = run_child("sparse", directory.path(), bytes);
+    let opened = run_child("open", directory.path(), 0);
     let detail = format!(
         "{:.0} GB, {GROUPS} groups, 64 KiB; {:.0} MiB after the opening, {:.0} in the writer \
          (tail budget {} MiB)",
@@ -133,13 +133,13 @@ pub(crate) fn memory(size: Size) -> Vec<Figure> {
 
 /// Time to open a log after a crash: 10 GiB sealed, the newest segment three quarters full.
 pub(crate) fn open(size: Size) -> Vec<Figure> {
-    let folder = folder();
+    let directory = directory();
     let mut seconds = Vec::new();
-    run_child("sparse", folder.path(), (10 << 30) / size.part);
+    run_child("sparse", directory.path(), (10 << 30) / size.part);
     for _ in 0..size.runs {
-        run_child("real", folder.path(), SEGMENT_BYTES / 4 * 3 / size.part);
-        forget_cached(folder.path());
-        seconds.push(number(&run_child("open", folder.path(), 0), "seconds"));
+        run_child("real", directory.path(), SEGMENT_BYTES / 4 * 3 / size.part);
+        forget_cached(directory.path());
+        seconds.push(number(&run_child("open", directory.path(), 0), "seconds"));
     }
     let detail = format!("nothing in the page cache; runs {}", listed(&seconds));
     vec![Figure {
@@ -158,9 +158,9 @@ pub(crate) fn scan(size: Size) -> Vec<Figure> {
     const ENTRY_BYTES: usize = 4 << 10;
     let runtime = Runtime::new().expect("a runtime");
     on_worker(&runtime, async move {
-        let folder = folder();
+        let directory = directory();
         let segment_bytes = SEGMENT_BYTES / size.part;
-        let config = config(folder.path().to_owned(), segment_bytes);
+        let config = config(directory.path().to_owned(), segment_bytes);
         let bench = Bench::open(config, BenchDisk::new(Sync::Sparse)).await;
         let mut load = Load::new(&bench.log, GROUPS, ENTRY_BYTES, false);
         // Compaction rewrites up to eight short segments together.
@@ -176,7 +176,7 @@ pub(crate) fn scan(size: Size) -> Vec<Figure> {
         let scans = size.runs.max(5) as u64;
         for group in 1..=scans {
             for (upto, speeds) in [(together, &mut speeds), (u64::MAX, &mut whole)] {
-                forget_cached(folder.path());
+                forget_cached(directory.path());
                 let began = Instant::now();
                 let bytes = read_group(&bench.log, GroupId(group * 50), 4 << 20, upto).await;
                 speeds.push(bytes as f64 / began.elapsed().as_secs_f64() / 1e6);

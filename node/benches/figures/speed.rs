@@ -10,27 +10,27 @@ use super::{Figure, Size, listed, median};
 use crate::bench::bare::Bare;
 use crate::bench::disk::{BenchDisk, Sync};
 use crate::bench::load::{Done, Load};
-use crate::bench::{Bench, config, folder, on_worker};
+use crate::bench::{Bench, config, directory, on_worker};
 
 const SEGMENT_BYTES: u64 = 256 << 20;
 const RUN_BYTES: u64 = 400 << 20;
 
-/// A log with load for it, in a folder of its own.
+/// A log with load for it, in a directory of its own.
 struct Subject {
     bench: Bench,
     load: Load,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     entries: u64,
 }
 
 impl Subject {
     async fn new(sync: Sync, groups: u64, entry_bytes: usize, size: Size) -> Subject {
-        let folder = folder();
+        let directory = directory();
         let config = Config {
             // The target for written bytes leaves out compaction, and the runs are too short for
             // it.
             rewrite_bytes_per_second: 0,
-            ..config(folder.path().join("log"), SEGMENT_BYTES / size.part)
+            ..config(directory.path().join("log"), SEGMENT_BYTES / size.part)
         };
         let bench = Bench::open(config, BenchDisk::new(sync)).await;
         let mut load = Load::new(&bench.log, groups, entry_bytes, false);
@@ -38,7 +38,7 @@ impl Subject {
         // zeros.
         load.let_expire(SEGMENT_BYTES / size.part / 4);
         let entries = RUN_BYTES / size.part / entry_bytes as u64;
-        let mut subject = Subject { bench, load, folder, entries };
+        let mut subject = Subject { bench, load, directory, entries };
         for _ in 0..5 {
             subject.run().await;
         }
@@ -80,7 +80,7 @@ fn against_bare(size: Size, groups: u64, kib: usize) -> [Figure; 2] {
     on_worker(&runtime(), async move {
         let mut log = Subject::new(Sync::Real, groups, kib << 10, size).await;
         let mut bare =
-            Bare::new(log.folder.path(), SEGMENT_BYTES / size.part).expect("the disk works");
+            Bare::new(log.directory.path(), SEGMENT_BYTES / size.part).expect("the disk works");
         let mut ratios = vec![];
         let mut speeds = vec![];
         let mut bares = vec![];

@@ -22,7 +22,7 @@ use super::sample::Point;
 struct Cluster {
     now: Timestamp,
     me: usize,
-    /// The folder of the `tristream up` whose nodes can be paused and killed.
+    /// The directory of the `tristream up` whose nodes can be paused and killed.
     folder: Option<String>,
     zones: Vec<Zone>,
     figures: Point,

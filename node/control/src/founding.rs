@@ -148,7 +148,7 @@ fn document(cluster: String, me: &Identity, responses: &Responses) -> Founding {
 /// Probes the other nodes until this directory belongs to a cluster. `waits` receives the reason
 /// for the wait.
 pub async fn join_or_found(
-    folder: &Folder,
+    directory: &Folder,
     portrait: &SelfPortrait,
     arrival: &Arrival,
     (zones, others): (&[&str], &Others),
@@ -180,7 +180,7 @@ pub async fn join_or_found(
                     format!(
                         "a rejoin needs the running nodes of both other zones. If their directories are refused too, \
                          stop this node and {}",
-                        restore_advice(folder.path())
+                        restore_advice(directory.path())
                     )
                 }));
                 if missing.is_empty() {
@@ -216,8 +216,8 @@ pub async fn join_or_found(
     if let Arrival::Rejoin(former) = arrival {
         // The refusal moves with the old data, which is a data directory itself.
         let refusal = Refusal::of_former(former, &identity.successors, &identity.removed);
-        refusal.store(folder).await;
-        let aside = folder.set_aside(former).await?;
+        refusal.store(directory).await;
+        let aside = directory.set_aside(former).await?;
         let advice = if refusal.is_given_up() {
             format!(
                 "keep it, because it may hold records that a recovery has lost. To get them back, {}",
@@ -237,7 +237,7 @@ pub async fn join_or_found(
 
     // Persist the identity before a peer sees it, because a founder that lost its document could
     // found a second cluster.
-    portrait.change(folder, |saved| *saved = identity).await?;
+    portrait.change(directory, |saved| *saved = identity).await?;
     tracing::info!(%cluster, "this node belongs to a cluster");
     Ok(())
 }

@@ -112,7 +112,7 @@ type Replicas = BTreeMap<GroupId, (Remains, End)>;
 
 /// This node's part in recoveries.
 pub struct Recovery {
-    folder: Arc<Folder>,
+    directory: Arc<Folder>,
     portrait: SelfPortrait,
     roster: Roster,
     log: Log,
@@ -137,7 +137,7 @@ impl Recovery {
     /// returned.
     #[boxed]
     pub async fn open(
-        folder: Arc<Folder>,
+        directory: Arc<Folder>,
         portrait: SelfPortrait,
         roster: Roster,
         log: Log,
@@ -145,7 +145,7 @@ impl Recovery {
         world: World,
         tasks: Tasks,
     ) -> anyhow::Result<Arc<Recovery>> {
-        let path = folder.path().join(file_name(&roster));
+        let path = directory.path().join(file_name(&roster));
         let read = async {
             let file = world.disk.open(&path, Open::Existing)?;
             io::Result::Ok(serde_json::from_slice(&file.read_at(0, file.len()? as usize).await?)?)
@@ -155,14 +155,14 @@ impl Recovery {
             read => Some(read.with_context(|| format!("cannot read {}", path.display()))?),
         };
         // After a crash, the file's creation or removal may not be durable yet.
-        world.disk.sync_dir(folder.path()).await.context("cannot sync the data directory")?;
+        world.disk.sync_dir(directory.path()).await.context("cannot sync the data directory")?;
         let started_for = pending.as_ref().map(|pending| pending.order.clone());
         let coordinator = started_for.as_ref().map(|order| roster.now().name_of(order.coordinator));
         let waits_for =
             watch::Sender::new(coordinator.map(|name| format!("{name} has not sent its plan")));
         let pending = Mutex::new(pending);
         Ok(Arc::new(Recovery {
-            folder,
+            directory,
             portrait,
             roster,
             log,
@@ -269,8 +269,9 @@ impl Recovery {
 
     async fn save(&self, pending: &Pending) -> anyhow::Result<()> {
         let name = file_name(&self.roster);
-        let written = self.folder.write(&name, serde_json::to_string(pending)?).await;
-        written.with_context(|| format!("cannot write {}", self.folder.path().join(name).display()))
+        let written = self.directory.write(&name, serde_json::to_string(pending)?).await;
+        written
+            .with_context(|| format!("cannot write {}", self.directory.path().join(name).display()))
     }
 
     async fn standing(&self, pending: Option<&Pending>) -> anyhow::Result<Standing> {
@@ -351,11 +352,11 @@ impl Recovery {
             sleep(PAUSE / 10).await;
         }
 
-        match self.world.disk.remove(&self.folder.path().join(file_name(&self.roster))) {
+        match self.world.disk.remove(&self.directory.path().join(file_name(&self.roster))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,
         }
-        self.world.disk.sync_dir(self.folder.path()).await?;
+        self.world.disk.sync_dir(self.directory.path()).await?;
         tracing::info!("this node has written its part of the recovery");
         Ok(())
     }

@@ -29,7 +29,7 @@ pub(super) struct Bench {
     pub(super) watermark: Option<Watermark>,
     tasks: Tasks,
     log: Option<Log>,
-    _folder: Option<tempfile::TempDir>,
+    _directory: Option<tempfile::TempDir>,
 }
 
 impl Bench {
@@ -41,15 +41,15 @@ impl Bench {
 
     /// On the real disk.
     pub(super) fn real() -> Bench {
-        let folder = tempfile::tempdir().unwrap();
-        Bench::on(Arc::new(RealDisk), None, folder.path().join("log"), Some(folder))
+        let directory = tempfile::tempdir().unwrap();
+        Bench::on(Arc::new(RealDisk), None, directory.path().join("log"), Some(directory))
     }
 
     fn on(
         disk: Arc<dyn Disk>,
         simulated: Option<SimulatedDisk>,
         dir: PathBuf,
-        folder: Option<tempfile::TempDir>,
+        directory: Option<tempfile::TempDir>,
     ) -> Bench {
         let config = Config {
             segment_bytes: 1 << 20,
@@ -70,7 +70,7 @@ impl Bench {
             watermark: None,
             tasks,
             log: None,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

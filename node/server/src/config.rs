@@ -25,7 +25,7 @@ pub struct Config {
     /// The name of an additional node: one of `nodes`. By default the node is named after its zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Folder in which this node keeps all its data.
+    /// Directory in which this node keeps all its data.
     pub data_dir: PathBuf,
     /// Whether an empty data directory may join the cluster: in place of the lost node of its name,
     /// or else as an additional node. It has no effect on other directories.

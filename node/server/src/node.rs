@@ -132,8 +132,8 @@ impl Node {
     /// serves.
     ///
     /// # Errors
-    /// A mistake of the operator, such as a port in use or the folder of another node. Nothing was
-    /// changed.
+    /// A mistake of the operator, such as a port in use or the directory of another node. Nothing
+    /// was changed.
     pub async fn start(config: Config, world: World) -> anyhow::Result<Node> {
         Node::start_with(config, world, Options::default()).await
     }
@@ -183,7 +183,7 @@ impl Node {
         let acceptors = Acceptors { admission, metrics: metrics.clone(), ports: addresses.ports() };
 
         // All ports are bound, so a port that is in use has left the data directory untouched.
-        let DataDirectory { keeper, folder, arrival, portrait } =
+        let DataDirectory { keeper, directory, arrival, portrait } =
             DataDirectory::open(&config, &world, &trust, &metrics).await?;
 
         // All ports share the guard, which admits and audits requests, and the memory budgets.
@@ -237,7 +237,7 @@ impl Node {
             archive,
             config,
             world,
-            folder,
+            directory,
             portrait: portrait.clone(),
             arrival,
             tasks: tasks.clone(),
@@ -366,7 +366,7 @@ impl Node {
 /// The locked data directory, and what it says about this node.
 struct DataDirectory {
     keeper: Arc<Keeper>,
-    folder: Arc<Folder>,
+    directory: Arc<Folder>,
     arrival: Arrival,
     portrait: SelfPortrait,
 }
@@ -379,22 +379,27 @@ impl DataDirectory {
         trust: &Trust,
         metrics: &Arc<Metrics>,
     ) -> anyhow::Result<DataDirectory> {
-        let (folder, identity) =
+        let (directory, identity) =
             Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
         let is_new = identity.founding.is_none();
-        let (portrait, arrival) = entry::arrive(config, world, &folder, identity).await?;
-        let folder = Arc::new(folder);
+        let (portrait, arrival) = entry::arrive(config, world, &directory, identity).await?;
+        let directory = Arc::new(directory);
 
         let settings = securing::Settings {
             zone: config.az.clone(),
             secret_file: config.secret_file.clone(),
             secure: config.secure,
         };
-        let opening =
-            Keeper::open(settings, (folder.clone(), is_new), trust.clone(), world, metrics.clone());
+        let opening = Keeper::open(
+            settings,
+            (directory.clone(), is_new),
+            trust.clone(),
+            world,
+            metrics.clone(),
+        );
         let keeper = Arc::new(opening.await?);
 
-        Ok(DataDirectory { keeper, folder, arrival, portrait })
+        Ok(DataDirectory { keeper, directory, arrival, portrait })
     }
 }
 

@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_certificate_is_made_once_and_its_key_is_for_the_owner_only() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let files = Files::find_or_make(&dir.path().join("tls"), &[]).expect("made");
         let mode = fs::metadata(&files.key).expect("there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
@@ -191,14 +191,14 @@ mod tests {
 
     #[test]
     fn what_clients_would_refuse_is_made_anew() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let files = Files::find_or_make(dir.path(), &[]).expect("made");
         let now = UnixTime::now();
         let at = |days: u32| UnixTime::since_unix_epoch(time(now) + days * DAY);
         files.check(at(VALID_DAYS - LEFT_DAYS_MIN - 2)).expect("still good");
         files.check(at(VALID_DAYS - LEFT_DAYS_MIN)).expect_err("ends soon");
         for path in [&files.authority, &files.certificate, &files.key] {
-            let other = tempfile::tempdir().expect("a folder");
+            let other = tempfile::tempdir().expect("a directory");
             let other = Files::find_or_make(other.path(), &[]).expect("made");
             let foreign = match path.file_name() {
                 name if name == files.authority.file_name() => other.authority,

@@ -36,7 +36,7 @@ impl Drop for Fake {
 
 #[test]
 fn only_a_process_that_runs_a_node_counts() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join(NAME);
     fs::write(&path, std::process::id().to_string()).expect("written");
     assert_eq!(node(dir.path()), None, "this is a test, no node");

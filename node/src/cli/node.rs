@@ -361,18 +361,18 @@ impl Args {
 }
 
 /// Reads a settings file, and the one beside it with the TLS port of a node of `up`. Relative paths
-/// start from the folder of the file, so that both can be moved.
+/// start from the directory of the file, so that both can be moved.
 pub(super) fn load(path: &Path) -> anyhow::Result<Config> {
     let mut config = Config::load(path).map_err(|error| match io_kind(&error) {
         Some(io::ErrorKind::InvalidData) => anyhow!("{error:#} (save the file as UTF-8 text)"),
         _ => error,
     })?;
-    let Some(folder) = path.parent() else { return Ok(config) };
+    let Some(directory) = path.parent() else { return Ok(config) };
     if config.tls_listen.is_none() {
-        tls_file::add(folder, &mut config)?;
+        tls_file::add(directory, &mut config)?;
     }
     if config.secret_file.is_none() {
-        config.secret_file = security::secret_file_of_up(folder, &config);
+        config.secret_file = security::secret_file_of_up(directory, &config);
     }
     let files = [&mut config.tls_certificate, &mut config.tls_key, &mut config.secret_file];
     for inner in files
@@ -381,7 +381,7 @@ pub(super) fn load(path: &Path) -> anyhow::Result<Config> {
         .chain([&mut config.data_dir])
         .filter(|inner| inner.is_relative())
     {
-        *inner = match folder.join(&*inner) {
+        *inner = match directory.join(&*inner) {
             joined if joined.as_os_str().is_empty() => PathBuf::from("."),
             joined => joined,
         };
@@ -580,7 +580,7 @@ mod tests {
 
     #[test]
     fn settings_in_another_encoding_are_refused_with_advice() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("node.toml");
         let utf16: Vec<u8> =
             "\u{feff}az = \"az-a\"\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -592,7 +592,7 @@ mod tests {
 
     #[test]
     fn a_folder_in_use_is_said_in_words() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let node = crate::cli::fake_process::Fake::start("node");
         std::fs::write(dir.path().join(pid_file::NAME), node.id().to_string()).expect("written");
         let refused = io::Error::from(io::ErrorKind::WouldBlock);

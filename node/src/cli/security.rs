@@ -83,14 +83,14 @@ pub(super) fn ensure<'a>(
 
 /// The secret file of a node that is laid out as `tristream up` does it. Its settings do not name
 /// the file, because an older binary would refuse them.
-pub(super) fn secret_file_of_up(folder: &Path, config: &Config) -> Option<PathBuf> {
-    let folder = std::path::absolute(Path::new(".").join(folder)).ok()?;
-    let is_of_up = config.data_dir == Path::new(".") && *folder.file_name()? == *config.name();
-    let has_own = folder.join(secrets::SECRET).exists();
+pub(super) fn secret_file_of_up(directory: &Path, config: &Config) -> Option<PathBuf> {
+    let directory = std::path::absolute(Path::new(".").join(directory)).ok()?;
+    let is_of_up = config.data_dir == Path::new(".") && *directory.file_name()? == *config.name();
+    let has_own = directory.join(secrets::SECRET).exists();
     if !is_of_up || has_own {
         return None;
     }
-    Some(folder.parent()?.join(UP_SECRETS).join(secrets::SECRET))
+    Some(directory.parent()?.join(UP_SECRETS).join(secrets::SECRET))
 }
 
 /// Whether the node in this directory has saved that its cluster is enforced.

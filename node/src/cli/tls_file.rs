@@ -24,17 +24,17 @@ pub(super) struct TlsFile {
 }
 
 impl TlsFile {
-    /// Writes the file into the folder of a node.
-    pub(super) fn write(&self, folder: &Path) -> anyhow::Result<()> {
+    /// Writes the file into the directory of a node.
+    pub(super) fn write(&self, directory: &Path) -> anyhow::Result<()> {
         let text = HEAD.to_owned() + &toml::to_string(self)?;
-        durable::write(&folder.join(NAME), text.as_bytes(), 0o666)
+        durable::write(&directory.join(NAME), text.as_bytes(), 0o666)
     }
 }
 
 /// Adds the port to the settings of the node in `folder`, if there is a file. The node can do
 /// without that port.
-pub(super) fn add(folder: &Path, config: &mut Config) -> anyhow::Result<()> {
-    let path = folder.join(NAME);
+pub(super) fn add(directory: &Path, config: &mut Config) -> anyhow::Result<()> {
+    let path = directory.join(NAME);
     let Some(text) = durable::read(&path)? else { return Ok(()) };
     let file: TlsFile =
         toml::from_str(&text).with_context(|| format!("bad settings in {}", path.display()))?;

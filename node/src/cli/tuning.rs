@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn figures_come_from_a_file_and_stand_in_a_line() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("slow.toml");
         let path = path.to_str().expect("UTF-8");
         std::fs::write(path, "write_records_per_second = 100\n[calls_per_second]\nListStreams = 9")

@@ -206,11 +206,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
     let tls = TlsPorts::prepare(&layout, args.listen, args.tls_port, args.tls_names.names())?;
     let endpoint = Endpoint::open(&layout, args.endpoint_port).await?;
-    let folders = || layout.places.iter().filter_map(|place| place.config.parent());
+    let directories = || layout.places.iter().filter_map(|place| place.config.parent());
     if args.secure {
-        security::ensure(&layout.dir.join(security::UP_SECRETS), folders())?;
+        security::ensure(&layout.dir.join(security::UP_SECRETS), directories())?;
     }
-    let is_secure = args.secure || folders().any(security::is_enforced);
+    let is_secure = args.secure || directories().any(security::is_enforced);
 
     if let Some(mut notice) = lacking {
         let flags = advice::client_flags(&layout, &layout.places, is_secure);

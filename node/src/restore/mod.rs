@@ -208,7 +208,7 @@ async fn write_directory(
     let voters = plan::voters(&old);
     let disk = Arc::new(RealDisk);
     check_unused(dir)?;
-    let (folder, _) = Folder::open(disk.clone(), &OsEntropy, dir, az).await?;
+    let (directory, _) = Folder::open(disk.clone(), &OsEntropy, dir, az).await?;
     // Again, now that no node or other restore can run on it.
     check_unused(dir)?;
     let identity = Identity {
@@ -217,7 +217,7 @@ async fn write_directory(
         restored_ids_from: Some(voters[0]),
         ..Identity::new(az, &OsEntropy)
     };
-    folder.save(&identity).await?;
+    directory.save(&identity).await?;
 
     let draft = dir.join(LOG_DRAFT);
     let unwritable = || format!("cannot write {}", draft.display());

@@ -30,15 +30,15 @@ fn is_trusted(address: &str, name: &str, authority: &Path) -> bool {
 #[test]
 #[cfg(target_os = "linux")]
 fn up_listens_at_the_given_address_with_the_given_names() {
-    let folder = Arc::new(tempfile::tempdir().expect("a directory"));
+    let directory = Arc::new(tempfile::tempdir().expect("a directory"));
     let tls_port = free_ports(32_100 + (std::process::id() % 200) as u16, 3).to_string();
     let flags = ["--listen", "127.0.0.2", "--tls-name", "kinesis.test", "--tls-port", &tls_port];
-    let first = Cluster::start_in(folder.clone(), 9, &flags);
-    let authority = folder.path().join("tls/ca.pem");
+    let first = Cluster::start_in(directory.clone(), 9, &flags);
+    let authority = directory.path().join("tls/ca.pem");
     let trusted = fs::read(&authority).expect("generated");
     drop(first);
 
-    let cluster = Cluster::start_in(folder, 10, &[]);
+    let cluster = Cluster::start_in(directory, 10, &[]);
     assert!(TcpStream::connect(("127.0.0.2", cluster.port)).is_ok(), "the address was saved");
     let tls = format!("127.0.0.2:{tls_port}");
     let names = ["kinesis.test", "127.0.0.2", "localhost", "other.test"];
@@ -49,10 +49,10 @@ fn up_listens_at_the_given_address_with_the_given_names() {
 
 #[test]
 fn up_says_that_it_ignores_the_listen_variable_of_a_node() {
-    let folder = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut up = program();
     // Overlapping ports end the command before it starts a node.
-    up.args(["up", "--port", "7000", "--peer-port", "7001", "--data-dir"]).arg(folder.path());
+    up.args(["up", "--port", "7000", "--peer-port", "7001", "--data-dir"]).arg(directory.path());
     let output = up.env("TRISTREAM_KINESIS_LISTEN", "127.0.0.1:7000").output().expect("it runs");
     let told = stderr(&output);
     assert!(told.contains("TRISTREAM_KINESIS_LISTEN is ignored"), "{told}");
@@ -69,7 +69,7 @@ fn nodes_share_a_generated_certificate_and_are_ready_only_with_their_streams() {
             let _ = self.0.wait();
         }
     }
-    let folder = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("a directory");
     let first = free_ports(32_400 + (std::process::id() % 200) as u16, 12);
     let address = |kind: u16, node: u16| format!("127.0.0.1:{}", first + 3 * kind + node);
     let entry = |(at, zone)| format!("{zone}={}/{}", address(0, at), address(1, at));
@@ -77,12 +77,12 @@ fn nodes_share_a_generated_certificate_and_are_ready_only_with_their_streams() {
     let start = |(at, zone): (u16, &str)| {
         let mut node = program();
         node.args(["node", "--az", zone, "--nodes", &nodes, "--data-dir"])
-            .arg(folder.path().join(zone))
+            .arg(directory.path().join(zone))
             .env("TRISTREAM_TLS_LISTEN", address(2, at))
             .env("TRISTREAM_PROXY_LISTEN", address(3, at))
             .env("TRISTREAM_PROXY_FROM", if at == 0 { "localhost" } else { "192.0.2.0/24" })
             .env("TRISTREAM_ENABLE_FAULTS", "1")
-            .env("TRISTREAM_TLS_DIR", folder.path().join("tls"))
+            .env("TRISTREAM_TLS_DIR", directory.path().join("tls"))
             .env("TRISTREAM_TLS_NAMES", "az-a,az-b,az-c,")
             .env("TRISTREAM_STREAMS", "a:1,b:1,orders:2");
         Killed(node.stderr(Stdio::null()).spawn().expect("tristream starts"))
@@ -102,7 +102,7 @@ fn nodes_share_a_generated_certificate_and_are_ready_only_with_their_streams() {
     ));
     assert!(summary.as_ref().is_some_and(|summary| summary.contains("ACTIVE")), "{summary:?}");
     for (at, zone) in (0..).zip(ZONES) {
-        assert!(is_trusted(&address(2, at), zone, &folder.path().join("tls/ca.pem")), "{zone}");
+        assert!(is_trusted(&address(2, at), zone, &directory.path().join("tls/ca.pem")), "{zone}");
     }
 
     // Only a client on the node's machine may heal without a token.

@@ -46,17 +46,17 @@ fn missing_streams_are_active_when_up_is_ready_and_existing_ones_are_unchanged()
     assert_eq!(listed(&first), [&other, "orders ACTIVE 2", "web ACTIVE 4"]);
     assert_eq!(shown(&first, "settings web")["mode"], "ON_DEMAND");
     first.succeed("put orders kept", b"");
-    let folder = first.folder.clone();
+    let directory = first.directory.clone();
     drop(first);
 
-    let second = Cluster::start_in(folder.clone(), 7, &["--stream", "orders:3,logs:1"]);
+    let second = Cluster::start_in(directory.clone(), 7, &["--stream", "orders:3,logs:1"]);
     assert_eq!(listed(&second), [&other, "logs ACTIVE 1", "orders ACTIVE 2", "web ACTIVE 4"]);
     let read = second.succeed("tail orders --from trim-horizon --no-follow --raw", b"");
     assert_eq!(stdout(&read), "kept\n");
     drop(second);
 
     let mut up = program();
-    up.args(["up", "--data-dir"]).arg(folder.path()).env("TRISTREAM_STREAMS", "huge:10000");
+    up.args(["up", "--data-dir"]).arg(directory.path()).env("TRISTREAM_STREAMS", "huge:10000");
     let mut up = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     if BufReader::new(up.stdout.take().expect("piped")).lines().next().is_some() {
         kill_process(Pid::from_child(&up), Signal::TERM).expect("signaled");

@@ -30,12 +30,12 @@ impl File {
     }
 }
 
-/// The files with the folders that lead to them.
+/// The files with the directories that lead to them.
 pub(super) fn tar_gz(files: &[File]) -> anyhow::Result<Vec<u8>> {
     let gzip = GzBuilder::new().write(Vec::new(), Compression::default());
     let mut archive = Builder::new(gzip);
-    for folder in folders(files) {
-        append(&mut archive, EntryType::Directory, &format!("{folder}/"), 0o755, &[])?;
+    for directory in directories(files) {
+        append(&mut archive, EntryType::Directory, &format!("{directory}/"), 0o755, &[])?;
     }
     let mut sorted: Vec<&File> = files.iter().collect();
     sorted.sort_by(|a, b| a.path.cmp(&b.path));
@@ -45,7 +45,7 @@ pub(super) fn tar_gz(files: &[File]) -> anyhow::Result<Vec<u8>> {
     Ok(archive.into_inner()?.finish()?)
 }
 
-fn folders(files: &[File]) -> BTreeSet<&str> {
+fn directories(files: &[File]) -> BTreeSet<&str> {
     let ends = files
         .iter()
         .flat_map(|file| file.path.match_indices('/').map(|(end, _)| &file.path[..end]));

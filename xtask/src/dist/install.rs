@@ -21,17 +21,17 @@ const COMMAND_SECONDS: u32 = 60;
 const STOP_SECONDS: u32 = 25;
 const RECORDS: usize = 1_000;
 
-pub(super) fn check_tarball(package: &Path, folder: &str) -> anyhow::Result<()> {
+pub(super) fn check_tarball(package: &Path, directory: &str) -> anyhow::Result<()> {
     let place = Place::create("tar")?;
     let packed = File::open(package)?;
-    tar::Archive::new(flate2::read::GzDecoder::new(packed)).unpack(&place.folder)?;
-    let unpacked = place.folder.join(folder);
+    tar::Archive::new(flate2::read::GzDecoder::new(packed)).unpack(&place.directory)?;
+    let unpacked = place.directory.join(directory);
     check(package, &place, &unpacked.join("tristream"), &unpacked.join("node.toml"))
 }
 
 pub(super) fn check_deb(package: &Path) -> anyhow::Result<()> {
     let place = Place::create("deb")?;
-    let root = place.folder.join("root");
+    let root = place.directory.join("root");
     let mut unpack = Command::new("dpkg-deb");
     match unpack.arg("-x").arg(package).arg(&root).status() {
         Ok(status) if status.success() => {}
@@ -93,25 +93,25 @@ fn check_cluster(place: &Place, program: &Path) -> anyhow::Result<()> {
     up.end()
 }
 
-/// A temporary folder, deleted at the end.
+/// A temporary directory, deleted at the end.
 struct Place {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Place {
     fn create(name: &str) -> anyhow::Result<Place> {
         let name = format!("tristream-dist-{}-{name}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
-        fs::create_dir(&folder).with_context(|| folder.display().to_string())?;
-        Ok(Place { folder })
+        let directory = std::env::temp_dir().join(name);
+        fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
+        Ok(Place { directory })
     }
 
     /// A command that knows nothing of this checkout. Its output goes to NAME.out and NAME.err.
     fn command(&self, program: &Path, name: &str) -> anyhow::Result<Command> {
         let mut command = Command::new(program);
-        command.env_clear().current_dir(&self.folder).stdin(Stdio::null());
-        command.stdout(File::create(self.folder.join(format!("{name}.out")))?);
-        command.stderr(File::create(self.folder.join(format!("{name}.err")))?);
+        command.env_clear().current_dir(&self.directory).stdin(Stdio::null());
+        command.stdout(File::create(self.directory.join(format!("{name}.out")))?);
+        command.stderr(File::create(self.directory.join(format!("{name}.err")))?);
         Ok(command)
     }
 
@@ -122,7 +122,7 @@ impl Place {
         arguments: impl Iterator<Item = &'a str>,
         input: &str,
     ) -> anyhow::Result<String> {
-        let path = self.folder.join("client.in");
+        let path = self.directory.join("client.in");
         fs::write(&path, input)?;
         let mut command = self.command(program, "client")?;
         let mut client = Running(command.args(arguments).stdin(File::open(path)?).spawn()?);
@@ -134,14 +134,14 @@ impl Place {
     }
 
     fn read(&self, name: &str) -> anyhow::Result<String> {
-        Ok(fs::read_to_string(self.folder.join(name))?)
+        Ok(fs::read_to_string(self.directory.join(name))?)
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.folder) {
-            println!("x: dist: {} is left: {error}", self.folder.display());
+        if let Err(error) = fs::remove_dir_all(&self.directory) {
+            println!("x: dist: {} is left: {error}", self.directory.display());
         }
     }
 }

@@ -21,14 +21,14 @@ struct Source {
 fn sources(extension: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found = Vec::new();
-    for folder in ["proto", "client", "node", "worker", "cluster-tests", "xtask", "docs"] {
-        collect(&root, &root.join(folder), extension, &mut found);
+    for directory in ["proto", "client", "node", "worker", "cluster-tests", "xtask", "docs"] {
+        collect(&root, &root.join(directory), extension, &mut found);
     }
     found
 }
 
-fn collect(root: &Path, folder: &Path, extension: &str, found: &mut Vec<Source>) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
+fn collect(root: &Path, directory: &Path, extension: &str, found: &mut Vec<Source>) {
+    let Ok(entries) = fs::read_dir(directory) else { return };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     for path in paths {

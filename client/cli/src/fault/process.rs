@@ -1,7 +1,7 @@
 //! Pauses, resumes, kills and revives the processes of the nodes that a `tristream up` on this
 //! machine runs.
 //!
-//! Invariant: it signals only processes that a pid file in the cluster's folder names.
+//! Invariant: it signals only processes that a pid file in the cluster's directory names.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -28,15 +28,15 @@ const REMOVED: &str = "up.removed";
 const LAST_MESSAGE_BYTES: u64 = 1024;
 pub(super) const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
-/// The folder of a cluster.
-pub(super) struct Folder {
+/// The directory of a cluster.
+pub(super) struct UpDirectory {
     pub(super) dir: PathBuf,
     names: Vec<String>,
 }
 
-impl Folder {
-    /// Opens the folder of a `tristream up`. Fails if the folder holds no cluster.
-    pub(super) fn open(dir: &Path) -> anyhow::Result<Folder> {
+impl UpDirectory {
+    /// Opens the directory of a `tristream up`. Fails if the directory holds no cluster.
+    pub(super) fn open(dir: &Path) -> anyhow::Result<UpDirectory> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
             if entry.path().join("node.toml").is_file() {
@@ -55,7 +55,7 @@ impl Folder {
                 dir.display()
             );
         }
-        Ok(Folder { dir: dir.to_owned(), names })
+        Ok(UpDirectory { dir: dir.to_owned(), names })
     }
 
     /// Whether a command is meant for the processes in `dir`, and not for the fault API at
@@ -65,9 +65,9 @@ impl Folder {
         if dir != default.unwrap_or_else(|| "tristream-data".into()) {
             return true;
         }
-        let Ok(folder) = Folder::open(dir) else { return false };
+        let Ok(directory) = UpDirectory::open(dir) else { return false };
         let settings = |name| std::fs::read_to_string(dir.join(name).join("node.toml")).ok();
-        let settings: String = folder.names.iter().filter_map(settings).collect();
+        let settings: String = directory.names.iter().filter_map(settings).collect();
         let is_here = |endpoint: &String| {
             let endpoint = endpoint.trim_start_matches("http://");
             let is_loopback =
@@ -76,7 +76,7 @@ impl Folder {
             settings.contains(&format!("{}\"", &endpoint[from..]))
         };
         let is_default = endpoints.join(",") == crate::endpoints::DEFAULT;
-        !folder.is_stopped() && (is_default || endpoints.iter().any(is_here))
+        !directory.is_stopped() && (is_default || endpoints.iter().any(is_here))
     }
 
     pub(super) fn check(&self, names: &[String]) -> anyhow::Result<()> {
@@ -195,11 +195,11 @@ fn signal(name: &str, pid: Pid, signal: Signal) -> anyhow::Result<()> {
 /// Runs `act` while a node is paused, and then kills the node, also if `act` fails. Meanwhile the
 /// node keeps the lock of its directory, so no other process can start there.
 pub(super) async fn kill_after(
-    folder: &Folder,
+    directory: &UpDirectory,
     name: &str,
     act: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let pid = folder.must_run(name)?;
+    let pid = directory.must_run(name)?;
     let _deferred = StopSignals::listen()?;
     signal(name, pid, Signal::STOP)?;
     let paused = wait_until(&format!("node {name} to pause"), || may_be_stopped(pid)).await;
@@ -211,13 +211,13 @@ pub(super) async fn kill_after(
 
 pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
     let Nodes { az, last, data_dir } = nodes;
-    let folder = Folder::open(&data_dir)?;
-    folder.check(&az)?;
+    let directory = UpDirectory::open(&data_dir)?;
+    directory.check(&az)?;
     let last = last.map(Last::begin).transpose()?;
-    let pids = az.iter().filter_map(|name| folder.node(name));
+    let pids = az.iter().filter_map(|name| directory.node(name));
     let _resumer = last.as_ref().and_then(|_| resume_if_killed(pids));
     for name in &az {
-        let pid = folder.must_run(name)?;
+        let pid = directory.must_run(name)?;
         signal(name, pid, Signal::STOP)?;
         wait_until(&format!("node {name} to pause"), || may_be_stopped(pid)).await?;
         let until = match &last {
@@ -229,11 +229,11 @@ pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> 
             .print(json)
             .or_else(unread)?;
     }
-    let is_on = || az.iter().any(|name| folder.node(name).is_some_and(may_be_stopped));
+    let is_on = || az.iter().any(|name| directory.node(name).is_some_and(may_be_stopped));
     if let Some(last) = last
         && last.end(is_on).await
     {
-        for done in resume(&folder, &az).await? {
+        for done in resume(&directory, &az).await? {
             done.print(json)?;
         }
     }
@@ -249,11 +249,11 @@ fn resume_if_killed(pids: impl Iterator<Item = Pid>) -> Option<Child> {
     command.process_group(0).kill_on_drop(true).spawn().ok()
 }
 
-pub(super) async fn resume(folder: &Folder, names: &[String]) -> anyhow::Result<Vec<Done>> {
-    folder.check(names)?;
+pub(super) async fn resume(directory: &UpDirectory, names: &[String]) -> anyhow::Result<Vec<Done>> {
+    directory.check(names)?;
     let mut done = Vec::new();
     for name in names {
-        signal(name, folder.must_run(name)?, Signal::CONT)?;
+        signal(name, directory.must_run(name)?, Signal::CONT)?;
         done.push(Done::new(name, format!("{name}: resumed"), "resumed"));
     }
     Ok(done)
@@ -261,12 +261,12 @@ pub(super) async fn resume(folder: &Folder, names: &[String]) -> anyhow::Result<
 
 pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
     let Nodes { az, last, data_dir } = nodes;
-    let folder = Folder::open(&data_dir)?;
-    folder.check(&az)?;
+    let directory = UpDirectory::open(&data_dir)?;
+    directory.check(&az)?;
     let last = last.map(Last::begin).transpose()?;
 
     for name in &az {
-        let pid = folder.must_run(name)?;
+        let pid = directory.must_run(name)?;
         signal(name, pid, Signal::KILL)?;
         wait_until(&format!("node {name} to exit"), || is_gone(pid)).await?;
 
@@ -276,7 +276,7 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
                 format!(
                     "restart it with {} or {}",
                     heal_command(&data_dir),
-                    folder.start_command(name)
+                    directory.start_command(name)
                 )
             }
         };
@@ -286,11 +286,11 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
             .or_else(unread)?;
     }
 
-    let is_on = || !folder.is_stopped() && az.iter().any(|name| folder.node(name).is_none());
+    let is_on = || !directory.is_stopped() && az.iter().any(|name| directory.node(name).is_none());
     if let Some(last) = last
         && last.end(is_on).await
     {
-        for done in heal(&folder, &az).await? {
+        for done in heal(&directory, &az).await? {
             done.print(json)?;
         }
     }
@@ -335,42 +335,43 @@ impl Last {
 
 /// Resumes paused nodes and has `tristream up` start dead ones, the named ones or all. Does nothing
 /// if no process of the cluster runs.
-pub(super) async fn heal(folder: &Folder, names: &[String]) -> anyhow::Result<Vec<Done>> {
-    if folder.is_stopped() {
-        // The cluster of this folder was stopped, so the faults to heal are those of another one.
+pub(super) async fn heal(directory: &UpDirectory, names: &[String]) -> anyhow::Result<Vec<Done>> {
+    if directory.is_stopped() {
+        // The cluster of this directory was stopped, so the faults to heal are those of another
+        // one.
         return Ok(Vec::new());
     }
-    folder.check(names)?;
+    directory.check(names)?;
     let is_all = names.is_empty();
-    let names = if is_all { &folder.names } else { names };
+    let names = if is_all { &directory.names } else { names };
     let mut done = Vec::new();
     for name in names {
-        match folder.node(name) {
+        match directory.node(name) {
             Some(pid) if may_be_stopped(pid) => {
                 signal(name, pid, Signal::CONT)?;
                 done.push(Done::new(name, format!("{name}: resumed"), "resumed"));
             }
             Some(_) => {}
-            None if is_all && folder.is_removed(name) => {}
-            None => done.push(revive(folder, name).await?),
+            None if is_all && directory.is_removed(name) => {}
+            None => done.push(revive(directory, name).await?),
         }
     }
     Ok(done)
 }
 
-pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> {
-    own_halt::release(&folder.dir.join(name))?;
-    let start_command = folder.start_command(name);
-    let Some(up) = folder.up() else {
+pub(super) async fn revive(directory: &UpDirectory, name: &str) -> anyhow::Result<Done> {
+    own_halt::release(&directory.dir.join(name))?;
+    let start_command = directory.start_command(name);
+    let Some(up) = directory.up() else {
         bail!(
             "node {name} is down, and no `tristream up` is running to restart it: start it with \
              {start_command}"
         );
     };
 
-    let was_removed = folder.is_removed(name);
+    let was_removed = directory.is_removed(name);
     // Without this file, `up` starts every dead node.
-    let request = folder.dir.join(format!("{name}.revive"));
+    let request = directory.dir.join(format!("{name}.revive"));
     let _ = File::create(&request);
     kill_process(up, Signal::USR1).context("cannot signal `tristream up`")?;
 
@@ -378,14 +379,15 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
     let remind = async {
         for seconds in [2, 4, 8, 16] {
             sleep(Duration::from_secs(seconds)).await;
-            let _ = folder.up().map(|up| kill_process(up, Signal::USR1));
+            let _ = directory.up().map(|up| kill_process(up, Signal::USR1));
         }
         std::future::pending().await
     };
 
     let what = format!("node {name} to restart");
     // A node that was removed while it was down learns that only now, and exits.
-    let is_settled = || folder.node(name).is_some() || !was_removed && folder.is_removed(name);
+    let is_settled =
+        || directory.node(name).is_some() || !was_removed && directory.is_removed(name);
     let back = tokio::select! {
         back = wait_until(&what, is_settled) => back,
         never = remind => never,
@@ -393,7 +395,7 @@ pub(super) async fn revive(folder: &Folder, name: &str) -> anyhow::Result<Done> 
     let _ = std::fs::remove_file(request);
     back.with_context(|| format!("`tristream up` did not start it; try {start_command}"))?;
 
-    Ok(if !was_removed && folder.is_removed(name) {
+    Ok(if !was_removed && directory.is_removed(name) {
         Done::new(name, format!("{name}: not restarted, because it was removed"), "removed")
     } else {
         Done::new(name, format!("{name}: restarted"), "revived")
@@ -417,21 +419,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_folder_of_nothing_is_said_to_be_none() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let text = Folder::open(dir.path()).err().expect("empty").to_string();
+        let dir = tempfile::tempdir().expect("a directory");
+        let text = UpDirectory::open(dir.path()).err().expect("empty").to_string();
         assert!(text.contains("--data-dir"), "{text}");
         let name = dir.path().join("az-b");
         std::fs::create_dir_all(&name).expect("made");
         std::fs::write(name.join("node.toml"), "").expect("written");
-        let folder = Folder::open(dir.path()).expect("a cluster");
-        let text = folder.check(&["az-x".to_owned()]).expect_err("strange").to_string();
+        let directory = UpDirectory::open(dir.path()).expect("a cluster");
+        let text = directory.check(&["az-x".to_owned()]).expect_err("strange").to_string();
         assert!(text.contains("az-b"), "{text}");
-        let text = folder.must_run("az-b").expect_err("dead").to_string();
+        let text = directory.must_run("az-b").expect_err("dead").to_string();
         assert!(text.contains("tristream node --config"), "{text}");
         std::fs::write(name.join(pid_file::NAME), std::process::id().to_string()).expect("written");
-        assert!(folder.must_run("az-b").is_err(), "alive, and no node");
-        assert!(heal(&folder, &[]).await.expect("an ended cluster").is_empty());
-        let text = revive(&folder, "az-b").await.err().expect("no up").to_string();
+        assert!(directory.must_run("az-b").is_err(), "alive, and no node");
+        assert!(heal(&directory, &[]).await.expect("an ended cluster").is_empty());
+        let text = revive(&directory, "az-b").await.err().expect("no up").to_string();
         assert!(text.contains("no `tristream up`"), "{text}");
     }
 
@@ -444,11 +446,11 @@ mod tests {
             std::fs::write(dir.path().join(name).join("node.toml"), "").expect("written");
             std::fs::write(dir.path().join(name).join("node.log"), log).expect("written");
         }
-        let folder = Folder::open(dir.path()).expect("a cluster");
-        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| folder.is_removed(name));
+        let directory = UpDirectory::open(dir.path()).expect("a cluster");
+        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| directory.is_removed(name));
         assert_eq!(found, [true, false, true, false]);
         record_removed(dir.path(), &["az-b".to_owned()]);
-        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| folder.is_removed(name));
+        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| directory.is_removed(name));
         assert_eq!(found, [false, true, false, false], "the list of `up` decides alone");
     }
 }

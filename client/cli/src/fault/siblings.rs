@@ -12,7 +12,7 @@ use anyhow::{Context, bail, ensure};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use super::process::{self, Folder};
+use super::process::{self, UpDirectory};
 
 /// How a process is kept from running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +25,14 @@ pub enum Halt {
 }
 
 /// The nodes of a `tristream up`.
-pub struct Siblings(Folder);
+pub struct Siblings(UpDirectory);
 
 impl Siblings {
-    /// Those of the node with this data folder; `None` unless an `up` runs the folder around it.
+    /// Those of the node with this data directory; `None` unless an `up` runs the directory around
+    /// it.
     pub fn of(data_dir: &Path) -> Option<Siblings> {
-        let folder = Folder::open(data_dir.canonicalize().ok()?.parent()?).ok()?;
-        folder.up().map(|_| Siblings(folder))
+        let directory = UpDirectory::open(data_dir.canonicalize().ok()?.parent()?).ok()?;
+        directory.up().map(|_| Siblings(directory))
     }
 
     /// Halts a node, for a time or until it is healed.

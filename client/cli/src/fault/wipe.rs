@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::process::{self, Folder};
+use super::process::{self, UpDirectory};
 use super::{Done, listed};
 use crate::endpoints::Endpoints;
 use crate::http::Port;
@@ -30,42 +30,49 @@ const KEPT: [&str; 7] =
 
 pub(super) async fn run(
     endpoints: &Endpoints,
-    folder: &Folder,
+    directory: &UpDirectory,
     node: &str,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let dir = folder.dir.display();
-    ensure!(folder.up().is_some(), "no `tristream up` is running in {dir}, so nothing was deleted");
+    let dir = directory.dir.display();
+    ensure!(
+        directory.up().is_some(),
+        "no `tristream up` is running in {dir}, so nothing was deleted"
+    );
     // Two commands at once could each find the other's node whole.
-    let turn = File::open(folder.dir.join(pid_file::UP_NAME))?;
+    let turn = File::open(directory.dir.join(pid_file::UP_NAME))?;
     turn.try_lock().context("another wipe is in progress, so nothing was deleted")?;
-    let name = check(endpoints, folder, node).await.context("nothing was deleted")?;
-    let own = folder.dir.join(&name);
+    let name = check(endpoints, directory, node).await.context("nothing was deleted")?;
+    let own = directory.dir.join(&name);
     let delete = || delete_data(&own).with_context(|| format!("cannot empty {}", own.display()));
-    process::kill_after(folder, &name, delete).await?;
+    process::kill_after(directory, &name, delete).await?;
     drop(turn);
     Done::new(&name, format!("{name}: {WIPED}"), "wiped").print(json).or_else(process::unread)?;
-    process::revive(folder, &name).await?;
+    process::revive(directory, &name).await?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// The name of the node, if it may be wiped.
-async fn check(endpoints: &Endpoints, folder: &Folder, node: &str) -> anyhow::Result<String> {
+async fn check(
+    endpoints: &Endpoints,
+    directory: &UpDirectory,
+    node: &str,
+) -> anyhow::Result<String> {
     let mut waiting = Waiting::begin(endpoints, Some(WHOLE_MAX)).await?;
     let node = waiting.node(node)?;
     let name = node.name().to_owned();
     let cluster = waiting.status.cluster.clone();
-    folder.check(std::slice::from_ref(&name))?;
+    directory.check(std::slice::from_ref(&name))?;
     ensure!(
         node.alive,
         "{name} does not respond: run `tristream fault heal`, or wait until it has joined"
     );
-    let identity = fs::read_to_string(folder.dir.join(&name).join(IDENTITY)).unwrap_or_default();
+    let identity = fs::read_to_string(directory.dir.join(&name).join(IDENTITY)).unwrap_or_default();
     ensure!(
         identity.contains(&format!("cluster = \"{cluster}\"")),
         "the cluster at {} is not the one in {}: correct --endpoint or --data-dir",
         endpoints.endpoints.join(", "),
-        folder.dir.display()
+        directory.dir.display()
     );
     ensure!(
         listed(&Port::of(&waiting.client, node.kinesis.clone())).await?.is_some(),

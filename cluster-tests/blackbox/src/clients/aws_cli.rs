@@ -1,6 +1,6 @@
 //! Runs the unmodified AWS CLI against a node.
 //!
-//! Finds the CLI on the path, or else installs it with pip into a folder below `target/`, and
+//! Finds the CLI on the path, or else installs it with pip into a directory below `target/`, and
 //! parses its answers. Invariant: one call is one attempt (`AWS_MAX_ATTEMPTS=1`), so a test can
 //! count attempts.
 
@@ -46,9 +46,9 @@ impl AwsCli {
         found.clone().map_err(|reason| anyhow::anyhow!("no AWS CLI: {reason}"))
     }
 
-    /// The folder to add to a path on which `aws` is not found by itself.
-    pub fn folder(&self) -> Option<PathBuf> {
-        self.program.parent().filter(|folder| folder.is_absolute()).map(Path::to_path_buf)
+    /// The directory to add to a path on which `aws` is not found by itself.
+    pub fn directory(&self) -> Option<PathBuf> {
+        self.program.parent().filter(|directory| directory.is_absolute()).map(Path::to_path_buf)
     }
 
     /// `aws --endpoint-url http://ADDRESS ARGUMENTS`, one attempt, JSON out.
@@ -138,13 +138,13 @@ fn text<'a>(value: &'a Value, name: &str) -> anyhow::Result<&'a str> {
 }
 
 async fn find() -> anyhow::Result<AwsCli> {
-    let folder = binary::workspace_root().join("target/aws-cli");
-    let own = folder.join("bin/aws");
+    let directory = binary::workspace_root().join("target/aws-cli");
+    let own = directory.join("bin/aws");
     let program = if command::is_installed("aws") {
         PathBuf::from("aws")
     } else {
         if !own.is_file() {
-            install(&folder).await?;
+            install(&directory).await?;
         }
         own
     };
@@ -160,14 +160,14 @@ async fn find() -> anyhow::Result<AwsCli> {
     })
 }
 
-async fn install(folder: &Path) -> anyhow::Result<()> {
+async fn install(directory: &Path) -> anyhow::Result<()> {
     if !command::is_installed("python3") {
         bail!("neither `aws` nor `python3` is installed");
     }
-    command::stdout(Command::new("python3").args(["-m", "venv"]).arg(folder), INSTALL_LIMIT)
+    command::stdout(Command::new("python3").args(["-m", "venv"]).arg(directory), INSTALL_LIMIT)
         .await
         .context("`aws` is not installed, and python3 makes no folder for it")?;
-    let mut pip = Command::new(folder.join("bin/python"));
+    let mut pip = Command::new(directory.join("bin/python"));
     pip.args(["-m", "pip", "install", "--quiet", "awscli"]);
     command::stdout(&mut pip, INSTALL_LIMIT).await.context("`pip install awscli`")?;
     Ok(())

@@ -24,7 +24,7 @@ pub fn tristream() -> anyhow::Result<PathBuf> {
         .map_err(|error| anyhow!("no `tristream` to test: {error}"))
 }
 
-/// The folder that holds the workspace's `Cargo.toml`.
+/// The directory that holds the workspace's `Cargo.toml`.
 pub fn workspace_root() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.ancestors().nth(2).unwrap_or(own).to_path_buf()
@@ -38,10 +38,10 @@ fn find() -> anyhow::Result<PathBuf> {
         }
         return std::path::absolute(path).context("TRISTREAM_BIN");
     }
-    let folder = profile_folder(&std::env::current_exe()?)?;
-    let binary = folder.join("tristream");
+    let directory = profile_directory(&std::env::current_exe()?)?;
+    let binary = directory.join("tristream");
     if !is_fresh(&binary, &workspace_root())? {
-        build(&folder)?;
+        build(&directory)?;
         if !binary.is_file() {
             bail!("cargo built no {}", binary.display());
         }
@@ -51,12 +51,12 @@ fn find() -> anyhow::Result<PathBuf> {
 
 /// `target/debug/deps/failover-0123` and `target/debug/tristream-lab` both belong to
 /// `target/debug`.
-fn profile_folder(executable: &Path) -> anyhow::Result<PathBuf> {
-    let folder = executable.parent().context("an executable without a folder")?;
-    if folder.ends_with("deps") || folder.ends_with("examples") {
-        return Ok(folder.parent().context("a folder without a parent")?.to_path_buf());
+fn profile_directory(executable: &Path) -> anyhow::Result<PathBuf> {
+    let directory = executable.parent().context("an executable without a folder")?;
+    if directory.ends_with("deps") || directory.ends_with("examples") {
+        return Ok(directory.parent().context("a folder without a parent")?.to_path_buf());
     }
-    Ok(folder.to_path_buf())
+    Ok(directory.to_path_buf())
 }
 
 /// Whether `binary` is there and no source below `root` is newer.
@@ -85,7 +85,7 @@ fn newest(path: &Path) -> anyhow::Result<SystemTime> {
 
 /// `--workspace` makes cargo pick the same features of the dependencies as `cargo test --workspace`
 /// does, so that nothing is compiled twice.
-fn build(folder: &Path) -> anyhow::Result<()> {
+fn build(directory: &Path) -> anyhow::Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     // The build script of `ring` watches what cargo has set for this program, and all above it
@@ -100,15 +100,18 @@ fn build(folder: &Path) -> anyhow::Result<()> {
     }
 
     command.current_dir(workspace_root());
-    if folder.ends_with("release") {
+    if directory.ends_with("release") {
         command.args(["build", "--quiet", "--workspace", "--release", "--bin", "tristream"]);
-    } else if folder.ends_with("debug") {
+    } else if directory.ends_with("debug") {
         // Cargo builds the binary for this test of it, with the features that all tests have.
         command.args(["test", "--quiet", "--workspace", "--no-run", "--test", "program"]);
     } else {
-        bail!("{} is neither target/debug nor target/release: set TRISTREAM_BIN", folder.display());
+        bail!(
+            "{} is neither target/debug nor target/release: set TRISTREAM_BIN",
+            directory.display()
+        );
     }
-    if let Some(target) = folder.parent() {
+    if let Some(target) = directory.parent() {
         command.env("CARGO_TARGET_DIR", target);
     }
 
@@ -133,8 +136,8 @@ mod tests {
 
     fn house() -> tempfile::TempDir {
         let house = tempfile::tempdir().unwrap();
-        for folder in ["proto", "client", "node/src", "worker"] {
-            fs::create_dir_all(house.path().join(folder)).unwrap();
+        for directory in ["proto", "client", "node/src", "worker"] {
+            fs::create_dir_all(house.path().join(directory)).unwrap();
         }
         for file in ["Cargo.toml", "Cargo.lock", "tristream"].into_iter().chain(EDITED) {
             fs::write(house.path().join(file), "").unwrap();
@@ -172,7 +175,7 @@ mod tests {
 
     #[test]
     fn tests_and_binaries_share_a_profile_folder() {
-        let of = |path: &str| profile_folder(Path::new(path)).unwrap();
+        let of = |path: &str| profile_directory(Path::new(path)).unwrap();
         assert_eq!(of("/t/debug/deps/failover-0123"), Path::new("/t/debug"));
         assert_eq!(of("/t/release/tristream-lab"), Path::new("/t/release"));
     }

@@ -1,8 +1,8 @@
 //! A cluster of three processes on the loopback, started by `tristream up`, and the signals that
 //! tests send to them.
 //!
-//! Owns the processes and their folder. Invariant: dropping a `Cluster` ends all of its processes.
-//! Must not know what is stored.
+//! Owns the processes and their directory. Invariant: dropping a `Cluster` ends all of its
+//! processes. Must not know what is stored.
 
 mod added;
 mod compose;
@@ -27,7 +27,7 @@ pub const ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 /// For a start or an end of processes on a busy machine.
 pub const PROCESS_LIMIT: Duration = Duration::from_secs(60);
 
-/// How to start. The default is an empty folder of its own, removed at the end.
+/// How to start. The default is an empty directory of its own, removed at the end.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The binary; by default the one beside the running test.
@@ -52,7 +52,7 @@ pub struct Cluster {
     up_arguments: Vec<String>,
     variables: Vec<(&'static str, &'static str)>,
     as_compose: bool,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     kinesis_port: u16,
     peer_port: u16,
     up: Option<Child>,
@@ -61,14 +61,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes on free ports in an empty folder and waits until they are ready.
+    /// Starts three nodes on free ports in an empty directory and waits until they are ready.
     pub async fn start(options: Options) -> anyhow::Result<Cluster> {
         let binary = match options.binary {
             Some(path) => std::path::absolute(path)?,
             None => tokio::task::spawn_blocking(binary::tristream).await??,
         };
         let parent = options.parent.unwrap_or_else(std::env::temp_dir);
-        let folder = tempfile::Builder::new().prefix("tristream-").tempdir_in(parent)?;
+        let directory = tempfile::Builder::new().prefix("tristream-").tempdir_in(parent)?;
         let (kinesis_port, peer_port) = match options.ports {
             Some(ports) => ports,
             None => {
@@ -81,7 +81,7 @@ impl Cluster {
             up_arguments: options.up_arguments,
             variables: options.variables,
             as_compose: options.as_compose,
-            folder,
+            directory,
             kinesis_port,
             peer_port,
             up: None,
@@ -108,7 +108,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Runs `tristream up` on the folder, which may hold everything of an earlier run, and waits
+    /// Runs `tristream up` on the directory, which may hold everything of an earlier run, and waits
     /// until it is ready.
     pub async fn up(&mut self) -> anyhow::Result<()> {
         if self.as_compose {
@@ -124,8 +124,8 @@ impl Cluster {
         if self.up.is_some() {
             bail!("the cluster is up already");
         }
-        let out = self.folder.path().join("up.out");
-        let err = self.folder.path().join("up.err");
+        let out = self.directory.path().join("up.out");
+        let err = self.directory.path().join("up.err");
         let mut command = Command::new(&self.binary);
         command
             .arg("up")
@@ -144,7 +144,7 @@ impl Cluster {
 
     /// Waits until `tristream up` says that all three are ready.
     pub async fn wait_up(&mut self) -> anyhow::Result<()> {
-        let out = self.folder.path().join("up.out");
+        let out = self.directory.path().join("up.out");
         let up = self.up.as_mut().context("`tristream up` was not started")?;
         let ready = admin::wait("the line `ready` of `tristream up`", PROCESS_LIMIT, || {
             let ended = up.try_wait();
@@ -189,9 +189,9 @@ impl Cluster {
         command
     }
 
-    /// The folder given as `--data-dir`.
+    /// The directory given as `--data-dir`.
     pub fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 
     /// host:port of a zone's Kinesis and admin port.
@@ -206,7 +206,7 @@ impl Cluster {
 
     /// host:port of a zone's TLS port; none if `up` named none.
     pub fn tls(&self, zone: &str) -> anyhow::Result<Option<String>> {
-        let printed = std::fs::read_to_string(self.folder.path().join("up.out"))?;
+        let printed = std::fs::read_to_string(self.directory.path().join("up.out"))?;
         let ready = printed.lines().find(|line| line.starts_with("ready")).unwrap_or_default();
         let ports = ready.split(' ').find_map(|word| word.strip_prefix("tls="));
         let number = usize::from(number(zone)?);
@@ -267,7 +267,7 @@ impl Cluster {
         if self.is_running(zone) {
             bail!("{zone} runs");
         }
-        let log = self.folder.path().join(format!("{zone}.by-hand.log"));
+        let log = self.directory.path().join(format!("{zone}.by-hand.log"));
         let log = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(&self.binary);
         command.arg("node").args(flags).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -318,8 +318,8 @@ impl Cluster {
         self.signal(zone, Signal::CONT)
     }
 
-    /// Ctrl-C, and waits until all three have ended. The folder stays: [`Cluster::up`] starts on it
-    /// again.
+    /// Ctrl-C, and waits until all three have ended. The directory stays: [`Cluster::up`] starts on
+    /// it again.
     pub async fn stop(&mut self) -> anyhow::Result<()> {
         for zone in ZONES {
             if let Some(child) = &self.by_hand[usize::from(number(zone)?)] {
@@ -363,7 +363,7 @@ impl Cluster {
             files.push(format!("{zone}.by-hand.log"));
         }
         for file in files {
-            if let Ok(text) = std::fs::read_to_string(self.folder.path().join(&file)) {
+            if let Ok(text) = std::fs::read_to_string(self.directory.path().join(&file)) {
                 words.push_str(&format!("--- {file}\n{}\n", command::tail(&text, 25)));
             }
         }
@@ -467,11 +467,12 @@ fn end(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// The system reuses process ids, so only a process whose arguments name this folder may be killed.
-fn is_ours(pid: Pid, folder: &Path) -> bool {
+/// The system reuses process ids, so only a process whose arguments name this directory may be
+/// killed.
+fn is_ours(pid: Pid, directory: &Path) -> bool {
     let arguments = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
     arguments.is_ok_and(|arguments| {
-        String::from_utf8_lossy(&arguments).contains(&*folder.to_string_lossy())
+        String::from_utf8_lossy(&arguments).contains(&*directory.to_string_lossy())
     })
 }
 

@@ -140,7 +140,7 @@ pub struct Footprint {
     pub threads: u64,
     /// Open file descriptors.
     pub descriptors: u64,
-    /// Bytes that its folder takes on disk.
+    /// Bytes that its directory takes on disk.
     pub disk_bytes: u64,
     /// Resident memory without mapped files: what the allocator holds.
     pub anonymous_bytes: u64,
@@ -257,11 +257,11 @@ pub(crate) fn field(status: &str, name: &str) -> anyhow::Result<u64> {
     number.with_context(|| format!("no {name} in /proc/PID/status"))
 }
 
-/// The disk space of the files below a folder. A file that disappears meanwhile counts as empty.
-pub(crate) fn disk_bytes(folder: &Path) -> anyhow::Result<u64> {
+/// The disk space of the files below a directory. A file that disappears meanwhile counts as empty.
+pub(crate) fn disk_bytes(directory: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut sum = 0;
-    for entry in std::fs::read_dir(folder)?.flatten() {
+    for entry in std::fs::read_dir(directory)?.flatten() {
         match entry.metadata() {
             Ok(file) if file.is_dir() => sum += disk_bytes(&entry.path())?,
             Ok(file) => sum += file.blocks() * 512,

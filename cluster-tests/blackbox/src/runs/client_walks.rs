@@ -2,7 +2,7 @@
 //! shard's leader dies.
 //!
 //! Owns the order of the walks and their report. The walks themselves are programs in
-//! `cluster-tests/clients`, one folder a language, and know nothing of the cluster. Invariant:
+//! `cluster-tests/clients`, one directory a language, and know nothing of the cluster. Invariant:
 //! every client but the missing ones has a row for every way in which it was to walk.
 //!
 //! | part | file |

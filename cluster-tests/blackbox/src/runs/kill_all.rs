@@ -1,7 +1,7 @@
 //! `kill -9` of all three nodes at random moments, again and again, while producers write without
 //! pause.
 //!
-//! Owns the deaths; `scenario.rs` does the rest. A node has nothing but its folder after such a
+//! Owns the deaths; `scenario.rs` does the rest. A node has nothing but its directory after such a
 //! death, and no other node to ask, so every acknowledged record must be in the files. Must not
 //! know how a node stores.
 

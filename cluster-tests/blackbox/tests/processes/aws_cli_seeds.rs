@@ -21,13 +21,13 @@ const PROFILE: [&str; 4] = ["--profile", "learner", "--region", REGION];
 async fn commands_that_learners_type_work() -> anyhow::Result<()> {
     let mut cli = AwsCli::find().await?;
     let mut cluster = Cluster::start(Options::default()).await?;
-    let folder = tempfile::tempdir()?;
-    cli.config_file = folder.path().join("config");
+    let directory = tempfile::tempdir()?;
+    cli.config_file = directory.path().join("config");
     let profile = "[profile learner]\naws_access_key_id = test\naws_secret_access_key = test\n";
     fs::write(&cli.config_file, profile)?;
     cli.region = REGION.to_owned();
     let hand = Hand { cli, address: cluster.kinesis("az-a")? };
-    let tested = all(&hand, folder.path()).await.with_context(|| cluster.last_words());
+    let tested = all(&hand, directory.path()).await.with_context(|| cluster.last_words());
     cluster.stop().await?;
     tested
 }
@@ -50,9 +50,9 @@ impl Hand {
     }
 }
 
-async fn all(hand: &Hand, folder: &Path) -> anyhow::Result<()> {
+async fn all(hand: &Hand, directory: &Path) -> anyhow::Result<()> {
     manage(hand).await.context("stream management")?;
-    let kept = produce(hand, folder).await.context("producing")?;
+    let kept = produce(hand, directory).await.context("producing")?;
     consume(hand, &kept).await.context("consuming")?;
     let gone = hand.types(&["delete-stream", "--stream-name", STREAM]).await?;
     ensure!(gone.is_null(), "delete-stream prints {gone}");
@@ -75,7 +75,7 @@ async fn manage(hand: &Hand) -> anyhow::Result<()> {
 }
 
 /// Puts records in each way that the CLI offers. Gives them in their order.
-async fn produce(hand: &Hand, folder: &Path) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
+async fn produce(hand: &Hand, directory: &Path) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
     let mut kept = Vec::new();
     for data in [r#"{"action": "user signup"}"#, r#"{"action": "user login"}"#] {
         let put =
@@ -90,7 +90,7 @@ async fn produce(hand: &Hand, folder: &Path) -> anyhow::Result<Vec<(String, Vec<
         {"PartitionKey": "user1", "Data": "{\"action\": \"user login\"}"},
         {"PartitionKey": "user2", "Data": "{\"action\": \"user signup\"}"},
     ]);
-    let file = folder.join("records.json");
+    let file = directory.join("records.json");
     fs::write(&file, records.to_string())?;
     let file = format!("file://{}", file.display());
     let inline = r#"[{"Data":"inline","PartitionKey":"user3"}]"#;
@@ -106,7 +106,7 @@ async fn produce(hand: &Hand, folder: &Path) -> anyhow::Result<Vec<(String, Vec<
     kept.push(("user3".to_owned(), b"inline".to_vec()));
 
     let binary: Vec<u8> = (0..=255).collect();
-    let file = folder.join("binary-data.bin");
+    let file = directory.join("binary-data.bin");
     fs::write(&file, &binary)?;
     let file = format!("fileb://{}", file.display());
     let put = ["put-record", "--stream-name", STREAM, "--partition-key", "user1", "--data", &file];

@@ -35,10 +35,11 @@ async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report>
         history: None,
     };
     change(&mut settings);
-    let folder = tempfile::tempdir()?;
-    let report =
-        chaos::run(&settings, Some(folder.path().join("chaos.html")), &|words| println!("{words}"))
-            .await?;
+    let directory = tempfile::tempdir()?;
+    let report = chaos::run(&settings, Some(directory.path().join("chaos.html")), &|words| {
+        println!("{words}")
+    })
+    .await?;
     println!("{report:#?}");
     ensure!(report.is_clean(), "TRISTREAM_SEED={seed}: {report:#?}");
     ensure!(report.acked > 200, "only {} acks", report.acked);
@@ -61,8 +62,8 @@ async fn no_promise_breaks_for_an_sdk_without_retries() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_promise_breaks_in_half_a_minute_of_chaos() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let history = folder.path().join("chaos.jsonl");
+    let directory = tempfile::tempdir()?;
+    let history = directory.path().join("chaos.jsonl");
     let report = run_clean(|settings| settings.history = Some(history.clone())).await?;
     let faults = std::fs::read_to_string(&history)?.matches(r#""event":"fault""#).count();
     let inflicted: u64 = report.faults.values().map(|count| count.inflicted).sum();

@@ -1,7 +1,7 @@
 //! Real processes and real clients: operations, failover, faults, reshards, stored data.
 //!
 //! One binary, because two tests at a time use the time in which a cluster waits for itself. Each
-//! test has a cluster and a folder of its own.
+//! test has a cluster and a directory of its own.
 
 mod advice;
 mod aws_cli_seeds;

@@ -1,6 +1,6 @@
 //! Data that released versions wrote opens whole: every shard, every record, on every node.
 //!
-//! `stored/COMMIT.tar.gz` holds the data folder of a cluster that the program of that commit
+//! `stored/COMMIT.tar.gz` holds the data directory of a cluster that the program of that commit
 //! stopped cleanly, and `expected.json`: the shards as `ListShards` told them, and each record's
 //! shard, sequence number, partition key and the start of its data's SHA-256. Newer archives also
 //! have the settings of each stream, and a record in another account and region. A new format on
@@ -27,7 +27,7 @@ use tristream_blackbox::clusters::ports;
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
 use tristream_blackbox::command;
 
-/// What a node's folder holds besides its settings.
+/// What a node's directory holds besides its settings.
 const STORED: [&str; 6] = ["identity.toml", "log", "state", "ages", "marks", "watermark"];
 /// Records expire by the wall clock: these are to stay for good.
 const RETENTION_SECONDS: i64 = 10 * 365 * 24 * 3600;
@@ -99,11 +99,11 @@ async fn data_of_525c0e2_opens_whole() -> anyhow::Result<()> {
 async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
     for commit in ["19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f", "7db41dc", "525c0e2"] {
-        let (folder, expected) = unpack(commit)?;
+        let (directory, expected) = unpack(commit)?;
         cluster.stop().await?;
         fs::remove_dir_all(cluster.data_dir())?;
         let mut restore = tokio::process::Command::new(cluster.binary());
-        restore.arg("restore").arg(folder.path().join("data/az-b"));
+        restore.arg("restore").arg(directory.path().join("data/az-b"));
         command::stdout(restore.arg("--data-dir").arg(cluster.data_dir()), LIMIT).await?;
         cluster.up().await?;
         compare(&cluster, &expected, true).await.with_context(|| cluster.last_words())?;
@@ -113,11 +113,11 @@ async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
 
 /// The files of an archive, and its `expected.json`.
 fn extract<T: DeserializeOwned>(name: &str) -> anyhow::Result<(tempfile::TempDir, T)> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let archive = format!("{}/../stored/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    tar::Archive::new(GzDecoder::new(File::open(&archive)?)).unpack(folder.path())?;
-    let expected = fs::read_to_string(folder.path().join("expected.json"))?;
-    Ok((folder, serde_json::from_str(&expected)?))
+    tar::Archive::new(GzDecoder::new(File::open(&archive)?)).unpack(directory.path())?;
+    let expected = fs::read_to_string(directory.path().join("expected.json"))?;
+    Ok((directory, serde_json::from_str(&expected)?))
 }
 
 /// A stopped cluster without a data directory. It has ports for four nodes, and starts no worker.
@@ -155,20 +155,20 @@ fn objects(path: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
 }
 
 fn unpack(commit: &str) -> anyhow::Result<(tempfile::TempDir, Expected)> {
-    let (folder, expected) = extract::<Expected>(commit)?;
+    let (directory, expected) = extract::<Expected>(commit)?;
     ensure!(expected.commit == commit, "{commit}.tar.gz has the data of {}", expected.commit);
-    Ok((folder, expected))
+    Ok((directory, expected))
 }
 
 async fn opens_whole(commit: &str) -> anyhow::Result<()> {
-    let (folder, expected) = unpack(commit)?;
+    let (directory, expected) = unpack(commit)?;
     let keep = |settings: &mut toml::Table| {
         settings.insert("retention_override_seconds".to_owned(), RETENTION_SECONDS.into());
     };
     let mut cluster = Cluster::start_with(Options::default(), keep).await?;
     cluster.stop().await?;
     for zone in ZONES {
-        replace(&folder.path().join("data").join(zone), &cluster.data_dir().join(zone))?;
+        replace(&directory.path().join("data").join(zone), &cluster.data_dir().join(zone))?;
     }
     cluster.up().await?;
     let compared = compare(&cluster, &expected, false).await;

@@ -102,10 +102,10 @@ pub(crate) fn scripted(name: &str) -> Report {
 
 /// The report and the proof page of a run that is recorded.
 pub(crate) fn with_page(arguments: &[&str]) -> (Report, String) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let history = folder.path().join("run.jsonl").display().to_string();
+    let directory = tempfile::tempdir().expect("a directory");
+    let history = directory.path().join("run.jsonl").display().to_string();
     let report = report(&[arguments, &["--history", &history]].concat());
-    (report, std::fs::read_to_string(folder.path().join("run.html")).expect("a page"))
+    (report, std::fs::read_to_string(directory.path().join("run.html")).expect("a page"))
 }
 
 /// How often an event happened in these runs.

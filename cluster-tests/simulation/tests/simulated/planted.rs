@@ -13,12 +13,12 @@ use tristream_simulation::{Plant, Report, Script, broken};
 
 use crate::lab::{count, lab, scripted, stdout};
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../scripts/planted")
 }
 
 fn path(plant: &str) -> String {
-    folder().join(format!("{plant}.json")).to_string_lossy().into_owned()
+    directory().join(format!("{plant}.json")).to_string_lossy().into_owned()
 }
 
 fn script(plant: &str) -> Script {
@@ -189,7 +189,7 @@ fn every_script_is_run_and_every_bug_is_caught() {
         entry.path().file_stem().map(|stem| stem.to_string_lossy().into_owned())
     };
     let there: BTreeSet<String> =
-        fs::read_dir(folder()).unwrap().filter_map(|entry| name(entry.unwrap())).collect();
+        fs::read_dir(directory()).unwrap().filter_map(|entry| name(entry.unwrap())).collect();
     let run: BTreeSet<String> = PINNED.iter().map(|plant| (*plant).to_owned()).collect();
     assert_eq!(there, run);
     let tests = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/simulated");

@@ -23,7 +23,7 @@ async fn a_later_run_adds_only_new_entries_and_an_interrupted_one_does_no_harm()
     let cluster = Cluster::start(Storage::Simulated).await?;
     cluster.create_stream(STREAM, 2).await?;
     cluster.create_stream("bulk", 1).await?;
-    let dir = cluster.folder().join("backup");
+    let dir = cluster.directory().join("backup");
     let mut attempts = fill(&cluster, "first", 16).await?;
     put_megabytes(&cluster, 2).await?;
     let first = succeeds(backup(&cluster, 0, &dir)).await?;
@@ -64,7 +64,7 @@ async fn a_damaged_or_unfinished_backup_is_refused_with_the_name_of_the_file() -
     let cluster = Cluster::start(Storage::Simulated).await?;
     cluster.create_stream(STREAM, 1).await?;
     let attempts = fill(&cluster, "first", 16).await?;
-    let dir = cluster.folder().join("backup");
+    let dir = cluster.directory().join("backup");
     let mut new = Cluster::prepare(Storage::Real, |_| {})?;
     succeeds(backup(&cluster, 0, &dir)).await?;
     let mut paths: Vec<PathBuf> = files_in(&dir)?.into_keys().collect();

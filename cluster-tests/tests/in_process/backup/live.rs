@@ -163,12 +163,12 @@ async fn a_backup_is_not_continued_from_a_cluster_that_was_reset_to_older_copies
 -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Storage::Real).await?;
     cluster.create_stream(STREAM, 1).await?;
-    let dir = cluster.folder().join("backup");
-    let older = cluster.folder().join("older");
+    let dir = cluster.directory().join("backup");
+    let older = cluster.directory().join("older");
     for seat in 0..3 {
         cluster.stop(seat).await?;
     }
-    copy(cluster.folder(), &older)?;
+    copy(cluster.directory(), &older)?;
     for seat in 0..3 {
         cluster.run(seat).await?;
     }

@@ -40,7 +40,7 @@ async fn a_lone_node_gives_a_partial_backup_beside_the_complete_one() -> anyhow:
     let mut old = Cluster::start(Storage::Simulated).await?;
     old.create_stream(STREAM, 1).await?;
     leases::create(old.kinesis(0)).await?;
-    let [dir, fresh, restored] = ["backup", "fresh", "restored"].map(|it| old.folder().join(it));
+    let [dir, fresh, restored] = ["backup", "fresh", "restored"].map(|it| old.directory().join(it));
     let mut attempts = fill(&old, "first", 16).await?;
     succeeds(backup(&old, 0, &dir)).await?;
     let complete = files_in(&dir)?;
@@ -94,7 +94,7 @@ async fn healthy_shards_are_saved_and_no_checkpoint_passes_a_lost_one() -> anyho
         old.add().await?;
     }
     let client = patient(&old)?;
-    let dir = old.folder().join("backup");
+    let dir = old.directory().join("backup");
     let is_settled = async || {
         sleep(Duration::from_millis(200)).await;
         let status = client.cluster_status().await?;

@@ -25,7 +25,7 @@ async fn a_surviving_directory_gives_the_records_that_it_does_not_know_to_be_com
     old.create_stream(STREAM, 1).await?;
     let unused = tempfile::tempdir()?;
     is_refused(restore(&old.data_dir(0), unused.path(), 0), "stop that node first").await?;
-    is_refused(restore(old.folder(), unused.path(), 0), "name one, such as").await?;
+    is_refused(restore(old.directory(), unused.path(), 0), "name one, such as").await?;
     // Without a third node, every acknowledgment needs the disk of the survivor.
     old.stop(2).await?;
     let attempts = fill(&old, "first", 16).await?;
@@ -90,7 +90,7 @@ async fn in_mid_move(point: &'static str) -> anyhow::Result<()> {
     old.stops().held().await?;
     old.stops().arm(point);
     old.stops().held().await?;
-    let dir = old.folder().join("backup");
+    let dir = old.directory().join("backup");
     old.wait_ready(&[2]).await?;
     succeeds(backup(&old, 2, &dir)).await?;
     crash_all(&mut old, 0, &attempts).await?;

@@ -203,7 +203,7 @@ async fn a_node_that_starts_from_a_stale_data_directory() -> anyhow::Result<()> 
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
     let seat = (leader + 1) % 3;
     let directory = cluster.data_dir(seat);
-    let stale = cluster.folder().join("stale");
+    let stale = cluster.directory().join("stale");
     cluster.stop(seat).await?;
     let copied = Command::new("cp").arg("-R").arg(&directory).arg(&stale).status().await?;
     ensure!(copied.success(), "cp ended with {copied}");
@@ -410,7 +410,7 @@ async fn more_connections_than_a_node_admits() -> anyhow::Result<()> {
     // A node serves its metrics while it waits for the other two.
     let unstarted = Cluster::prepare(Storage::Real, |_| {})?;
     let address = unstarted.kinesis(0);
-    let settings = unstarted.folder().join("node.toml");
+    let settings = unstarted.directory().join("node.toml");
     std::fs::write(&settings, toml::to_string(unstarted.config(0))?)?;
     let mut node = Command::new("sh");
     node.args(["-c", &format!(r#"ulimit -n {FILES_MAX} && exec "$0" node --config "$1""#)]);

@@ -115,7 +115,7 @@ impl Prometheus {
         series: &[Value],
         expected: &[Expected<'_>],
     ) -> anyhow::Result<()> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let time = format!("{minute}m");
         let count = |selector: String, count: u32| {
             let expr = format!("count(ALERTS{{{selector}}}) or vector(0)");
@@ -139,11 +139,11 @@ impl Prometheus {
         });
         // JSON is also YAML.
         let tests = json!({ "rule_files": ["alerts.yml"], "tests": [test] });
-        std::fs::write(folder.path().join("alerts.yml"), ALERTS)?;
-        std::fs::write(folder.path().join("tests.yml"), tests.to_string())?;
+        std::fs::write(directory.path().join("alerts.yml"), ALERTS)?;
+        std::fs::write(directory.path().join("tests.yml"), tests.to_string())?;
 
         let mut promtool = Command::new("promtool");
-        promtool.args(["test", "rules", "tests.yml"]).current_dir(folder.path());
+        promtool.args(["test", "rules", "tests.yml"]).current_dir(directory.path());
         let output = command::output(&mut promtool, PATIENCE).await?;
         let said = [output.stdout, output.stderr].concat();
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&said));

@@ -1,7 +1,7 @@
-//! The exclusive lock of a file, by which a folder belongs to one process.
+//! The exclusive lock of a file, by which a directory belongs to one process.
 //!
 //! Invariants: a lock changes nothing in its file; `WouldBlock` means that somebody holds the lock,
-//! and every other error names the system's reason. Must not know what the folder holds.
+//! and every other error names the system's reason. Must not know what the directory holds.
 
 use std::fs::{File, OpenOptions};
 use std::io;

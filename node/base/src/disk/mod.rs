@@ -1,7 +1,7 @@
-//! Files and folders behind a trait, so that tests can run on a simulated disk that fails.
+//! Files and directories behind a trait, so that tests can run on a simulated disk that fails.
 //!
 //! Invariant: written bytes are durable only after `File::sync` (an fsync) answered `Ok`; a
-//! created, renamed or removed name only after `Disk::sync_dir` of its folder did. Must not know
+//! created, renamed or removed name only after `Disk::sync_dir` of its directory did. Must not know
 //! what the files hold.
 
 #[cfg(test)]
@@ -39,12 +39,12 @@ pub enum Open {
     New,
 }
 
-/// A folder tree of one node.
+/// A directory tree of one node.
 pub trait Disk: Send + Sync + 'static {
     /// Creates the directory and its missing parents, accessible only to their owner. Existing ones
     /// keep their mode.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
-    /// The names of the files in `dir` (no folders), sorted.
+    /// The names of the files in `dir` (no directories), sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
@@ -66,7 +66,7 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Bytes free for this node, and bytes in all.
     fn space(&self, dir: &Path) -> io::Result<Space>;
-    /// Locks the folder for this process until the guard is dropped. Fails at once: with
+    /// Locks the directory for this process until the guard is dropped. Fails at once: with
     /// `WouldBlock` when somebody holds the lock, and only then.
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>>;
     /// Opens an empty store of rows, in memory unless the disk is real. A real disk deletes

@@ -265,7 +265,7 @@ impl Disk for SimulatedDisk {
     }
 }
 
-/// The lock on a folder.
+/// The lock on a directory.
 struct Guard {
     inner: Arc<Inner>,
     dir: PathBuf,

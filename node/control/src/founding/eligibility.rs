@@ -25,29 +25,29 @@ const SAVE_EVERY: Duration = Duration::from_secs(5);
 /// Refuses a directory that was refused before, for any reason.
 #[doc(hidden)]
 #[boxed]
-pub async fn check_not_refused(folder: &Folder, identity: &Identity) -> anyhow::Result<()> {
-    match Refusal::load(folder, identity).await? {
-        Some(refusal) => Err(refusal.error(folder)),
-        None => check_not_stale(folder, identity),
+pub async fn check_not_refused(directory: &Folder, identity: &Identity) -> anyhow::Result<()> {
+    match Refusal::load(directory, identity).await? {
+        Some(refusal) => Err(refusal.error(directory)),
+        None => check_not_stale(directory, identity),
     }
 }
 
 /// Refuses a directory that was found stale before.
-pub fn check_not_stale(folder: &Folder, identity: &Identity) -> anyhow::Result<()> {
-    if identity.is_stale { Err(stale(folder)) } else { Ok(()) }
+pub fn check_not_stale(directory: &Folder, identity: &Identity) -> anyhow::Result<()> {
+    if identity.is_stale { Err(stale(directory)) } else { Ok(()) }
 }
 
 /// Asks the peers once what they know of this node, before its log is opened. Returns their
 /// responses.
 #[boxed]
 pub async fn ask_peers(
-    folder: &Folder,
+    directory: &Folder,
     portrait: &SelfPortrait,
     roster: &Roster,
     others: &Others,
 ) -> anyhow::Result<Vec<wire::ProbeResponse>> {
     let members = roster.now();
-    check_member(folder, portrait, &members).await?;
+    check_member(directory, portrait, &members).await?;
     let request = wire::ProbeRequest {
         az: portrait.identity().az,
         cluster: members.cluster.clone(),
@@ -60,10 +60,10 @@ pub async fn ask_peers(
     for response in &responses {
         roster.learn_from(response);
     }
-    check_member(folder, portrait, &roster.now()).await?;
+    check_member(directory, portrait, &roster.now()).await?;
     match responses.iter().try_for_each(|response| portrait.witness().hear(response)) {
         Ok(()) => Ok(responses),
-        Err(verdict) => Err(condemn(folder, portrait, verdict).await),
+        Err(verdict) => Err(condemn(directory, portrait, verdict).await),
     }
 }
 
@@ -71,14 +71,14 @@ pub async fn ask_peers(
 /// and records this start.
 #[boxed]
 pub async fn check_log(
-    folder: &Folder,
+    directory: &Folder,
     portrait: &SelfPortrait,
     block: u64,
     responses: &[wire::ProbeResponse],
 ) -> anyhow::Result<()> {
     match portrait.witness().open(block, responses) {
         Ok(()) => Ok(()),
-        Err(verdict) => Err(condemn(folder, portrait, verdict).await),
+        Err(verdict) => Err(condemn(directory, portrait, verdict).await),
     }
 }
 
@@ -86,14 +86,14 @@ pub async fn check_log(
 /// is stale.
 #[boxed]
 pub async fn judge_unopened(
-    folder: &Folder,
+    directory: &Folder,
     portrait: &SelfPortrait,
     error: io::Error,
 ) -> anyhow::Error {
     match Shortened::of(&error) {
-        Some(loss) => condemn(folder, portrait, Verdict::Stale).await.context(loss),
+        Some(loss) => condemn(directory, portrait, Verdict::Stale).await.context(loss),
         None if error.kind() == io::ErrorKind::InvalidData => {
-            let advice = without_rejoin(folder);
+            let advice = without_rejoin(directory);
             Stop::Damaged.error(format!(
                 "{error}. To copy the data from the other zones, {REJOIN}. {advice}"
             ))
@@ -108,7 +108,7 @@ pub async fn judge_unopened(
 /// This node must stop.
 #[boxed]
 pub async fn keep(
-    folder: &Folder,
+    directory: &Folder,
     portrait: &SelfPortrait,
     roster: &Roster,
     tasks: &Tasks,
@@ -121,7 +121,7 @@ pub async fn keep(
     loop {
         let members = rosters.borrow_and_update().clone();
         let is_last = stopping.is_cancelled();
-        check_member(folder, portrait, &members).await?;
+        check_member(directory, portrait, &members).await?;
 
         // After a failure the next round tries again. Meanwhile the peers and the metadata log have
         // the same facts.
@@ -129,7 +129,7 @@ pub async fn keep(
         let Members { successors, removed, .. } = &*members;
         if (successors, removed) != (&known.successors, &known.removed) {
             witness.retain(|node| !members.is_gone(node));
-            let changed = portrait.change(folder, |identity| {
+            let changed = portrait.change(directory, |identity| {
                 identity.successors = successors.clone();
                 identity.removed = removed.clone();
             });
@@ -143,7 +143,7 @@ pub async fn keep(
 
         let marks = witness.encoded();
         if marks != saved {
-            match folder.write(witness::FILE, marks.clone()).await {
+            match directory.write(witness::FILE, marks.clone()).await {
                 Ok(()) => saved = marks,
                 Err(error) => tracing::debug!(%error, "cannot save the marks of peers; retrying"),
             }
@@ -154,7 +154,7 @@ pub async fn keep(
         }
         tokio::select! {
             biased;
-            verdict = witness.verdict() => return Err(condemn(folder, portrait, verdict).await),
+            verdict = witness.verdict() => return Err(condemn(directory, portrait, verdict).await),
             () = stopping.cancelled() => {}
             _ = rosters.changed() => {}
             () = tasks.tick(SAVE_EVERY) => {}
@@ -164,7 +164,7 @@ pub async fn keep(
 
 /// Refuses the directory of a node that was replaced, removed or given up.
 async fn check_member(
-    folder: &Folder,
+    directory: &Folder,
     portrait: &SelfPortrait,
     members: &Members,
 ) -> anyhow::Result<()> {
@@ -172,37 +172,37 @@ async fn check_member(
         return Ok(());
     }
     let refusal = Refusal::of_former(&portrait.identity(), &members.successors, &members.removed);
-    refusal.store(folder).await;
-    Err(refusal.error(folder))
+    refusal.store(directory).await;
+    Err(refusal.error(directory))
 }
 
-async fn condemn(folder: &Folder, portrait: &SelfPortrait, verdict: Verdict) -> anyhow::Error {
+async fn condemn(directory: &Folder, portrait: &SelfPortrait, verdict: Verdict) -> anyhow::Error {
     if verdict == Verdict::Duplicate {
         // The other process may have voted and acknowledged under this id.
         let refusal = Refusal::of_copy(&portrait.identity());
-        refusal.store(folder).await;
-        return refusal.error(folder);
+        refusal.store(directory).await;
+        return refusal.error(directory);
     }
-    if let Err(error) = portrait.change(folder, |identity| identity.is_stale = true).await {
+    if let Err(error) = portrait.change(directory, |identity| identity.is_stale = true).await {
         tracing::warn!(error = format!("{error:#}"), "cannot mark the data directory as stale");
     }
-    stale(folder)
+    stale(directory)
 }
 
-fn stale(folder: &Folder) -> anyhow::Error {
+fn stale(directory: &Folder) -> anyhow::Error {
     Stop::Stale.error(format!(
         "data directory {} is stale: this node had written more than it holds, so it is an older copy or its disk lost \
          writes. Its vote could undo acknowledged records. Use the current directory, or {REJOIN}. {}",
-        folder.path().display(),
-        without_rejoin(folder)
+        directory.path().display(),
+        without_rejoin(directory)
     ))
 }
 
 /// Advice for the operator in case a rejoin cannot succeed.
-fn without_rejoin(folder: &Folder) -> String {
+fn without_rejoin(directory: &Folder) -> String {
     format!(
         "A rejoin needs the nodes of both other zones. If one of them is refused too, run `tristream recover`; if all \
          are, {}",
-        restore_advice(folder.path())
+        restore_advice(directory.path())
     )
 }

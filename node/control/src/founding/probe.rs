@@ -93,12 +93,12 @@ impl SelfPortrait {
     /// Saves a changed identity, and then shows it to peers. Must not be called concurrently.
     pub async fn change(
         &self,
-        folder: &Folder,
+        directory: &Folder,
         change: impl FnOnce(&mut Identity),
     ) -> anyhow::Result<()> {
         let mut identity = self.identity();
         change(&mut identity);
-        folder.save(&identity).await?;
+        directory.save(&identity).await?;
         *self.identity.write() = identity;
         Ok(())
     }

@@ -108,9 +108,12 @@ impl Refusal {
     }
 
     /// The stored refusal of the directory that has the identity `own`.
-    pub(super) async fn load(folder: &Folder, own: &Identity) -> anyhow::Result<Option<Refusal>> {
-        let path = folder.path().join(REFUSED_FILE);
-        let bytes = match folder.read(REFUSED_FILE).await {
+    pub(super) async fn load(
+        directory: &Folder,
+        own: &Identity,
+    ) -> anyhow::Result<Option<Refusal>> {
+        let path = directory.path().join(REFUSED_FILE);
+        let bytes = match directory.read(REFUSED_FILE).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
         };
@@ -125,8 +128,9 @@ impl Refusal {
     }
 
     /// Makes the refusal durable. The directory is refused now even if that fails.
-    pub(super) async fn store(&self, folder: &Folder) {
-        let write = async { anyhow::Ok(folder.write(REFUSED_FILE, toml::to_string(self)?).await?) };
+    pub(super) async fn store(&self, directory: &Folder) {
+        let write =
+            async { anyhow::Ok(directory.write(REFUSED_FILE, toml::to_string(self)?).await?) };
         if let Err(error) = write.await {
             tracing::warn!(%error, "cannot mark the data directory as refused: do not start a node on it again");
         }
@@ -138,9 +142,9 @@ impl Refusal {
     }
 
     /// The error with which the node stops.
-    pub(super) fn error(&self, folder: &Folder) -> anyhow::Error {
-        let dir = folder.path().display();
-        let restore = restore_advice(folder.path());
+    pub(super) fn error(&self, directory: &Folder) -> anyhow::Error {
+        let dir = directory.path().display();
+        let restore = restore_advice(directory.path());
         let fate = match self.successor {
             Some(successor) => format!("was replaced by node {successor}"),
             None => "is no longer a member".to_owned(),
@@ -168,7 +172,7 @@ impl Refusal {
                 "data directory {dir} is a copy: another process is running as the same node, or was at an earlier \
                  start. To use this directory instead, stop that process and {REJOIN}. Only if that process belongs to \
                  a clone of the cluster, to which a wrong address has led, correct the address and delete {}",
-                folder.path().join(REFUSED_FILE).display()
+                directory.path().join(REFUSED_FILE).display()
             )),
         }
     }
@@ -238,14 +242,14 @@ mod tests {
             };
             Refusal::of_copy(&own).store(&open(disk.restarted()).await).await;
             disk.power_loss(seed);
-            let folder = open(disk.restarted()).await;
-            let error = Refusal::load(&folder, &own).await.unwrap().unwrap().error(&folder);
+            let directory = open(disk.restarted()).await;
+            let error = Refusal::load(&directory, &own).await.unwrap().unwrap().error(&directory);
             assert_eq!(Stop::of(&error.context("starting")), Some(Stop::Copy));
             let rejoined = Identity { nonce: "new".to_owned(), ..own.clone() };
-            assert!(Refusal::load(&folder, &rejoined).await.unwrap().is_none());
+            assert!(Refusal::load(&directory, &rejoined).await.unwrap().is_none());
 
-            folder.write(REFUSED_FILE, "reas".to_owned()).await.unwrap();
-            let error = Refusal::load(&folder, &own).await.unwrap_err();
+            directory.write(REFUSED_FILE, "reas".to_owned()).await.unwrap();
+            let error = Refusal::load(&directory, &own).await.unwrap_err();
             assert_eq!(Stop::of(&error), Some(Stop::Damaged));
         }
     }

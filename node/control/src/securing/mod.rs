@@ -55,7 +55,7 @@ pub struct Settings {
 /// Keeps the [`Trust`] of a node in step with its files and with the metadata.
 pub struct Keeper {
     settings: Settings,
-    folder: Arc<Folder>,
+    directory: Arc<Folder>,
     file: SecretFile,
     trust: Trust,
     entropy: Arc<dyn Entropy>,
@@ -70,15 +70,15 @@ impl Keeper {
     #[boxed]
     pub async fn open(
         settings: Settings,
-        (folder, is_new): (Arc<Folder>, bool),
+        (directory, is_new): (Arc<Folder>, bool),
         trust: Trust,
         world: &World,
         metrics: Arc<Metrics>,
     ) -> anyhow::Result<Keeper> {
-        let path = settings.secret_file.clone().unwrap_or_else(|| folder.path().join("secret"));
+        let path = settings.secret_file.clone().unwrap_or_else(|| directory.path().join("secret"));
         let file = SecretFile { disk: world.disk.clone(), path };
         let secrets = file.read().await?;
-        let saved = Saved::load(&folder).await?;
+        let saved = Saved::load(&directory).await?;
         ensure!(
             secrets.is_some() || !settings.secure || saved != Saved::OPEN,
             "--secure requires the cluster secret, but {} is missing. Give all nodes the same file, which `openssl rand \
@@ -92,7 +92,7 @@ impl Keeper {
         };
         let entropy = world.entropy.clone();
         let saved = Mutex::new(saved);
-        let keeper = Keeper { settings, folder, file, trust, entropy, metrics, saved };
+        let keeper = Keeper { settings, directory, file, trust, entropy, metrics, saved };
         keeper.put_in_force(&mut *keeper.saved.lock().await, stage, secrets).await?;
         Ok(keeper)
     }
@@ -217,13 +217,14 @@ impl Keeper {
             held: held.transpose()?,
         };
         let new = Saved { stage, secrets: posture.secret_ids() };
-        let is_exposed = posture.held.is_some() && self.file.path.starts_with(self.folder.path());
+        let is_exposed =
+            posture.held.is_some() && self.file.path.starts_with(self.directory.path());
         let warning = "the cluster secret lies in the data directory, so a stolen disk reveals encrypted records: move \
                        it, and set secret_file";
         self.warn("secret_place", is_exposed.then(|| warning.to_owned()));
         self.trust.set(posture);
         if new != *saved {
-            new.save(&self.folder).await?;
+            new.save(&self.directory).await?;
             *saved = new;
         }
         Ok(())

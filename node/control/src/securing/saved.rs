@@ -32,17 +32,17 @@ impl Saved {
     /// The state of a directory that has no such file.
     pub(super) const OPEN: Saved = Saved { stage: Some(Stage::Open), secrets: Vec::new() };
 
-    pub(super) async fn load(folder: &Folder) -> anyhow::Result<Saved> {
-        let failed = || format!("cannot read {}", folder.path().join(FILE).display());
-        match folder.read(FILE).await {
+    pub(super) async fn load(directory: &Folder) -> anyhow::Result<Saved> {
+        let failed = || format!("cannot read {}", directory.path().join(FILE).display());
+        match directory.read(FILE).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Saved::OPEN),
             bytes => toml::from_slice(&bytes.with_context(failed)?).with_context(failed),
         }
     }
 
-    pub(super) async fn save(&self, folder: &Folder) -> anyhow::Result<()> {
-        let written = folder.write(FILE, toml::to_string(self)?).await;
-        written.with_context(|| format!("cannot write {}", folder.path().join(FILE).display()))
+    pub(super) async fn save(&self, directory: &Folder) -> anyhow::Result<()> {
+        let written = directory.write(FILE, toml::to_string(self)?).await;
+        written.with_context(|| format!("cannot write {}", directory.path().join(FILE).display()))
     }
 
     /// Refuses the secrets of a secured node unless they include one that it had before.

@@ -11,7 +11,7 @@ const KEPT: Duration = Duration::from_secs(32);
 
 async fn open(disk: &SimulatedDisk) -> Ages {
     let dir = Path::new("/data");
-    disk.create_dir_all(dir).expect("a folder");
+    disk.create_dir_all(dir).expect("a directory");
     Ages::open(Arc::new(disk.clone()), dir).await
 }
 

@@ -389,8 +389,8 @@ async fn a_name_whose_sync_failed_is_made_again_before_anything_hangs_on_it() {
         next += 1;
     }
     assert!(bench.failure().await.contains("Committer"));
-    // The page cache has the new segment under its name, and the next sync of the folder succeeds,
-    // so the segment before it gets its footer.
+    // The page cache has the new segment under its name, and the next sync of the directory
+    // succeeds, so the segment before it gets its footer.
     bench.kill().await;
     assert_eq!(bench.segments().len(), 2);
     let reported = read_all(&bench.open().await.group(GROUP)).await;

@@ -60,7 +60,7 @@ pub(super) struct Boot {
     pub(super) config: Config,
     pub(super) world: World,
     pub(super) archive: Option<tristream_archive::Archive>,
-    pub(super) folder: Arc<Folder>,
+    pub(super) directory: Arc<Folder>,
     pub(super) portrait: SelfPortrait,
     pub(super) arrival: Arrival,
     pub(super) tasks: Tasks,
@@ -98,7 +98,7 @@ impl Layers {
 
 /// Removes the metadata tables that programs up to 0.2.0 kept in `state`. They hold nothing that
 /// the log does not, and an older program that finds none rebuilds them from the log. `db` goes
-/// last: it shows that the folder held tables.
+/// last: it shows that the directory held tables.
 fn remove_old_tables(disk: &dyn Disk, data_dir: &Path) -> io::Result<()> {
     let dir = data_dir.join("state");
     let names = match disk.list(&dir) {
@@ -557,7 +557,7 @@ mod tests {
                 disk.open(&dir.join(name), Open::New).expect("made");
             }
             assert_eq!(remove(), Ok(()));
-            assert_eq!(disk.list(&dir).expect("a folder"), left);
+            assert_eq!(disk.list(&dir).expect("a directory"), left);
             left.iter().for_each(|name| disk.remove(&dir.join(name)).expect("removed"));
         }
     }

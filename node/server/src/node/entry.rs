@@ -35,7 +35,7 @@ pub(super) fn log_dir(config: &Config) -> PathBuf {
 pub(super) async fn arrive(
     config: &Config,
     world: &World,
-    folder: &Folder,
+    directory: &Folder,
     mut identity: Identity,
 ) -> anyhow::Result<(SelfPortrait, Arrival)> {
     let has_marks = config.cluster_version_max >= metadata::cluster_version::JOINS;
@@ -43,24 +43,24 @@ pub(super) async fn arrive(
     let mut arrival = if config.join || config.rejoin { Arrival::Join } else { Arrival::Found };
     let is_rejoining = config.rejoin && identity.founding.is_some();
     if is_rejoining && planted!(ReturnsEmpty) {
-        folder.set_aside(&identity).await?;
+        directory.set_aside(&identity).await?;
         identity.is_stale = false;
     } else if is_rejoining {
-        folder.aside(&identity).await?;
+        directory.aside(&identity).await?;
         let fresh = Identity::new(&config.az, &*world.entropy);
         arrival = Arrival::Rejoin(Box::new(std::mem::replace(&mut identity, fresh)));
     } else {
-        eligibility::check_not_refused(folder, &identity).await?;
+        eligibility::check_not_refused(directory, &identity).await?;
         check_log(config, world, &identity)?;
-        witness.load(folder).await;
+        witness.load(directory).await;
     }
     let portrait = SelfPortrait::new(identity, config.cluster_version_max).set_to(&config.shared());
     let address = (config.name() != config.az).then(|| config.own().address());
     Ok((portrait.with(config.durability, witness, is_rejoining).at(address), arrival))
 }
 
-/// Refuses a data folder whose log has disappeared. The node has forgotten its votes with it, so it
-/// could vote twice in a term.
+/// Refuses a data directory whose log has disappeared. The node has forgotten its votes with it, so
+/// it could vote twice in a term.
 fn check_log(config: &Config, world: &World, identity: &Identity) -> anyhow::Result<()> {
     let dir = log_dir(config);
     let names = match world.disk.list(&dir) {
@@ -92,7 +92,7 @@ impl Boot {
     /// Founds or joins the cluster, makes sure that this directory may take part in it, and opens
     /// the log.
     pub(super) async fn enter(&self) -> anyhow::Result<(Peers, Log)> {
-        let Boot { folder, portrait, world, .. } = self;
+        let Boot { directory, portrait, world, .. } = self;
         let others = self.others()?;
         let goal = if self.arrival == Arrival::Found { "found a cluster" } else { "join" };
         let waits = |why: &str| {
@@ -103,7 +103,7 @@ impl Boot {
         let firsts = self.config.nodes.iter().filter(|node| node.name() == node.az);
         let zones: Vec<&str> = firsts.map(|node| node.az.as_str()).collect();
         founding::join_or_found(
-            folder,
+            directory,
             portrait,
             &self.arrival,
             (&zones, &others),
@@ -120,16 +120,16 @@ impl Boot {
         let members = roster.now();
         tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
 
-        let responses = eligibility::ask_peers(folder, portrait, &roster, &others).await?;
+        let responses = eligibility::ask_peers(directory, portrait, &roster, &others).await?;
         let log = self.open_log().await?;
-        eligibility::check_log(folder, portrait, log.durable_block(), &responses).await?;
+        eligibility::check_log(directory, portrait, log.durable_block(), &responses).await?;
 
         let peers = Peers::following(&world.net, roster.clone(), portrait.witness().clone())?;
-        let folder = folder.clone();
+        let directory = directory.clone();
         let portrait = portrait.clone();
         let tasks = self.tasks.clone();
         self.tasks.spawn_to_end(Kind::Boot, async move {
-            if let Err(reason) = eligibility::keep(&folder, &portrait, &roster, &tasks).await {
+            if let Err(reason) = eligibility::keep(&directory, &portrait, &roster, &tasks).await {
                 portrait.fail(&tasks, &reason);
             }
         });
@@ -140,10 +140,10 @@ impl Boot {
 
     /// Offers recoveries, and finishes the one for which this node has restarted.
     async fn recover(&self, roster: Roster, log: Log) -> anyhow::Result<()> {
-        let folder = self.folder.clone();
+        let directory = self.directory.clone();
         let portrait = self.portrait.clone();
         let recovery = Recovery::open(
-            folder,
+            directory,
             portrait,
             roster,
             log,
@@ -237,7 +237,8 @@ impl Boot {
         let log = match opened.await {
             Ok(log) => log,
             Err(error) => {
-                let error = eligibility::judge_unopened(&self.folder, &self.portrait, error).await;
+                let error =
+                    eligibility::judge_unopened(&self.directory, &self.portrait, error).await;
                 return Err(error.context("opening the log"));
             }
         };
@@ -246,7 +247,7 @@ impl Boot {
             // A successor writes nothing until a leader reaches it, and a log without a file would
             // pass for a lost one.
             log.group(GroupId::META).settle().await.context("creating the log")?;
-            self.portrait.change(&self.folder, |identity| identity.log_created = true).await?;
+            self.portrait.change(&self.directory, |identity| identity.log_created = true).await?;
         }
         Ok(log)
     }
@@ -258,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_log_is_gone_only_when_it_is_not_there() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let config: Config =
             toml::from_str("az = 'az-a'\nnodes = []\ndata_dir = ''").expect("settings");
         let config = Config { data_dir: dir.path().into(), ..config };

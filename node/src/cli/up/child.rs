@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn only_the_last_lines_of_this_start_are_shown() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let place = Place {
             number: 0,
             name: "az-a".to_owned(),

@@ -1,4 +1,4 @@
-//! The folder of a `tristream up`: the settings, files and ports of its nodes.
+//! The directory of a `tristream up`: the settings, files and ports of its nodes.
 //!
 //! Invariant: a settings file changes only where a flag asks for it, and only after all new texts
 //! are known to be valid. A start without flags uses the files as they are.
@@ -25,7 +25,7 @@ pub(super) const CONFIG_NAME: &str = "node.toml";
 /// The default of `--endpoint`.
 pub(super) const PEERS_DEFAULT: &str = "127.0.0.1:5567,127.0.0.1:5568,127.0.0.1:5569";
 
-/// The folder of a cluster.
+/// The directory of a cluster.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) dir: PathBuf,
@@ -39,7 +39,7 @@ pub(super) struct Layout {
     changed_by: BTreeSet<&'static str>,
 }
 
-/// The folder, files and addresses of one node.
+/// The directory, files and addresses of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     /// Its position in the list of nodes and in each range of ports.
@@ -60,15 +60,15 @@ impl Place {
         self.kinesis_listen.as_ref().unwrap_or(&self.kinesis)
     }
 
-    /// Whether a process runs the node of this folder.
+    /// Whether a process runs the node of this directory.
     pub(super) fn is_taken(&self) -> bool {
         RealDisk.lock(&self.dir).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 }
 
 impl Layout {
-    /// Reads the settings in `dir`, or chooses those of a new folder, and applies the flags. Writes
-    /// nothing.
+    /// Reads the settings in `dir`, or chooses those of a new directory, and applies the flags.
+    /// Writes nothing.
     pub(super) fn find(
         dir: &Path,
         wanted: Option<u16>,
@@ -187,7 +187,7 @@ impl Layout {
         (!flags.is_empty()).then(|| format!("saved {flags} in {files}, also for later starts"))
     }
 
-    /// Fails when nodes of this folder run already, or a port is taken.
+    /// Fails when nodes of this directory run already, or a port is taken.
     pub(super) fn check_free(&self) -> anyhow::Result<()> {
         self.check_stopped()?;
         for (address, flag) in self
@@ -211,7 +211,8 @@ impl Layout {
         Ok(())
     }
 
-    /// Fails when processes run on this folder. Names all of them, and the command that ends them.
+    /// Fails when processes run on this directory. Names all of them, and the command that ends
+    /// them.
     fn check_stopped(&self) -> anyhow::Result<()> {
         let is_taken = |place: &&Place| place.dir.is_dir() && place.is_taken();
         let nodes = self.places.iter().filter(is_taken);
@@ -398,8 +399,8 @@ fn write_settings(place: &Place, text: &str) -> anyhow::Result<()> {
     written.with_context(|| format!("cannot write {}", place.config.display()))
 }
 
-/// The text of a new `node.toml`. A relative `data_dir` starts from the folder of the file, so that
-/// the folder can be moved.
+/// The text of a new `node.toml`. A relative `data_dir` starts from the directory of the file, so
+/// that the directory can be moved.
 fn new_settings(number: u16, nodes: &[NodeAddress], tuning: &Tuning) -> String {
     let az = size::zone(number);
     let mut text = format!(

@@ -162,7 +162,7 @@ mod tests {
     use crate::cli::tuning::Tuning;
 
     fn layout(port: u16, peer_port: u16) -> (tempfile::TempDir, Layout) {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let layout =
             Layout::find(dir.path(), None, None, Some(port), Some(peer_port), &Tuning::default())
                 .expect("found");

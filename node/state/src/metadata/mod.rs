@@ -77,8 +77,8 @@ pub struct Handle {
 
 impl Handle {
     /// Opens the metadata group on this node, and rebuilds the view from its log. In a new data
-    /// folder, `members` found the group. `cluster_version_max` is the newest cluster version that
-    /// this node speaks.
+    /// directory, `members` found the group. `cluster_version_max` is the newest cluster version
+    /// that this node speaks.
     ///
     /// # Errors
     /// Also if the cluster has a newer version.

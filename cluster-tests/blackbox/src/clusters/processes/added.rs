@@ -67,7 +67,7 @@ impl Cluster {
         let port = ports::free(2, None)?;
         let peer = format!("127.0.0.1:{port}");
         let kinesis = format!("127.0.0.1:{}", port + 1);
-        let dir = self.folder.path().join(&name);
+        let dir = self.directory.path().join(&name);
         let log = dir.with_extension("log");
         let mut node = self.tristream(&format!(
             "node --join --az {zone} --name {name} --advertise {peer}/{kinesis} --nodes {nodes}"

@@ -1,17 +1,17 @@
 //! The clients: what each needs, how it is installed and how its walk is started.
 //!
-//! Must not know about clusters. Commands run in the client's folder below `target/clients`; the
+//! Must not know about clusters. Commands run in the client's directory below `target/clients`; the
 //! walk gets the stream's name as its last argument, unless it is a KCL worker.
 
 use super::kcl::Scenario;
 use super::rights::{self, Actions, Rights};
 
-/// What several clients of one language share: a folder of `cluster-tests/clients`, copied to
+/// What several clients of one language share: a directory of `cluster-tests/clients`, copied to
 /// `target/clients`.
 #[derive(Debug)]
 pub struct Kit {
-    /// Name of the folder.
-    pub folder: &'static str,
+    /// Name of the directory.
+    pub directory: &'static str,
     /// Programs that must be on the path.
     pub needs: &'static [&'static str],
     /// Commands that install the locked versions.
@@ -40,7 +40,7 @@ pub struct Client {
 }
 
 const PYTHON: Kit = Kit {
-    folder: "python",
+    directory: "python",
     needs: &["python3"],
     install: &[
         &["python3", "-m", "venv", "venv"],
@@ -49,50 +49,50 @@ const PYTHON: Kit = Kit {
 };
 
 const JAVASCRIPT: Kit = Kit {
-    folder: "javascript",
+    directory: "javascript",
     needs: &["node", "npm"],
     install: &[&["npm", "ci", "--no-audit", "--no-fund"]],
 };
 
 const GO: Kit =
-    Kit { folder: "go", needs: &["go"], install: &[&["go", "build", "-o", "walk", "."]] };
+    Kit { directory: "go", needs: &["go"], install: &[&["go", "build", "-o", "walk", "."]] };
 
 const JAVA: Kit = Kit {
-    folder: "java",
+    directory: "java",
     needs: &["java", "mvn"],
     install: &[&["mvn", "--batch-mode", "--quiet", "compile", "dependency:copy-dependencies"]],
 };
 
-const ASYNC_KINESIS: Kit = Kit { folder: "async-kinesis", ..PYTHON };
+const ASYNC_KINESIS: Kit = Kit { directory: "async-kinesis", ..PYTHON };
 const SPARK: Kit = Kit {
-    folder: "spark",
+    directory: "spark",
     needs: &["java", "mvn", "python3"],
     install: &[PYTHON.install[0], PYTHON.install[1], JAVA.install[0]],
 };
-const SPRING: Kit = Kit { folder: "spring", ..SPARK };
+const SPRING: Kit = Kit { directory: "spring", ..SPARK };
 
 /// Debezium and Storm each need another version of Java, which `environment.yml` names.
 const CONDA: &[&str] = &["micromamba", "create", "-qy", "--prefix=./env", "--file=environment.yml"];
 const STORM: Kit = Kit {
-    folder: "storm",
+    directory: "storm",
     needs: &["java", "mvn", "python3", "micromamba", "unshare", "ip"],
     install: &[PYTHON.install[0], PYTHON.install[1], CONDA, JAVA.install[0]],
 };
 const DEBEZIUM: Kit = Kit {
-    folder: "debezium",
+    directory: "debezium",
     install: &[PYTHON.install[0], PYTHON.install[1], CONDA, &["bash", "install.sh"]],
     ..STORM
 };
 
-const KCL_1: Kit = Kit { folder: "kcl-1", ..JAVA };
-const KCL_2: Kit = Kit { folder: "kcl-2", ..JAVA };
-/// Its folder is a link to `docs/examples/kcl`.
-const KCL_EXAMPLE: Kit = Kit { folder: "kcl-example", ..JAVA };
+const KCL_1: Kit = Kit { directory: "kcl-1", ..JAVA };
+const KCL_2: Kit = Kit { directory: "kcl-2", ..JAVA };
+/// Its directory is a link to `docs/examples/kcl`.
+const KCL_EXAMPLE: Kit = Kit { directory: "kcl-example", ..JAVA };
 
 /// Installing `amazon_kclpy` would download its jars without regard to Maven's settings, so it is
 /// only unpacked.
 const KCL_PYTHON: Kit = Kit {
-    folder: "kcl-python",
+    directory: "kcl-python",
     needs: &["java", "mvn", "python3", "tar"],
     install: &[
         &["python3", "-m", "venv", "venv"],
@@ -110,7 +110,7 @@ const KCL_PYTHON: Kit = Kit {
 
 /// The provider takes 1.3 GB once it is unpacked. Its package is laid out as a filesystem mirror.
 const OPENTOFU: Kit = Kit {
-    folder: "opentofu",
+    directory: "opentofu",
     needs: &["micromamba"],
     install: &[&[
         "micromamba",

@@ -1,7 +1,7 @@
 //! Installs what a client needs into `target/clients`, at the versions that the checkout locks.
 //!
 //! Invariant: nothing is written into the sources, and what is installed is not installed again
-//! before its folder of `cluster-tests/clients` changes.
+//! before its directory of `cluster-tests/clients` changes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,9 +19,9 @@ const INSTALL_LIMIT: Duration = Duration::from_secs(600);
 /// Exists once everything is installed.
 const STAMP: &str = ".installed";
 
-/// The folder in which the commands of a kit run.
-pub(super) fn folder(kit: &Kit) -> PathBuf {
-    binary::workspace_root().join("target/clients").join(kit.folder)
+/// The directory in which the commands of a kit run.
+pub(super) fn directory(kit: &Kit) -> PathBuf {
+    binary::workspace_root().join("target/clients").join(kit.directory)
 }
 
 /// Installs what a client needs, or says which program is missing on this machine.
@@ -30,10 +30,10 @@ pub(super) async fn install_for(client: &Client) -> anyhow::Result<Option<String
     if let Some(missing) = kit.needs.iter().find(|program| !command::is_installed(program)) {
         return Ok(Some(format!("no {missing} on this machine")));
     }
-    let sources = binary::workspace_root().join("cluster-tests/clients").join(kit.folder);
-    let folder = folder(kit);
-    let stamp = folder.join(STAMP);
-    if copy(&sources, &folder)? && stamp.exists() {
+    let sources = binary::workspace_root().join("cluster-tests/clients").join(kit.directory);
+    let directory = directory(kit);
+    let stamp = directory.join(STAMP);
+    if copy(&sources, &directory)? && stamp.exists() {
         let _ = fs::remove_file(&stamp);
     }
     if stamp.exists() {
@@ -41,23 +41,23 @@ pub(super) async fn install_for(client: &Client) -> anyhow::Result<Option<String
     }
     for words in kit.install {
         // Once more if it fails: registries have bad moments.
-        if step(&folder, words).await.is_err() {
-            step(&folder, words).await.context("cannot be installed")?;
+        if step(&directory, words).await.is_err() {
+            step(&directory, words).await.context("cannot be installed")?;
         }
     }
     fs::write(&stamp, "")?;
     Ok(None)
 }
 
-async fn step(folder: &Path, words: &[&str]) -> anyhow::Result<()> {
-    let mut command = Command::new(program(folder, words[0]));
-    command.args(&words[1..]).current_dir(folder);
+async fn step(directory: &Path, words: &[&str]) -> anyhow::Result<()> {
+    let mut command = Command::new(program(directory, words[0]));
+    command.args(&words[1..]).current_dir(directory);
     command::stdout(&mut command, INSTALL_LIMIT).await.map(drop)
 }
 
 /// A program of the kit if its name has a slash, else one on the path.
-pub(super) fn program(folder: &Path, name: &str) -> PathBuf {
-    if name.contains('/') { folder.join(name) } else { PathBuf::from(name) }
+pub(super) fn program(directory: &Path, name: &str) -> PathBuf {
+    if name.contains('/') { directory.join(name) } else { PathBuf::from(name) }
 }
 
 /// Copies what is new or different. Gives whether anything was.

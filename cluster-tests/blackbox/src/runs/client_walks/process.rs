@@ -153,9 +153,9 @@ pub(super) fn command(
             command
         }
         Some(kit) => {
-            let folder = kit::folder(kit);
-            let mut command = Command::new(kit::program(&folder, client.walk[0]));
-            command.args(&client.walk[1..]).current_dir(folder);
+            let directory = kit::directory(kit);
+            let mut command = Command::new(kit::program(&directory, client.walk[0]));
+            command.args(&client.walk[1..]).current_dir(directory);
             command
         }
     };
@@ -196,12 +196,12 @@ mod tests {
     use super::*;
     use crate::runs::client_walks::catalog::{self, Kit};
 
-    const KIT: Kit = Kit { folder: "unit-tests", needs: &[], install: &[] };
+    const KIT: Kit = Kit { directory: "unit-tests", needs: &[], install: &[] };
 
     async fn walked(script: &'static str) -> Walked {
         let words: &'static [&'static str] = Vec::leak(vec!["bash", "-c", script]);
         let client = catalog::client("bash", &KIT, words);
-        std::fs::create_dir_all(kit::folder(&KIT)).unwrap();
+        std::fs::create_dir_all(kit::directory(&KIT)).unwrap();
         let servers = Servers { node: "127.0.0.1:9", tls: None, login: None };
         walk(&client, &servers, "s", async || Ok(())).await
     }

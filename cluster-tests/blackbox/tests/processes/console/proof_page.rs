@@ -43,9 +43,9 @@ fn lines() -> Vec<Value> {
 #[tokio::test]
 #[ignore = "needs Chromium: .ci/run console"]
 async fn the_page_of_a_run_tells_a_breach_and_keeps_text_as_text() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let history = folder.path().join("run.jsonl");
-    let file = folder.path().join("run.html");
+    let directory = tempfile::tempdir()?;
+    let history = directory.path().join("run.jsonl");
+    let file = directory.path().join("run.html");
     let whole = |(mut line, number): (Value, u64)| {
         line["at_ms"] = json!(number * 300);
         line["by"] = json!(TEXT);

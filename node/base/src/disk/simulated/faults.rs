@@ -48,7 +48,7 @@ pub enum Call {
     Read,
     /// A sync of any file.
     Sync,
-    /// A sync of any folder.
+    /// A sync of any directory.
     DirSync,
 }
 
@@ -198,7 +198,7 @@ impl SimulatedDisk {
         self.state().faults.failing_syncs = count;
     }
 
-    /// The same for the next `count` syncs of folders: changed names stay visible until a power
+    /// The same for the next `count` syncs of directories: changed names stay visible until a power
     /// loss undoes them.
     pub fn fail_dir_syncs(&self, count: u32) {
         self.state().faults.failing_dir_syncs = count;
@@ -242,9 +242,9 @@ impl SimulatedDisk {
         self.passing().send_replace(None);
     }
 
-    /// Sets the size of the disk. What needs more fails with `StorageFull`: a new file or folder, a
-    /// write behind the end of a file (what still fits is written), a longer file. Overwriting,
-    /// renaming and removing need no space. Ends a `fill_after`.
+    /// Sets the size of the disk. What needs more fails with `StorageFull`: a new file or
+    /// directory, a write behind the end of a file (what still fits is written), a longer file.
+    /// Overwriting, renaming and removing need no space. Ends a `fill_after`.
     pub fn set_capacity(&self, bytes: u64) {
         let mut state = self.state();
         state.capacity_bytes = bytes;

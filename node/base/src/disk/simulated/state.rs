@@ -1,7 +1,7 @@
 //! The state of a simulated disk: files, names, free space, and the faults in force.
 //!
 //! Pure but for the lock around it. Invariant: a name is in `names` at once and in `durable_names`
-//! only after its folder was synced. Must not know time.
+//! only after its directory was synced. Must not know time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -206,8 +206,8 @@ impl State {
         }
     }
 
-    /// A new name needs a little space in its folder: it fails on a full disk, and is not counted
-    /// otherwise.
+    /// A new name needs a little space in its directory: it fails on a full disk, and is not
+    /// counted otherwise.
     pub(super) fn take_space_for_a_name(&mut self) -> io::Result<()> {
         match self.take_space(1) {
             0 => Err(io::ErrorKind::StorageFull.into()),

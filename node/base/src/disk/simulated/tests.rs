@@ -179,8 +179,8 @@ async fn a_flipped_bit_stays() {
     assert_eq!(content(&disk).await[5], 1 ^ 8);
 }
 
-/// Whether a new file, a new folder, a write behind the end and a longer file are refused, in this
-/// order.
+/// Whether a new file, a new directory, a write behind the end and a longer file are refused, in
+/// this order.
 async fn refused(disk: &SimulatedDisk, file: &dyn File, turn: usize) -> [bool; 4] {
     let full = |result: io::Result<()>| match result {
         Ok(()) => false,

@@ -23,7 +23,7 @@ fn prepare_with(
 
 #[test]
 fn looking_touches_nothing() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let layout =
         Layout::find(&dir.path().join("new"), None, None, Some(7000), None, &Tuning::default())
             .expect("found");
@@ -50,7 +50,7 @@ fn settings_are_written_so_that_a_node_can_read_them() {
 
 #[test]
 fn a_node_keeps_its_files_beside_its_settings() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let layout = prepare(dir.path(), None, None).expect("prepared");
     let config = node::load(&layout.places[2].config).expect("a node reads it");
     let found = config.data_dir.canonicalize();
@@ -64,7 +64,7 @@ fn a_node_keeps_its_files_beside_its_settings() {
 #[test]
 fn other_users_cannot_read_the_directories_and_settings() {
     use std::os::unix::fs::PermissionsExt;
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let layout = prepare(&dir.path().join("new"), None, None).expect("prepared");
     let mode = |path: &PathBuf| fs::metadata(path).expect("created").permissions().mode() & 0o777;
     let Place { dir, config, .. } = &layout.places[0];
@@ -73,7 +73,7 @@ fn other_users_cannot_read_the_directories_and_settings() {
 
 #[test]
 fn a_second_start_keeps_the_ports_of_the_first() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let first = prepare(dir.path(), Some(7000), Some(8000)).expect("prepared");
     for (port, peer_port) in [(None, None), (Some(7000), None), (Some(7000), Some(8000))] {
         let second = prepare(dir.path(), port, peer_port).expect("prepared again");
@@ -83,7 +83,7 @@ fn a_second_start_keeps_the_ports_of_the_first() {
 
 #[test]
 fn a_later_start_can_move_the_ports() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     prepare(dir.path(), Some(7000), Some(8000)).expect("prepared");
     let moved = prepare(dir.path(), Some(7001), None).expect("moved");
     assert_eq!(kinesis(&moved), ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"]);
@@ -97,7 +97,7 @@ fn a_later_start_can_move_the_ports() {
 
 #[test]
 fn a_later_start_saves_its_flags_and_keeps_the_rest_of_each_file() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let first = Tuning { quotas: Some(Quotas::Full(Default::default())), ..Tuning::default() };
     let layout = prepare_with(dir.path(), None, None, &first).expect("prepared");
     assert_eq!(layout.change_notice(), None);
@@ -129,7 +129,7 @@ fn a_later_start_saves_its_flags_and_keeps_the_rest_of_each_file() {
 
 #[test]
 fn flags_that_cannot_be_applied_change_no_file() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let short = Tuning { fault_token: Some("short".to_owned()), ..Tuning::default() };
     prepare_with(dir.path(), None, None, &short).expect_err("invalid");
     let layout = prepare(dir.path(), None, None).expect("the folder is still new");
@@ -153,7 +153,7 @@ fn flags_that_cannot_be_applied_change_no_file() {
 
 #[test]
 fn what_the_user_changed_in_the_settings_stays() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let layout = prepare(dir.path(), None, None).expect("prepared");
     let path = &layout.places[0].config;
     let text = fs::read_to_string(path)
@@ -168,7 +168,7 @@ fn what_the_user_changed_in_the_settings_stays() {
 
 #[test]
 fn tuning_is_written_once_and_stands() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let tuning = Tuning {
         region: Some("eu-west-1".to_owned()),
         quotas: Some(Quotas::Off),
@@ -237,7 +237,7 @@ fn a_later_start_adds_nodes_that_are_set_up_like_the_first() {
 
 #[test]
 fn settings_that_do_not_agree_are_refused() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let layout = prepare(dir.path(), None, None).expect("prepared");
     let path = &layout.places[1].config;
     let text = fs::read_to_string(path).expect("written");
@@ -263,7 +263,7 @@ fn ports_that_cannot_be_are_refused() {
 fn a_taken_port_and_a_taken_folder_are_said_in_words() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("some port");
     let address = taken.local_addr().expect("bound").to_string();
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let mut layout = prepare(dir.path(), None, None).expect("prepared");
     for place in &mut layout.places {
         place.kinesis = "127.0.0.1:0".to_owned();
@@ -283,14 +283,14 @@ fn a_taken_port_and_a_taken_folder_are_said_in_words() {
 
 #[test]
 fn all_nodes_that_run_are_named_with_one_command_that_ends_them() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let layout = prepare(dir.path(), None, None).expect("prepared");
     let running: Vec<_> = [0, 1, 2]
         .map(|at| {
-            let folder = &layout.places[at].dir;
+            let directory = &layout.places[at].dir;
             let node = Fake::start("node");
-            fs::write(folder.join(pid_file::NAME), node.id().to_string()).expect("written");
-            (RealDisk.lock(folder).expect("free"), node)
+            fs::write(directory.join(pid_file::NAME), node.id().to_string()).expect("written");
+            (RealDisk.lock(directory).expect("free"), node)
         })
         .into();
     let [a, b, c] = [0, 1, 2].map(|at| running[at].1.id());

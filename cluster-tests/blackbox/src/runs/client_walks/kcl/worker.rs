@@ -66,7 +66,7 @@ impl Worker {
     ) -> anyhow::Result<Worker> {
         let home = tempfile::Builder::new().prefix("tristream-walk-").tempdir()?;
         let kit = client.kit.context("a worker needs a kit")?;
-        let log = kit::folder(kit).join(format!("{}-{role}.log", client.name));
+        let log = kit::directory(kit).join(format!("{}-{role}.log", client.name));
         let file = Arc::new(File::create(&log)?);
         let mut command = process::command(client, servers, home.path())?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -166,7 +166,7 @@ async fn read(
 
 /// The version of the KCL that is installed for a client, from the name of its file.
 pub(super) fn version(client: &Client) -> Option<String> {
-    let jars = std::fs::read_dir(kit::folder(client.kit?).join("target/dependency")).ok()?;
+    let jars = std::fs::read_dir(kit::directory(client.kit?).join("target/dependency")).ok()?;
     jars.flatten().find_map(|jar| {
         let name = jar.file_name().into_string().ok()?;
         let version = name.strip_prefix("amazon-kinesis-client-")?.strip_suffix(".jar")?;
