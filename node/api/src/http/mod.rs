@@ -31,6 +31,7 @@ mod server;
 mod service;
 mod shedding;
 mod standing;
+mod user_agent;
 
 #[cfg(test)]
 mod tests;
@@ -39,3 +40,5 @@ pub use origins::Origins;
 pub use proxy::Proxies;
 pub use server::{Limits, Server};
 pub use standing::Standing;
+#[doc(hidden)]
+pub use user_agent::names_other_than_nodejs;

@@ -3,7 +3,7 @@
 //!
 //! Invariants: the server closes a connection that sends no request, or does not read its answer,
 //! after a while. When the node stops, the server first answers the requests it is working on. A
-//! connection whose calls it abandons is reset.
+//! connection whose calls it abandons is reset, unless its client is known not to be Node.js.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use http::Response;
+use http::header::USER_AGENT;
 use http_body_util::{Either, Empty};
 use hyper::rt::Executor;
 use hyper::service::service_fn;
@@ -38,6 +39,7 @@ use super::faults::FaultControl;
 use super::reply::counted;
 use super::shedding::{self, Shedding};
 use super::standing::{Relayed, Standing};
+use super::user_agent::names_other_than_nodejs;
 use super::{Proxies, service};
 use crate::services::kinesis::{Api, LostResponse};
 use crate::services::{SERVICES, Service};
@@ -352,9 +354,15 @@ async fn connection(
     let shedding = Shedding::new(accepted);
     let of_responses = stalled.clone();
     let shed = shedding.clone();
+    let reset_of_client = reset.clone();
     let service = service_fn(move |mut request: http::Request<_>| {
         if is_relayed {
             request.extensions_mut().insert(Relayed);
+        }
+
+        let is_first = shed.calls() == 0;
+        if is_first && is_from_other_than_nodejs(request.headers()) {
+            reset_of_client.waive();
         }
         let server = server.clone();
         let stalled = of_responses.clone();
@@ -403,6 +411,10 @@ async fn connection(
     if let Err(error) = done {
         tracing::debug!(%error, "connection ended");
     }
+}
+
+fn is_from_other_than_nodejs(headers: &http::HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|value| names_other_than_nodejs(value.as_bytes()))
 }
 
 /// A response that a gRPC client reports with this message.

@@ -25,7 +25,7 @@ mod write_timeout;
 mod wrong_port;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,6 +113,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
 pub struct Stream {
     inner: Either<TcpStream, Box<dyn Duplex>>,
     reset: Option<Reset>,
+    /// Whether the kernel would reset the connection if it were closed now.
+    is_reset_armed: bool,
     caller: Caller,
     /// Resolves when the connection must be closed.
     eviction: Option<BoxFuture<'static, ()>>,
@@ -124,19 +126,50 @@ pub struct Stream {
 /// See [`Stream::resettable`].
 #[doc(hidden)]
 #[derive(Clone, Default)]
-pub struct Reset(Arc<AtomicBool>);
+pub struct Reset(Arc<ResetFlags>);
+
+#[derive(Default)]
+struct ResetFlags {
+    is_requested: AtomicBool,
+    is_waived: AtomicBool,
+}
 
 impl Reset {
     /// Makes the connection end with a reset when it is dropped, which discards its unsent bytes.
     pub fn on_close(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.is_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes the connection end with an orderly close, whatever [`Reset::on_close`] asks for. From
+    /// its next read on, that also holds if this process dies, unless it leaves bytes unread.
+    pub fn waive(&self) {
+        self.0.is_waived.store(true, Ordering::Relaxed);
+    }
+
+    fn is_requested(&self) -> bool {
+        self.0.is_requested.load(Ordering::Relaxed)
+    }
+
+    fn is_waived(&self) -> bool {
+        self.0.is_waived.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        if self.reset.as_ref().is_some_and(|reset| !reset.0.load(Ordering::Relaxed)) {
-            self.set_linger(None);
+        let Some(reset) = self.reset.take() else { return };
+
+        if reset.is_waived() || !reset.is_requested() {
+            self.arm_reset(false);
+        }
+
+        // The kernel resets a socket that is closed with unread bytes, so the end of the stream
+        // must reach the client first.
+        if reset.is_waived()
+            && let Either::Left(socket) = &self.inner
+        {
+            // This fails only if the connection has ended.
+            let _ = socket2::SockRef::from(socket).shutdown(Shutdown::Write);
         }
     }
 }
@@ -153,7 +186,15 @@ impl Stream {
     }
 
     fn of(inner: Either<TcpStream, Box<dyn Duplex>>, caller: Caller) -> Stream {
-        Stream { inner, reset: None, caller, eviction: None, unread: Vec::new(), meter: None }
+        Stream {
+            inner,
+            reset: None,
+            is_reset_armed: false,
+            caller,
+            eviction: None,
+            unread: Vec::new(),
+            meter: None,
+        }
     }
 
     /// Makes a connection that [`TcpNet`] has accepted end with a reset if this process dies, or if
@@ -161,14 +202,19 @@ impl Stream {
     /// orderly close.
     #[doc(hidden)]
     pub fn resettable(&mut self) -> Reset {
-        self.set_linger(Some(Duration::ZERO));
+        self.arm_reset(true);
         self.reset.get_or_insert_default().clone()
     }
 
-    fn set_linger(&self, linger: Option<Duration>) {
+    fn arm_reset(&mut self, is_armed: bool) {
+        if self.is_reset_armed == is_armed {
+            return;
+        }
+
+        self.is_reset_armed = is_armed;
         if let Either::Left(socket) = &self.inner {
             // This fails only if the connection has ended.
-            let _ = socket2::SockRef::from(socket).set_linger(linger);
+            let _ = socket2::SockRef::from(socket).set_linger(is_armed.then_some(Duration::ZERO));
         }
     }
 
@@ -210,6 +256,10 @@ impl AsyncRead for Stream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check_eviction(cx)?;
+        if self.reset.as_ref().is_some_and(Reset::is_waived) {
+            self.arm_reset(false);
+        }
+
         if !self.unread.is_empty() {
             let length = self.unread.len().min(buf.remaining());
             buf.put_slice(self.unread.drain(..length).as_slice());

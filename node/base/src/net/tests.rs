@@ -233,3 +233,23 @@ async fn an_eviction_ends_a_blocked_write_although_nobody_reads() {
     let end = tokio::time::timeout(2 * second, write).await.expect("the write still waits");
     assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
 }
+
+#[tokio::test]
+async fn a_waived_reset_is_an_orderly_close_despite_unread_bytes() {
+    let listener = TcpNet.bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpNet.connect(&listener.local_addr().unwrap().to_string()).await.unwrap();
+    let mut accepted = listener.accept().await.unwrap().0;
+    let reset = accepted.resettable();
+
+    reset.waive();
+    client.write_all(b"ab").await.unwrap();
+    accepted.read_u8().await.unwrap();
+
+    // This option decides what the client sees if the process dies.
+    let Either::Left(socket) = &accepted.inner else { panic!("it is no TCP connection") };
+    assert_eq!(socket2::SockRef::from(socket).linger().unwrap(), None);
+
+    reset.on_close();
+    drop(accepted);
+    assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+}

@@ -1,8 +1,11 @@
 //! The TCP load balancer of `up`: checks `/readyz?node`, and relays each connection to one of the
 //! healthiest nodes.
 //!
-//! Invariants: a connection is reset when another node is healthier than its own, and never because
-//! all are unwell. No byte of a client is sent twice. Must not know what a connection carries.
+//! Invariants: a connection is ended when another node is healthier than its own, and never because
+//! all are unwell. That takes a reset only if its client may be Node.js. No byte of a client is
+//! sent twice. Must not know what a call asks for.
+
+mod opening;
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,13 +14,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, StatusCode};
-use tokio::io::{AsyncWriteExt, BufReader, copy_buf, split};
+use tokio::io::{AsyncWriteExt, BufReader, copy_buf, sink, split};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tristream_api::http::Proxies;
 use tristream_base::net::{Listener, Net, Stream, TcpNet, WriteTimeout};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_cli::http::{Limits, request_over};
+
+use opening::Opening;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// A change of health counts once a second check after this pause confirms it.
@@ -80,10 +85,12 @@ impl Balancer {
     async fn serve(&self, mut client: Stream, from: SocketAddr, turn: usize) {
         let mut health = self.health.subscribe();
         let reset = client.resettable();
+        let mut opening = Opening::new(reset.clone());
         let mut tried = Vec::new();
         loop {
             let order = order(&health.borrow(), turn);
             let Some(node) = order.into_iter().find(|node| !tried.contains(node)) else {
+                let _ = timeout(RESET_AFTER, opening.copy(&mut client, &mut sink())).await;
                 return reset.on_close();
             };
             tried.push(node);
@@ -103,14 +110,19 @@ impl Balancer {
             let is_outranked = health.wait_for(|all| {
                 all[node] != Health::Closed && all.iter().any(|other| *other > all[node])
             });
-            let settled = sleep(RESET_AFTER);
-            let must_reset = tokio::select! {
-                was_reset = relay(&mut client, stream) => was_reset,
+            let settled = Instant::now() + RESET_AFTER;
+            let is_abandoned = tokio::select! {
+                was_reset = relay(&mut client, &mut opening, stream) => was_reset,
                 _ = is_outranked => true,
             };
-            if must_reset {
+            if is_abandoned {
                 reset.on_close();
-                settled.await;
+
+                // A client that has only just connected has yet to show what it is.
+                let _ = timeout_at(settled, opening.copy(&mut client, &mut sink())).await;
+                if opening.needs_reset() {
+                    sleep_until(settled).await;
+                }
             }
             return;
         }
@@ -161,7 +173,7 @@ fn order(health: &[Health], turn: usize) -> Vec<usize> {
 }
 
 /// Copies both ways until the node closes the connection. Returns whether the connection was reset.
-async fn relay(client: &mut Stream, node: Stream) -> bool {
+async fn relay(client: &mut Stream, opening: &mut Opening, node: Stream) -> bool {
     // The kernel reports a reset only once, to a read or to a write.
     let is_reset = |copied: io::Result<u64>| {
         copied.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset)
@@ -171,7 +183,12 @@ async fn relay(client: &mut Stream, node: Stream) -> bool {
     let (from_node, mut to_node) = split(node);
     let requests = async {
         let mut from_client = BufReader::with_capacity(BUFFER_BYTES, from_client);
-        was_reset = is_reset(copy_buf(&mut from_client, &mut to_node).await);
+        let copying = async {
+            opening.copy(&mut from_client, &mut to_node).await?;
+            copy_buf(&mut from_client, &mut to_node).await
+        };
+
+        was_reset = is_reset(copying.await);
         let _ = to_node.shutdown().await;
         std::future::pending().await
     };
@@ -186,7 +203,7 @@ async fn relay(client: &mut Stream, node: Stream) -> bool {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, duplex};
-    use tokio::net::{TcpListener, TcpSocket};
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
     use super::*;
 
@@ -211,5 +228,38 @@ mod tests {
             () = balancer.serve(Stream::new(accepted), addresses[0], 0) => panic!("the client was dropped"),
             byte = response => assert_eq!(byte, 7),
         }
+    }
+
+    /// What a client reads after it has sent `request` to a node that is then outranked.
+    async fn end_of_abandoned_call(request: &[u8]) -> Result<usize, io::ErrorKind> {
+        let paused = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let balancer = Balancer {
+            nodes: vec![paused.local_addr().unwrap().to_string(); 2],
+            key: "key".to_owned(),
+            health: watch::Sender::new(vec![Health::Serving; 2]),
+        };
+
+        let endpoint = TcpNet.bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(endpoint.local_addr().unwrap()).await.unwrap();
+        let (accepted, from) = endpoint.accept().await.unwrap();
+
+        let call = async {
+            client.write_all(request).await.unwrap();
+            let _node = paused.accept().await.unwrap();
+            balancer.health.send_modify(|all| all[0] = Health::Silent);
+            client.read_to_end(&mut Vec::new()).await.map_err(|error| error.kind())
+        };
+        tokio::join!(balancer.serve(accepted, from, 0), call).1
+    }
+
+    #[tokio::test]
+    async fn only_a_client_that_may_be_nodejs_is_reset() {
+        let go = b"POST / HTTP/1.1\r\nUser-Agent: aws-sdk-go/1.55.8\r\n\r\n";
+        let nodejs = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        let tls = [22, 3, 1];
+
+        assert_eq!(end_of_abandoned_call(go).await, Ok(0));
+        assert_eq!(end_of_abandoned_call(nodejs).await, Err(io::ErrorKind::ConnectionReset));
+        assert_eq!(end_of_abandoned_call(&tls).await, Err(io::ErrorKind::ConnectionReset));
     }
 }

@@ -175,6 +175,15 @@ async fn a_request_at_work_is_answered_before_the_node_stops() {
 
 #[tokio::test]
 async fn a_request_that_outlasts_the_drain_is_given_up() {
+    let reset = Err(std::io::ErrorKind::ConnectionReset);
+
+    assert_eq!(end_of_abandoned_call("").await, reset);
+    assert_eq!(end_of_abandoned_call("user-agent: aws-sdk-js/3.999.0\r\n").await, reset);
+    assert_eq!(end_of_abandoned_call("user-agent: aws-sdk-go/1.55.8\r\n").await, Ok(0));
+}
+
+/// What a client with these further headers reads when the node stops during its call.
+async fn end_of_abandoned_call(headers: &str) -> Result<usize, std::io::ErrorKind> {
     let limits = Limits { drain_wait: Duration::from_millis(50), ..Limits::default() };
     let server = TestServer::with(limits).await;
     server.create("s", 1).await;
@@ -182,7 +191,7 @@ async fn a_request_that_outlasts_the_drain_is_given_up() {
     let mut stuck = TcpStream::connect(&server.address).await.unwrap();
     let body = r#"{"StreamName":"s","PartitionKey":"k","Data":""}"#;
     let head = format!(
-        "POST / HTTP/1.1\r\nhost: x\r\ncontent-type: {JSON}\r\n\
+        "POST / HTTP/1.1\r\nhost: x\r\ncontent-type: {JSON}\r\n{headers}\
          x-amz-target: Kinesis_20131202.PutRecord\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
@@ -192,10 +201,7 @@ async fn a_request_that_outlasts_the_drain_is_given_up() {
     }
     // Hangs here if the server waits for ever.
     server.tasks.shutdown().await;
-    let mut rest = Vec::new();
-    let error = stuck.read_to_end(&mut rest).await.unwrap_err();
-    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
-    assert!(rest.is_empty(), "{rest:?}");
+    stuck.read_to_end(&mut Vec::new()).await.map_err(|error| error.kind())
 }
 
 #[tokio::test]
