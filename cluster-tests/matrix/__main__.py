@@ -17,7 +17,7 @@ from pathlib import Path
 
 import boto3
 
-from . import nodejs
+from . import nodejs, sdks
 from .cells import CELLS, SAMPLE, check_coverage, pairwise_selection
 from .cluster import ROOT, ZONES, run
 from .trial import Row, run_cell
@@ -152,6 +152,8 @@ def main() -> int:
         return 0
     if any(CELLS[name].has_javascript for name in options.cells):
         nodejs.install()
+    if any(CELLS[name].has_sdks for name in options.cells):
+        sdks.install()
     if not options.json:
         print(LINE.format("fault", "balancer", *COLUMNS, "result"), flush=True)
     failed = []

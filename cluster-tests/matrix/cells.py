@@ -18,6 +18,8 @@ class Cell:
     balancers: tuple[str, ...] = ("haproxy", "keeping")
     # Whether the JavaScript SDK also makes calls, through the first balancer.
     has_javascript: bool = False
+    # Whether all SDKs of sdks.py do so. The fault is then aimed at each zone in turn.
+    has_sdks: bool = False
     # No call or record may fail through these balancers.
     flawless: tuple[str, ...] = ("haproxy",)
     # Every client of these balancers must be served during the fault, and leave an unhealthy node.
@@ -202,6 +204,21 @@ def bandwidths() -> Iterator[Cell]:
     yield steady
 
 
+def of_clients() -> Iterator[Cell]:
+    for kind, balancer in itertools.product(
+        ("kill", "pause", "partition", "stop"), ("up", "haproxy")
+    ):
+        only = (balancer,)
+        fault = Injected(kind + " --az {one}")
+        cell = Cell(f"clients/{kind}-{balancer}", fault, only, flawless=only, serving=only)
+        cell.values = (kind, balancer)
+        cell.seconds = 3
+        cell.may_exit = kind in EXITS
+        cell.has_sdks = True
+        cell.is_heavy = True
+        yield cell
+
+
 GROUPS = (
     links,
     one_zone,
@@ -211,6 +228,7 @@ GROUPS = (
     over_http2,
     firewalls,
     bandwidths,
+    of_clients,
 )
 CELLS = {cell.name: cell for group in GROUPS for cell in group()}
 

@@ -186,6 +186,7 @@ class Client:
     def __init__(self, load: Load, balancer: str, name: str, sdk: Any = None) -> None:
         self.load, self.name, self.history = load, f"{balancer}/{name}", load.histories[balancer]
         self.sdk, self.pause = sdk or load.connect(balancer), load.pause
+        self.sends_ids = True
         self.numbers = itertools.count()
         self.turns = itertools.cycle(random.sample(load.shards, len(load.shards)))
         self.after = dict.fromkeys(load.hashes, 0)
@@ -200,7 +201,7 @@ class Client:
             error = Error(refusal.response["Error"]["Code"], str(refusal))
         except BotoCoreError as failure:
             error = Error("", str(failure))
-        call = Call(self.name, operation, began, time.monotonic(), error)
+        call = Call(self.name, operation, began, time.monotonic(), error, has_id=self.sends_ids)
         self.history.calls.append(call)
         return call, response
 

@@ -30,6 +30,8 @@ class Call:
     error: Error | None = None
     # The outcome of each record of a put, by its name.
     records: dict[str, Stored | Error] = field(default_factory=dict)
+    # Whether the SDK sends the ID by which a node recognizes its retries.
+    has_id: bool = True
 
 
 @dataclass

@@ -76,7 +76,7 @@ class Judge:
     def check_call(self, call: Call) -> str | None:
         for name, outcome in call.records.items():
             copies = self.copies[name]
-            if len(copies) > 1:
+            if len(copies) > 1 and call.has_id:
                 return "a record is stored twice"
             if isinstance(outcome, Error):
                 if copies and outcome.code in NOTHING_STORED:
@@ -84,7 +84,7 @@ class Judge:
                 message = outcome.message.lower()
                 if copies and "nothing was stored" in message and "earlier attempt" not in message:
                     return "a record is stored although the message denies it"
-            elif copies != [outcome]:
+            elif outcome not in copies:
                 return "an acknowledged record is not stored at its sequence number"
             elif outcome.number <= self.newest(outcome.shard, call.began):
                 return "a record precedes one that was acknowledged before its call"

@@ -28,6 +28,13 @@ class JudgeTest(unittest.TestCase):
         for stored, false in (([A], 0), ([], 1), ([moved], 1), ([A, moved], 1)):
             self.assertEqual(count(stored, put(0, a=A)), false, stored)
 
+    def test_a_call_without_an_id_may_be_stored_again(self) -> None:
+        call = put(0, a=A)
+        call.has_id = False
+        moved = A._replace(number=2)
+        for stored, false in (([A], 0), ([], 1), ([moved], 1), ([A, moved], 0)):
+            self.assertEqual(count(stored, call), false, stored)
+
     def test_only_concurrent_calls_may_change_places(self) -> None:
         self.assertEqual(count([A, B], put(0, b=B), put(0.5, a=A)), 0)
         self.assertEqual(count([A, B], put(0, b=B), put(2, a=A)), 1)

@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
+from . import sdks
 from .cells import Cell
 from .clients import Load
 from .cluster import EXITED, ZONES, Cluster, wait, within
@@ -152,10 +153,14 @@ def run_cell(
         load = Load(cell.balancers, cell.nodes, cell.visitors, cell.rate, cell.record_bytes)
     if cell.has_javascript:
         load.add_javascript()
+    if cell.has_sdks:
+        sdks.add_all(load)
     load.start()
     wait_for_clients(load)
     rows = {balancer: Row(cell.name, balancer, zone) for balancer in cell.balancers}
     targets = [(nodes[ZONES.index(zone)], nodes[(ZONES.index(zone) + 1) % 3])]
+    if cell.has_sdks:
+        targets = [(nodes[at], nodes[(at + 1) % 3]) for at in range(3)]
     if cell.links:
         links = list(itertools.combinations(nodes, 2))
         targets = links if all_links else random.sample(links, cell.links)
@@ -176,6 +181,8 @@ def run_cell(
     crashed = [it.name for it in nodes if any(sign in it.log.read_text() for sign in signs)]
     for balancer, row in rows.items():
         score(row, load.histories[balancer], judge, balancer in cell.flawless)
+        if cell.has_sdks:
+            row.problems += sdks.failures(load.histories[balancer])
         row.problems += [f"{name} has crashed" for name in crashed]
     note("Done.")
     return list(rows.values())
