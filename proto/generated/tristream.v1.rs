@@ -2020,6 +2020,9 @@ pub struct Pulse {
     /// The sender's process gets too little CPU time to keep its timers.
     #[prost(bool, tag = "6")]
     pub is_starved: bool,
+    /// The sender's live entries or forwarded requests for this peer are queued behind others.
+    #[prost(bool, tag = "7")]
+    pub is_queued: bool,
 }
 /// The groups that a node leads, and at the same places their terms.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2106,6 +2109,9 @@ pub struct AppendAnswer {
     /// To asks_for_sample: the commit index, from a leader that forms a quorum with the sender.
     #[prost(uint64, optional, tag = "15")]
     pub read_index: ::core::option::Option<u64>,
+    /// To a pulse: this node is out of service, for whatever reason. Older releases leave it out.
+    #[prost(bool, tag = "16")]
+    pub is_out_of_service: bool,
 }
 /// Nested message and enum types in `AppendAnswer`.
 pub mod append_answer {

@@ -210,6 +210,8 @@ mod table {
             "A retry is told that nothing was stored, although nobody has looked for its earlier attempts.",
         ProgressUnchecked "progress-unchecked"
             "A link counts as working as long as pulses pass.",
+        OutOfServiceLeads "out-of-service-leads"
+            "A node that is isolated or behind keeps its leaderships.",
         BacklogBlocks "backlog-blocks"
             "Metadata and live entries wait behind a backlog, at a node that counts as healthy.",
         BarrierIgnoresVote "barrier-ignores-vote"

@@ -242,6 +242,7 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         gives_way: false,
         probe_micros: None,
         read_index: None,
+        is_out_of_service: false,
         claims_version: None,
         voted: None,
         knows_dormancy: false,

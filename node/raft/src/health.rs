@@ -8,7 +8,7 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | When does this node leave service, and return? | `machine/out_of_service` |
+//! | When does this node leave service, and give up its leaderships? | `machine/out_of_service` |
 //! | When is a link measured, relayed, and used again? | `link`, `measurement` |
 //! | Which links get attention, and which nodes can relay? | `machine/relays` |
 //! | When is a peer down? | `machine`, from the evidence in `contact` |
@@ -61,7 +61,8 @@ pub(crate) struct Thresholds {
     lease: Duration,
     /// 2 s: a disk write, or a peer to which a call was forwarded, has stalled.
     pub(crate) stalled: Duration,
-    /// 3 s: slowness, starvation and a lag of the metadata count once they have lasted this long.
+    /// 3 s: slowness, a queue, starvation and a lag of the metadata count once they have lasted
+    /// this long.
     lasting: Duration,
     /// 10 s: see [`LOST_LEASES`]. While most zones are starved of CPU time, only this much silence
     /// counts.
@@ -80,6 +81,9 @@ impl Thresholds {
     /// A link is left for a path that is this many times as fast. It is good again at half of this
     /// ratio.
     const RATIO: u32 = 4;
+    /// No path shows a shorter time reliably, so a link within [`Thresholds::RATIO`] of this is
+    /// never measured for its load.
+    const RESOLUTION: Duration = Duration::from_millis(2);
     /// The round trips in which a new connection reaches its full rate: the handshakes, and TCP's
     /// slow start.
     const WARM_UP_TRIPS: u32 = 8;
@@ -125,6 +129,16 @@ pub enum Outage {
     Behind,
 }
 
+/// Whether this node should lead groups. It always votes, and leads a group that no other node can.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leading {
+    Allowed,
+    /// It accepts no leadership transfer, and is the last to start an election.
+    Avoided,
+    /// It also hands over the groups that it leads.
+    HandedOver,
+}
+
 /// A path with which a direct link is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Path {
@@ -137,10 +151,12 @@ pub(crate) enum Path {
 /// The input of the machine.
 #[derive(Clone, Debug)]
 pub(crate) enum Observation {
-    /// Once per pulse, with the age of the disk's oldest unfinished write.
+    /// Once per pulse, with the age of the disk's oldest unfinished write, and the bytes that this
+    /// process has appended to its log.
     Tick {
         members: Arc<Members>,
         disk_wait: Duration,
+        stored_bytes: u64,
     },
     /// Whether this node lacks a commit of the metadata that it knows of.
     MetadataLags(bool),
@@ -155,13 +171,13 @@ pub(crate) enum Signal {
     Called,
     /// Its pulse has arrived. `delivered` counts the bytes that it has received on the direct link,
     /// unless it runs an older release.
-    Pulse { delivered: Option<u64>, is_waiting: bool, is_starved: bool },
+    Pulse { delivered: Option<u64>, is_waiting: bool, is_queued: bool, is_starved: bool },
     /// It has responded to a pulse, with the nodes to which it can relay, and whether it is out of
-    /// service because of its links.
-    Response { round_trip: Duration, reaches: Vec<u64>, is_slow: bool },
-    /// The bytes that this node has received on the direct link, and the longest wait of data since
-    /// the last tick.
-    Traffic { received: u64, wait: Duration },
+    /// service: because of its links, or for any reason.
+    Response { round_trip: Duration, reaches: Vec<u64>, is_slow: bool, is_out_of_service: bool },
+    /// The bytes that this node has received on the direct link. Since the last tick: the longest
+    /// wait of data, and whether live traffic has queued.
+    Traffic { received: u64, wait: Duration, is_queued: bool },
     /// Its port refuses connections.
     Died,
 }

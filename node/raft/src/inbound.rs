@@ -170,6 +170,7 @@ impl Inbound {
             drained_ms: self.groups.drained_for().as_millis() as u64,
             reaches,
             gives_way: self.groups.is_slow(),
+            is_out_of_service: neighbours.outage().is_some(),
             ..Default::default()
         }
     }

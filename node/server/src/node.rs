@@ -259,6 +259,7 @@ impl Node {
         let processes = Arc::new(OnceLock::new());
         let is_stopping = Arc::new(AtomicBool::new(false));
         server = server.with_standing(standing::watch(&boot, reported, is_stopping.clone()));
+        server = server.with_hold(standing::hold(&boot));
         if !core_only {
             let names = boot.config.nodes.iter().map(|node| node.kinesis.as_str());
             let net = Arc::new(tristream_base::net::KnownNames::new(clients_net, names));

@@ -60,7 +60,7 @@ pub(super) async fn get(head: Head<'_>) -> Option<Answer> {
 async fn ready(server: &Server, query: &str) -> Answer {
     let asks = |name| query.split('&').any(|pair| pair.split('=').next() == Some(name));
     let mut reason = if asks("node") && !asks("whole") {
-        (server.standing)().complaint().map(str::to_owned)
+        super::standing::complaint(server)
     } else {
         server.ready.borrow().clone().err()
     };

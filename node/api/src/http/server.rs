@@ -110,6 +110,8 @@ pub struct Server {
     /// Whether the node serves, or why not.
     pub(super) ready: watch::Receiver<Result<(), String>>,
     pub(super) standing: Box<dyn Fn() -> Standing + Send + Sync>,
+    /// For how much longer a hold keeps the healed node out of service.
+    pub(super) hold: Box<dyn Fn() -> Option<Duration> + Send + Sync>,
     /// Whether the node failed its health check a moment ago.
     pub(super) is_unhealthy: watch::Sender<bool>,
     pub(super) trusts_all_sdks: bool,
@@ -164,6 +166,7 @@ impl Server {
         Server {
             services: SERVICES,
             standing: Box::new(standing),
+            hold: Box::new(|| None),
             is_unhealthy: watch::Sender::new(true),
             trusts_all_sdks: false,
             waits_for_streams: false,
@@ -186,6 +189,12 @@ impl Server {
     /// Takes the node's own state from `standing`.
     pub fn with_standing(self, standing: impl Fn() -> Standing + Send + Sync + 'static) -> Server {
         Server { standing: Box::new(standing), ..self }
+    }
+
+    /// Takes from `hold` for how much longer the node stays out of service although it has healed.
+    #[doc(hidden)]
+    pub fn with_hold(self, hold: impl Fn() -> Option<Duration> + Send + Sync + 'static) -> Server {
+        Server { hold: Box::new(hold), ..self }
     }
 
     /// Lets receives occupy at most a quarter of the file descriptors that the process may have.

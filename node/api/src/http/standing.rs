@@ -44,8 +44,7 @@ pub enum Standing {
 pub(super) struct Relayed;
 
 impl Standing {
-    /// Why `/readyz?node` fails, if it does.
-    pub(super) fn complaint(self) -> Option<&'static str> {
+    fn complaint(self) -> Option<&'static str> {
         match self {
             Standing::Serving => None,
             Standing::Starting => Some("node=no: this node is starting"),
@@ -56,6 +55,21 @@ impl Standing {
             Standing::Slow => Some("node=no: this node is slow to reach the other zones"),
         }
     }
+}
+
+/// Why `/readyz?node` fails, if it does.
+pub(super) fn complaint(server: &Server) -> Option<String> {
+    let standing = (server.standing)();
+    if standing == Standing::Slow
+        && let Some(left) = (server.hold)()
+    {
+        let seconds = left.as_secs();
+        return Some(format!(
+            "node=no: this node was slow to reach the other zones, and returns to service in \
+             {seconds} s if its links stay good"
+        ));
+    }
+    standing.complaint().map(str::to_owned)
 }
 
 /// Resolves with the error for a call once it should be given up.

@@ -104,6 +104,12 @@ impl Metrics {
         self.log_user_bytes.inc_by(bytes);
     }
 
+    /// The bytes of all payloads that were appended.
+    #[doc(hidden)]
+    pub fn log_user_bytes(&self) -> u64 {
+        self.log_user_bytes.get()
+    }
+
     /// A block was filled up with zeros.
     pub fn observe_log_padding(&self, bytes: u64) {
         self.log_padding_bytes.inc_by(bytes);

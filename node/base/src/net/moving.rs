@@ -29,6 +29,10 @@ pub(super) struct Waits {
     bytes: usize,
     since: Option<Instant>,
     longest: Duration,
+    /// The socket takes no more bytes now.
+    is_blocked: bool,
+    /// It has been so since the last call of `take_was_blocked`.
+    was_blocked: bool,
 }
 
 impl Waits {
@@ -37,7 +41,18 @@ impl Waits {
         std::mem::take(&mut self.longest).max(self.since.map_or(Duration::ZERO, |at| now - at))
     }
 
+    /// Whether data has queued behind a full socket since the last call.
+    pub(super) fn take_was_blocked(&mut self) -> bool {
+        std::mem::replace(&mut self.was_blocked, self.is_blocked)
+    }
+
+    fn blocked(&mut self) {
+        self.is_blocked = true;
+        self.was_blocked = true;
+    }
+
     fn wrote(&mut self, bytes: usize, now: Instant) {
+        self.is_blocked = false;
         self.bytes += bytes;
         if self.bytes > SMALL_BYTES_MAX {
             if self.bytes >= STRIDE_BYTES {
@@ -48,7 +63,10 @@ impl Waits {
     }
 
     fn end(&mut self, now: Instant) {
-        *self = Waits { longest: self.take_longest(now), ..Waits::default() };
+        self.longest = self.take_longest(now);
+        self.bytes = 0;
+        self.since = None;
+        self.is_blocked = false;
     }
 }
 
@@ -92,8 +110,10 @@ impl Moving {
         cx: &mut Context<'_>,
         outcome: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if let Poll::Ready(Ok(bytes)) = outcome {
-            self.waits.lock().wrote(bytes, Instant::now());
+        match outcome {
+            Poll::Ready(Ok(bytes)) => self.waits.lock().wrote(bytes, Instant::now()),
+            Poll::Ready(Err(_)) => {}
+            Poll::Pending => self.waits.lock().blocked(),
         }
         if std::mem::replace(&mut self.is_blocked, outcome.is_pending()) && outcome.is_ready() {
             self.moved = Some(Instant::now());

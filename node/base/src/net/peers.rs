@@ -168,6 +168,16 @@ impl Peers {
         waits.map(|it| it.lock().take_longest(now)).max().unwrap_or_default()
     }
 
+    /// Whether live entries or forwarded requests to `node` have queued behind a full socket since
+    /// the last call. The entries of replicas that catch up or move do not count.
+    #[doc(hidden)]
+    pub fn take_was_queued(&self, node: NodeId) -> bool {
+        let Some(lanes) = self.channels.get(node) else { return false };
+        let has_entries = lanes.waits[BULK].lock().take_was_blocked();
+        let has_requests = lanes.waits[REQUESTS].lock().take_was_blocked();
+        has_entries || has_requests
+    }
+
     /// The bytes that have arrived on the direct link from `node`.
     #[doc(hidden)]
     pub fn received_bytes(&self, node: NodeId) -> u64 {

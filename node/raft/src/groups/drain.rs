@@ -1,6 +1,6 @@
 //! Draining: this node transfers its leaderships and accepts none, so that it can be stopped
-//! without a pause. A slow node does the same (`health`), and so does one with a nearly full disk
-//! for the shards that can do without it (`full_disk`).
+//! without a pause. A node that is out of service does the same (`health`), and so does one with a
+//! nearly full disk for the shards that can do without it (`full_disk`).
 //!
 //! Invariant: a drained node still votes, and starts an election when no other replica does. A
 //! drain ends by itself, when its time is up or the process exits. Must not know why the node is
@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tristream_proto::domain::GroupId;
 
 use super::{Groups, TRANSFERS_AT_ONCE};
+use crate::health::Leading;
 
 /// The pause between two passes over the groups of a drained node.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -36,7 +37,11 @@ impl Groups {
 
     /// Whether this node should lead only the groups that no other node can.
     pub(crate) fn avoids_leading(&self) -> bool {
-        !self.drained_for().is_zero() || self.is_slow()
+        !self.drained_for().is_zero() || self.leading() != Leading::Allowed
+    }
+
+    fn leading(&self) -> Leading {
+        self.neighbours().monitor.machine().leading
     }
 }
 
@@ -48,14 +53,14 @@ pub(super) async fn run(
     futures::future::join3(
         drain(drains, &groups),
         transfer_while_full(&groups),
-        transfer_while_slow(&groups),
+        transfer_while_out_of_service(&groups),
     )
     .await;
 }
 
-async fn transfer_while_slow(groups: impl Fn() -> Option<Groups>) {
+async fn transfer_while_out_of_service(groups: impl Fn() -> Option<Groups>) {
     while let Some(groups) = groups() {
-        if groups.is_slow() {
+        if groups.leading() == Leading::HandedOver {
             transfer_all(&groups, groups.transport().claims.groups()).await;
         }
         let tick = groups.tasks().tick(CHECK_INTERVAL);

@@ -20,7 +20,7 @@ impl Groups {
     pub async fn pair_barrier(&self, id: GroupId, replicas: &[NodeId]) -> Option<u64> {
         let group = self.replica(id)?;
         let leader = group.leadership().borrow().leader?;
-        // The pair must include the leader, which chooses the nearest follower.
+        // The pair must include the leader, which chooses the nearest follower that is in service.
         let partners = if leader == self.me() { replicas } else { std::slice::from_ref(&leader) };
         let with_patience =
             |&node| Some((self.neighbours().get(node)?.patience_for_sample()?, node));

@@ -48,8 +48,15 @@ impl Reading {
 }
 
 /// The time that a probe's bytes take at the rate of so many `bytes` in this `time`.
-fn probe_time(bytes: u64, time: Duration) -> Duration {
+pub(super) fn probe_time(bytes: u64, time: Duration) -> Duration {
     time.mul_f64(Thresholds::PROBE_BYTES as f64 / bytes.max(1) as f64)
+}
+
+/// A period in which live traffic has queued on a link without a break.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Queue {
+    began: Reading,
+    last: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -63,6 +70,14 @@ pub(crate) struct Contact {
     pub(crate) round_trip: Duration,
     /// It has said that it is out of service because of its links.
     pub(crate) is_peer_slow: bool,
+    /// It has said that it is out of service, for whatever reason.
+    pub(crate) is_out_of_service: bool,
+    /// When this node's live traffic last queued on the link.
+    pub(crate) upload_queued: Option<Instant>,
+    /// The present queue of live traffic, in either direction.
+    pub(super) queue: Option<Queue>,
+    /// The shortest round trip, which no queue has lengthened.
+    pub(super) round_trip_min: Option<Duration>,
     /// When this node's data last waited on a link that delivered little.
     pub(crate) upload_stuck: Option<Instant>,
     /// When the peer last said so of its own data.
@@ -86,22 +101,32 @@ impl Contact {
     pub(super) fn note(&mut self, signal: Signal, limits: &Thresholds, now: Instant) {
         match signal {
             Signal::Called => self.called = Some(now),
-            Signal::Pulse { delivered, is_waiting, is_starved } => {
+            Signal::Pulse { delivered, is_waiting, is_queued, is_starved } => {
                 self.note_delivered(delivered, now);
                 self.is_starved = is_starved;
                 if is_waiting {
                     self.download_stuck = Some(now);
                 }
+                if is_queued {
+                    self.note_queue(limits, now);
+                }
             }
-            Signal::Response { round_trip, reaches, is_slow } => {
+            Signal::Response { round_trip, reaches, is_slow, is_out_of_service } => {
                 self.responded = Some(now);
                 self.reaches = reaches;
                 self.is_peer_slow = is_slow;
+                self.is_out_of_service = is_slow || is_out_of_service;
                 self.note_round_trip(round_trip, limits, now);
             }
-            Signal::Traffic { received, wait } => {
+            Signal::Traffic { received, wait, is_queued } => {
                 self.received = received;
                 self.note_wait(wait, limits, now);
+
+                // Data also queues for a peer that is silent, which is another matter.
+                if is_queued && self.has_responded(limits.down, now) {
+                    self.upload_queued = Some(now);
+                    self.note_queue(limits, now);
+                }
             }
             Signal::Died => {
                 // What the dead process said no longer holds. This node's own records do.
@@ -125,6 +150,8 @@ impl Contact {
 
     fn note_round_trip(&mut self, round_trip: Duration, limits: &Thresholds, now: Instant) {
         self.round_trip = smoothed(self.round_trip, round_trip);
+        self.round_trip_min =
+            Some(self.round_trip_min.map_or(round_trip, |min| min.min(round_trip)));
 
         // A slow link must get a tenth below the limit, so that it does not flap around it.
         let round_trip_max =
@@ -148,6 +175,29 @@ impl Contact {
         if waits_long && !keeps_delivering && responds {
             self.upload_stuck = Some(now);
         }
+    }
+
+    fn note_queue(&mut self, limits: &Thresholds, now: Instant) {
+        let began = self.present_queue(limits, now).map_or(self.reading(now), |queue| queue.began);
+        self.queue = Some(Queue { began, last: now });
+    }
+
+    fn present_queue(&self, limits: &Thresholds, now: Instant) -> Option<Queue> {
+        self.queue.filter(|queue| now - queue.last <= limits.down)
+    }
+
+    /// If live traffic has queued on the link for long enough: the time that a probe's bytes take
+    /// at the rate that the link has delivered meanwhile.
+    pub(super) fn saturated_time(&self, limits: &Thresholds, now: Instant) -> Option<Duration> {
+        let queue = self.present_queue(limits, now)?;
+        let has_lasted = queue.last - queue.began.at >= limits.lasting;
+        if !has_lasted || !self.is_metered() {
+            return None;
+        }
+
+        let time = self.reading(now).best_time_since(queue.began);
+        let could_be_outdone = time > Thresholds::RESOLUTION * Thresholds::RATIO;
+        could_be_outdone.then_some(time)
     }
 
     /// When the peer last called or responded.

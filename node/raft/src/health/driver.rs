@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, poll_fn, try_join};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tristream_base::metrics::Metrics;
 use tristream_base::net::Peers;
 use tristream_base::tasks::{Kind, Tasks};
@@ -53,7 +53,8 @@ impl Driver {
                 self.observe_traffic(peer.node);
             }
 
-            for action in monitor.observe(Observation::Tick { members, disk_wait }) {
+            let stored_bytes = self.metrics.log_user_bytes();
+            for action in monitor.observe(Observation::Tick { members, disk_wait, stored_bytes }) {
                 self.act(action, &mut probes);
             }
 
@@ -80,7 +81,9 @@ impl Driver {
     fn observe_traffic(&self, peer: NodeId) {
         let received = self.peers.received_bytes(peer);
         let wait = self.peers.take_longest_wait(peer);
-        self.monitor().observe(Observation::Peer(peer, Signal::Traffic { received, wait }));
+        let is_queued = self.peers.take_was_queued(peer);
+        self.monitor()
+            .observe(Observation::Peer(peer, Signal::Traffic { received, wait, is_queued }));
     }
 
     fn monitor(&self) -> &Monitor {
@@ -124,7 +127,7 @@ impl Driver {
         let relayed = machine.states.values().filter(|state| matches!(state, State::Relayed(_)));
         self.metrics.set_relayed_peers(relayed.count());
 
-        let texts = machine.warnings();
+        let texts = machine.warnings(Instant::now());
         let count = texts.len();
         let warnings = self.metrics.warnings();
         let subject = |place| format!("the links {place}");

@@ -27,8 +27,10 @@ pub(super) enum Flaw {
     Cut(String),
     /// Its round trips are too long.
     Slow,
-    /// Its bandwidth is too low.
+    /// Its bandwidth is too low for any use.
     Narrow,
+    /// Live traffic has queued on it, and this was its time.
+    Overloaded(Duration),
 }
 
 /// What the rules need to know beyond the link.
@@ -44,6 +46,10 @@ pub(super) struct LinkContext<'a> {
     pub(super) relay_time: Option<Duration>,
     /// Another link has a flaw that no relay avoids, so this node may be the cause.
     pub(super) is_node_suspect: bool,
+    /// If that flaw is an overload, the time of that link.
+    pub(super) suspect_overload: Option<Duration>,
+    /// The time in which this node now stores a probe's bytes. No link has to carry more than that.
+    pub(super) store_time: Duration,
     /// Data is stuck on another link, so a hold would keep a good link out of use for a bad one.
     pub(super) is_another_stuck: bool,
     /// Most zones are starved of CPU time, so times say little about links.
@@ -116,6 +122,7 @@ impl Link {
     pub(super) fn is_healthy(&self, limits: &Thresholds, now: Instant) -> bool {
         self.contact.is_prompt(limits, now)
             && !self.contact.was_stuck(limits.late, now)
+            && self.contact.saturated_time(limits, now).is_none()
             && self.flaw.is_none()
             && self.measurement.is_none()
     }
@@ -161,8 +168,13 @@ impl Link {
 
         let is_slow = self.contact.is_slow() && !context.are_most_starved;
         let is_stuck = self.contact.was_stuck(limits.late, now) && !planted!(ProgressUnchecked);
-        let is_suspect =
-            is_urgent || is_slow || is_stuck || self.flaw.is_some() || context.is_node_suspect;
+        let is_saturated = self.time_for_load(context).is_some();
+        let is_suspect = is_urgent
+            || is_slow
+            || is_stuck
+            || is_saturated
+            || self.flaw.is_some()
+            || context.is_node_suspect;
 
         let has_new_path = context.paths.len() > self.path_count;
         let pause = if is_urgent || has_new_path { Thresholds::PAUSE_MIN } else { self.pause };
@@ -182,10 +194,42 @@ impl Link {
         let round_trip =
             if self.relay.is_none() { self.contact.round_trip } else { Duration::ZERO };
         // Probes go on until one is clearly quicker than a good link must be.
-        let enough = (limits.down * 2 / 3).max(2 * round_trip);
+        let mut enough = (limits.down * 2 / 3).max(2 * round_trip);
 
-        self.measurement = Some(Measurement::new(self.contact.reading(now), is_urgent, enough));
+        // If the present route does not work at all, any link that works will do.
+        let time_for_load = if is_urgent { None } else { self.time_for_load(context) };
+        if let Some(time) = time_for_load {
+            enough = enough.min(time);
+        }
+
+        let began = self.contact.reading(now);
+        self.measurement = Some(Measurement::new(began, is_urgent, enough, time_for_load));
         actions.push(Action::Load { peer, enough });
+    }
+
+    /// The longest time with which the link can carry its load. `None` if no load is too much for
+    /// it, as far as is known.
+    ///
+    /// A queue shows only that the load is more than the link has delivered. The link must
+    /// therefore prove twice as fast as that. One that was left may instead have twice the rate at
+    /// which this node now stores entries, so it returns once the load has fallen.
+    fn time_for_load(&self, context: &LinkContext) -> Option<Duration> {
+        if context.are_most_starved || planted!(ProgressUnchecked) {
+            return None;
+        }
+
+        let time = match self.flaw {
+            Some(Flaw::Overloaded(time)) => time.max(context.store_time),
+            Some(_) => return None,
+            None => {
+                let own = self.contact.saturated_time(context.limits, context.now);
+                own.or(context.suspect_overload)?
+            }
+        };
+
+        // No probe is quicker than the distance allows.
+        let round_trip = self.contact.round_trip_min.unwrap_or_default();
+        Some((time / 2).max(2 * round_trip))
     }
 
     /// Advances a measurement. `None` while it goes on.
@@ -248,7 +292,8 @@ impl Link {
 
         let window_min = 2 * limits.down;
         let time = measurement.time(&self.contact, window_min, now);
-        let time_max = self.good_time(context).max(measurement.enough).max(2 * round_trip);
+        let usual_max = self.good_time(context).max(measurement.enough).max(2 * round_trip);
+        let time_max = measurement.time_for_load.map_or(usual_max, |time| time.min(usual_max));
 
         Findings {
             is_cut: has_connect_failed || is_connect_late,
@@ -393,7 +438,7 @@ impl Link {
             } else if !is_much_narrower {
                 continue;
             } else if measurement.connect_time().is_some() {
-                Flaw::Narrow
+                self.lack_of_bandwidth(measurement, limits)
             } else {
                 cut(measurement)
             };
@@ -404,6 +449,17 @@ impl Link {
             }
         }
         None
+    }
+
+    /// The flaw of a link whose bandwidth was found too low.
+    fn lack_of_bandwidth(&self, measurement: &Measurement, limits: &Thresholds) -> Flaw {
+        let is_good_without_load = measurement.time_for_load.is_some() && self.time <= limits.down;
+        match self.flaw {
+            // The first time stays, or a link that improves slowly would never be twice as fast.
+            Some(Flaw::Overloaded(time)) => Flaw::Overloaded(time),
+            _ if is_good_without_load => Flaw::Overloaded(self.time),
+            _ => Flaw::Narrow,
+        }
     }
 
     /// Chooses a route while the present relay does not work.
@@ -468,8 +524,9 @@ impl Link {
         actions.push(Action::EndProbes(peer));
 
         if self.relay != relay_before {
-            // The round trips so far were those of the former route.
+            // The round trips and the queue so far were those of the former route.
             self.contact.slow_since = None;
+            self.contact.queue = None;
             actions.push(Action::Route { peer, via: self.relay });
         }
     }
@@ -483,6 +540,13 @@ impl Link {
         context.now - since >= self.hold
             || is_urgent
             || (was_good_before && context.is_another_stuck)
+    }
+
+    /// How much of its hold is left, in whole seconds, if the link has a flaw but is good again.
+    pub(super) fn hold_left(&self, now: Instant) -> Option<Duration> {
+        self.flaw.as_ref()?;
+        let left = self.hold.saturating_sub(now - self.good_since?);
+        Some(Duration::from_secs(left.as_secs() + 1))
     }
 
     fn next_pause(&self, verdict: Verdict) -> Duration {

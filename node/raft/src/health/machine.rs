@@ -9,6 +9,7 @@ mod out_of_service;
 mod own_process;
 mod reasons;
 mod relays;
+mod store_rate;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ use tristream_proto::domain::NodeId;
 
 use super::contact::{Contact, is_within};
 use super::link::Link;
-use super::{Action, Observation, Outage, Thresholds};
+use super::{Action, Leading, Observation, Outage, Thresholds};
 use own_process::OwnProcess;
+use store_rate::StoreRate;
 
 /// How a peer is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +45,13 @@ pub(crate) struct Machine {
     /// Whether this node's links are so bad that it should lead nothing. This stays set while
     /// another outage takes precedence over [`Outage::Slow`].
     pub(crate) is_slow: bool,
+    pub(crate) leading: Leading,
+    /// Since when this node has been out of service, for one reason or another.
+    out_of_service_since: Option<Instant>,
     /// Whether `outage` has ever changed.
     has_left_first_state: bool,
     process: OwnProcess,
+    store_rate: StoreRate,
     /// When the other two zones were last known to be in prompt contact with each other. It is
     /// updated only while a link needs attention.
     other_zones_connected_at: Option<Instant>,
@@ -63,8 +69,11 @@ impl Machine {
             states: BTreeMap::new(),
             outage: Some(Outage::Isolated),
             is_slow: false,
+            leading: Leading::Allowed,
+            out_of_service_since: Some(now),
             has_left_first_state: false,
             process: OwnProcess::new(now),
+            store_rate: StoreRate::default(),
             other_zones_connected_at: None,
             disk_wait: Duration::ZERO,
             metadata_lags_since: None,
@@ -75,10 +84,11 @@ impl Machine {
         let mut actions = Vec::new();
 
         match observation {
-            Observation::Tick { members, disk_wait } => {
+            Observation::Tick { members, disk_wait, stored_bytes } => {
                 self.members = members;
                 self.disk_wait = disk_wait;
                 self.process.note_tick(&self.limits, now);
+                self.store_rate.note_tick(stored_bytes);
 
                 self.review_links(now, &mut actions);
                 self.update_peer_states(now, &mut actions);

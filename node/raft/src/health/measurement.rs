@@ -22,6 +22,8 @@ pub(super) struct Measurement {
     pub(super) is_urgent: bool,
     /// See [`Action::Load`](super::Action::Load).
     pub(super) enough: Duration,
+    /// If the link is measured against a load: the longest time with which it can carry that.
+    pub(super) time_for_load: Option<Duration>,
     /// How long the first new connection took, or why the last attempt failed.
     pub(super) connected: Option<Result<Duration, String>>,
     /// The reading at which the probes had warmed up.
@@ -67,11 +69,17 @@ impl Estimate {
 }
 
 impl Measurement {
-    pub(super) fn new(began: Reading, is_urgent: bool, enough: Duration) -> Measurement {
+    pub(super) fn new(
+        began: Reading,
+        is_urgent: bool,
+        enough: Duration,
+        time_for_load: Option<Duration>,
+    ) -> Measurement {
         Measurement {
             began,
             is_urgent,
             enough,
+            time_for_load,
             connected: None,
             warm: None,
             best_download: None,

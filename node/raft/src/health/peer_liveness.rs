@@ -81,6 +81,12 @@ impl Neighbours {
         self.monitor.machine().outage
     }
 
+    /// For how much longer this node stays out of service although its links are good again.
+    #[doc(hidden)]
+    pub fn hold_left(&self) -> Option<Duration> {
+        self.monitor.machine().hold_left(Instant::now())
+    }
+
     /// This node's recent changes of health, newest first.
     #[doc(hidden)]
     pub fn changes(&self) -> Vec<wire::HealthChange> {
@@ -249,8 +255,9 @@ impl PeerLiveness {
     /// Records a pulse from the peer, and calls `changed` for each group whose claim has changed.
     /// Returns the version of the peer's claims that this node now has.
     pub(crate) fn record_pulse(&self, pulse: wire::Pulse, changed: impl Fn(GroupId)) -> u64 {
-        let wire::Pulse { received_bytes: delivered, is_waiting, is_starved, .. } = pulse;
-        self.observe(Signal::Pulse { delivered, is_waiting, is_starved });
+        let wire::Pulse { received_bytes: delivered, is_waiting, is_queued, is_starved, .. } =
+            pulse;
+        self.observe(Signal::Pulse { delivered, is_waiting, is_queued, is_starved });
 
         let claims = pulse
             .claims
@@ -279,22 +286,28 @@ impl PeerLiveness {
             Instant::now().checked_add(Duration::from_millis(response.drained_ms));
         drop(state);
 
-        let wire::AppendAnswer { reaches, gives_way, .. } = response;
+        let wire::AppendAnswer { reaches, gives_way: is_slow, is_out_of_service, .. } = response;
         let was_down = !self.responds();
-        self.observe(Signal::Response { round_trip, reaches, is_slow: gives_way });
+        self.observe(Signal::Response { round_trip, reaches, is_slow, is_out_of_service });
 
         if was_down {
             self.returns.send_replace(());
         }
     }
 
-    /// How long a read waits for the peer's sample. `None` if the peer is late, or runs an older
-    /// release.
+    /// How long a read waits for the peer's sample. `None` if the peer is late, is out of service,
+    /// or runs an older release.
     pub(crate) fn patience_for_sample(&self) -> Option<Duration> {
         let Thresholds { pulse, late, .. } = self.monitor.limits;
         self.contact(|it| {
-            (it.is_metered() && is_within(it.responded, late)).then(|| pulse + 2 * it.round_trip)
+            let is_prompt = is_within(it.responded, late) && !it.is_out_of_service;
+            (it.is_metered() && is_prompt).then(|| pulse + 2 * it.round_trip)
         })
+    }
+
+    /// Whether this node's live traffic for the peer has just queued.
+    pub(crate) fn is_queued(&self) -> bool {
+        is_within(self.contact(|it| it.upload_queued), 2 * self.monitor.limits.pulse)
     }
 
     /// Whether this node's data for the peer is stuck.
@@ -397,6 +410,19 @@ mod tests {
         peer.died();
         assert_eq!(peer.claim_renewed_at(GroupId(7), 3), None);
         assert!(peer.has_died_since(first));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_does_not_wait_for_a_peer_that_is_out_of_service() {
+        let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
+        let peer = all.get(PEER).expect("is known");
+        peer.record_pulse(wire::Pulse { received_bytes: Some(0), ..Default::default() }, drop);
+
+        for is_out_of_service in [false, true, false] {
+            let response = wire::AppendAnswer { is_out_of_service, ..Default::default() };
+            peer.record_response(response, Duration::ZERO);
+            assert_eq!(peer.patience_for_sample().is_none(), is_out_of_service);
+        }
     }
 
     #[tokio::test(start_paused = true)]

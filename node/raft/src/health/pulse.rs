@@ -61,6 +61,7 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
                 let is_starved = transport.liveness.monitor.machine().is_starved();
                 let pulse = wire::Pulse {
                     is_waiting: peer.is_waiting(),
+                    is_queued: peer.is_queued(),
                     received_bytes: Some(transport.channels.received_bytes(to)),
                     is_starved,
                     ..transport.claims.pulse(known_version, renews_claims)
@@ -83,7 +84,8 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
     }
 }
 
-/// Whether this node is fit to go on leading. If not, its peers soon elect other leaders.
+/// Whether this node is fit to go on leading. If not, its peers soon elect other leaders. These are
+/// the cases in which it could not hand its groups over (`groups/drain`).
 fn may_renew_claims(transport: &Transport, log: &Log, config: &Config) -> bool {
     let liveness = &transport.liveness;
     let has_quorum_contact = liveness.are_majority(|peer| peer.has_responded(config.lease()));

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use tristream_proto::domain::NodeId;
 
-use super::{Observation, Outage, Signal, Thresholds};
+use super::{Leading, Observation, Outage, Signal, Thresholds};
 use crate::config::Config;
 use world::{BETWEEN, Wire, World};
 
@@ -80,8 +80,9 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(84), ..ProptestConfig::default() })]
 
     #[test]
-    fn equal_links_change_nothing_whatever_the_load(wire in wire(500, 900), loads in loads()) {
+    fn equal_links_change_nothing_whatever_the_load(wire in wire(500, 900), loads in loads(), is_live: bool) {
         let mut world = World::new(wire);
+        world.is_load_live = is_live;
         for (load, ms) in loads {
             world.load = load;
             world.run(ms);
@@ -90,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn a_supported_link_is_never_left(wires in prop::array::uniform3(wire(10_000, 300)), loads in loads()) {
+    fn a_supported_link_is_never_left_for_a_backlog(wires in prop::array::uniform3(wire(10_000, 300)), loads in loads()) {
         let mut world = World::new(FAST);
         world.wires = wires;
         world.run(2_000);
@@ -299,6 +300,137 @@ fn every_change_has_its_reason() {
         "returned to service, because its metadata has caught up",
     ];
     assert_eq!(texts(&world), expected);
+}
+
+const OVERLOADED: Wire = Wire { kbits: [8_000; 2], queue_ms: 50, ..FAST };
+
+/// Both links of the node have this bandwidth, and live traffic queues on those in `loaded`.
+fn overloaded_node(kbits: u64, loaded: &[usize]) -> World {
+    let mut world = World::new(FAST);
+    let wire = Wire { kbits: [kbits; 2], ..OVERLOADED };
+    world.wires = [wire, wire, FAST];
+    world.is_load_live = true;
+    world.stored_kbits = 2 * kbits;
+    for link in loaded {
+        world.load[*link] = [2, 0];
+    }
+    world
+}
+
+#[test]
+fn a_node_whose_links_cannot_carry_the_load_leaves_once_and_returns_when_it_has_fallen() {
+    for kbits in [4_000, 8_000, 16_000, 32_000, 64_000] {
+        for loaded in [&[0][..], &[0, 1]] {
+            let mut world = overloaded_node(kbits, loaded);
+            world.run(10_000);
+            assert_eq!(world.machine.leading, Leading::HandedOver, "{kbits} {loaded:?}");
+
+            // It now only catches up, so no live traffic queues any more.
+            world.is_load_live = false;
+            world.run(300_000);
+            assert_eq!(
+                texts(&world),
+                ["went out of service, because the links to the other zones cannot carry the load"]
+            );
+
+            world.load = Default::default();
+            world.stored_kbits = kbits / 10;
+            world.run(30_000);
+            assert_eq!(world.machine.outage, None, "{kbits} {loaded:?}");
+        }
+    }
+}
+
+#[test]
+fn an_overloaded_link_is_relayed_until_it_is_wider() {
+    let mut world = World::new(FAST);
+    world.wires[0] = OVERLOADED;
+    world.is_load_live = true;
+    world.stored_kbits = 20_000;
+    world.load[0] = [0, 2];
+    world.run(300_000);
+    assert_eq!(
+        texts(&world),
+        ["began using a relay to az-2 (az-3), because the direct link cannot carry its load"]
+    );
+
+    world.wires[0] = FAST;
+    world.run(10_000);
+    assert!(!world.is_relayed[0]);
+}
+
+#[test]
+fn a_queue_that_ends_within_three_seconds_changes_nothing() {
+    let mut world = overloaded_node(8_000, &[]);
+    for _ in 0..20 {
+        world.load = [[2, 0], [2, 0], [0, 0]];
+        world.run(2_500);
+        world.load = Default::default();
+        world.run(1_000);
+    }
+    assert_eq!(world.reports, []);
+}
+
+#[test]
+fn a_node_that_is_out_of_service_for_a_lease_hands_over() {
+    let causes: [fn(&mut World); 3] = [
+        |world| world.is_port_blocked = true,
+        |world| world.disk_wait = Duration::from_secs(2),
+        |world| world.observe(Observation::MetadataLags(true)),
+    ];
+
+    for cause in causes {
+        let mut world = World::new(FAST);
+        cause(&mut world);
+        while world.machine.outage.is_none() {
+            assert!(world.ms < 10_000, "it stays in service");
+            world.run(100);
+        }
+
+        world.run(900);
+        assert_eq!(world.machine.leading, Leading::Allowed);
+        world.run(100);
+        assert_eq!(world.machine.leading, Leading::HandedOver);
+    }
+}
+
+#[test]
+fn a_node_keeps_its_leaderships_unless_two_serving_zones_can_elect() {
+    let mut world = World::new(FAST);
+    world.is_port_blocked = true;
+    world.is_peer_out_of_service[1] = true;
+    world.run(5_000);
+    assert_eq!(world.machine.leading, Leading::Avoided);
+
+    world.is_peer_out_of_service[1] = false;
+    world.wires[BETWEEN] = CUT;
+    world.run(5_000);
+    assert_eq!(world.machine.leading, Leading::Avoided);
+
+    world.is_port_blocked = false;
+    world.run(100);
+    assert_eq!(world.machine.leading, Leading::Allowed);
+}
+
+#[test]
+fn a_healed_node_tells_how_much_of_its_hold_is_left() {
+    let mut world = World::new(FAST);
+    world.wires = [GRAY, GRAY, FAST];
+    world.load[0] = [1; 2];
+    world.run(10_000);
+    assert_eq!(world.machine.outage, Some(Outage::Slow));
+    assert_eq!(world.machine.hold_left(world.now()), None);
+
+    world.wires = [FAST; 3];
+    world.run(2_500);
+    let left = world.machine.hold_left(world.now()).expect("the links are good");
+    let warning = world.machine.warnings(world.now()).remove(0);
+    assert!(warning.contains(&format!("it returns in {} s", left.as_secs())), "{warning}");
+
+    world.run(left.as_millis() as u64 - 1_100);
+    assert_eq!(world.machine.outage, Some(Outage::Slow));
+    world.run(2_500);
+    assert_eq!(world.machine.outage, None);
 }
 
 fn texts(world: &World) -> Vec<&str> {

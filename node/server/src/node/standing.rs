@@ -2,7 +2,7 @@
 //! behind or stopping.
 //!
 //! This file only reports. The decision that a running node leaves service, and that it returns, is
-//! made in `raft/src/health/machine.rs`.
+//! made in `raft/src/health/machine/out_of_service.rs`.
 //!
 //! Invariant: the state of a shard never takes a node out of service, because it would take out all
 //! of them. Must not know who asks.
@@ -53,4 +53,10 @@ pub(super) fn watch(
             Some(Outage::Behind) => Standing::Behind,
         }
     }
+}
+
+/// Returns the function that tells for how much longer a hold keeps the node out of service.
+pub(super) fn hold(boot: &Boot) -> impl Fn() -> Option<Duration> + use<> {
+    let layers = boot.layers.clone();
+    move || layers.get()?.groups.neighbours().hold_left()
 }

@@ -1,4 +1,4 @@
-//! When this node leaves service, and when it returns.
+//! When this node leaves service, when it gives up its leaderships, and when it returns.
 //!
 //! A node is out of service for as long as it is isolated, its disk is stalled, its links are slow,
 //! or its metadata is behind. Its health check then fails, so that a load balancer avoids it. Pure.
@@ -13,7 +13,7 @@ use tristream_proto::domain::NodeId;
 
 use super::{Machine, State};
 use crate::health::contact::is_within;
-use crate::health::{Action, Outage};
+use crate::health::{Action, Leading, Outage};
 
 impl Machine {
     pub(super) fn update_service(&mut self, now: Instant, actions: &mut Vec<Action>) {
@@ -21,10 +21,19 @@ impl Machine {
 
         let before = self.outage;
         self.outage = self.find_outage(now);
-        if self.outage == before {
-            return;
+        if self.outage.is_some() {
+            self.out_of_service_since.get_or_insert(now);
+        } else {
+            self.out_of_service_since = None;
         }
+        self.leading = self.judge_leading(now);
 
+        if self.outage != before {
+            self.report_change(before, actions);
+        }
+    }
+
+    fn report_change(&mut self, before: Option<Outage>, actions: &mut Vec<Action>) {
         // A node begins as isolated, and the normal end of that is no news.
         let is_normal_start = !self.has_left_first_state && self.outage.is_none();
         if !is_normal_start {
@@ -33,6 +42,38 @@ impl Machine {
             actions.push(Action::Report { text, is_warning });
         }
         self.has_left_first_state = true;
+    }
+
+    /// A node that is out of service would hold up the groups that it leads, even if it can still
+    /// renew its claims. The wait of a lease spares a node that is only starting, or has lost a few
+    /// pulses. A slow node has had its wait, and knows that the other zones are connected.
+    fn judge_leading(&self, now: Instant) -> Leading {
+        if self.is_slow {
+            return Leading::HandedOver;
+        }
+
+        let has_lasted =
+            self.out_of_service_since.is_some_and(|since| now - since >= self.limits.lease);
+        if !has_lasted || planted!(OutOfServiceLeads) {
+            Leading::Allowed
+        } else if self.can_other_zones_elect(now) {
+            Leading::HandedOver
+        } else {
+            Leading::Avoided
+        }
+    }
+
+    /// Whether nodes of the other two zones are in service and in contact with each other.
+    fn can_other_zones_elect(&self, now: Instant) -> bool {
+        self.link_between_other_zones(now, |contact| !contact.is_out_of_service).is_some()
+    }
+
+    /// For how much longer this node stays out of service although a link is good again.
+    pub(crate) fn hold_left(&self, now: Instant) -> Option<Duration> {
+        if self.outage != Some(Outage::Slow) {
+            return None;
+        }
+        self.direct_links().filter_map(|link| link.hold_left(now)).min()
     }
 
     /// The first cause that applies.

@@ -2,6 +2,7 @@
 //!
 //! Pure. Invariant: nothing is decided here. Must not know who reads them.
 
+use tokio::time::Instant;
 use tristream_base::members::Member;
 use tristream_proto::domain::NodeId;
 
@@ -59,10 +60,10 @@ impl Machine {
     }
 
     /// The warnings that hold now, each with its remedy.
-    pub(in crate::health) fn warnings(&self) -> Vec<String> {
+    pub(in crate::health) fn warnings(&self, now: Instant) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.outage == Some(Outage::Slow) {
-            warnings.push(self.slow_node_warning());
+            warnings.push(self.slow_node_warning(now));
         }
 
         for (peer, link) in self.peers() {
@@ -73,12 +74,12 @@ impl Machine {
         warnings
     }
 
-    fn slow_node_warning(&self) -> String {
-        if let Some(link) = self.direct_links().find(|link| link.good_since.is_some()) {
-            let hold = link.hold.as_secs();
+    fn slow_node_warning(&self, now: Instant) -> String {
+        if let Some(left) = self.hold_left(now) {
+            let seconds = left.as_secs();
             return format!(
                 "this node leads nothing and fails its health check until its links have been back \
-             for {hold} s"
+                 for a while: it returns in {seconds} s if they stay good"
             );
         }
 
@@ -114,6 +115,10 @@ impl Machine {
                 ),
                 "check its latency and load",
             ),
+            Some(Flaw::Overloaded(_)) => (
+                "the direct link cannot carry its load".to_owned(),
+                "give it more bandwidth, or reduce the load",
+            ),
             _ => (
                 "the direct link does not carry large messages".to_owned(),
                 "check its MTU and bandwidth",
@@ -124,8 +129,12 @@ impl Machine {
     fn slowness(&self) -> String {
         let limit = self.limits.round_trip_max.as_millis();
         let are_all_slow = self.direct_links().all(|link| link.flaw == Some(Flaw::Slow));
+        let is_one_overloaded =
+            self.direct_links().any(|link| matches!(link.flaw, Some(Flaw::Overloaded(_))));
 
-        if !are_all_slow {
+        if is_one_overloaded {
+            "the links to the other zones cannot carry the load".to_owned()
+        } else if !are_all_slow {
             "the links to the other zones do not carry large messages".to_owned()
         } else if self.is_starved() {
             "the process gets too little CPU time".to_owned()

@@ -14,7 +14,7 @@ use tristream_base::planted;
 use tristream_proto::domain::NodeId;
 
 use super::Machine;
-use crate::health::contact::is_within;
+use crate::health::contact::{Contact, is_within};
 use crate::health::link::{Flaw, Link, LinkContext};
 use crate::health::{Action, Path, Thresholds};
 
@@ -44,7 +44,8 @@ impl Machine {
             return;
         }
 
-        let between_other_zones = self.link_between_other_zones(now);
+        let between_other_zones =
+            self.link_between_other_zones(now, |contact| !contact.is_peer_slow);
         if between_other_zones.is_some() {
             self.other_zones_connected_at = Some(now);
         }
@@ -89,8 +90,16 @@ impl Machine {
 
         // If a bad link has no relay and its peer is not at fault, this node may be. Its other
         // direct links are then measured too.
-        let has_unexplained_flaw =
-            self.direct_links().any(|link| link.flaw.is_some() && !link.contact.is_peer_slow);
+        let unexplained_flaws = || {
+            self.direct_links()
+                .filter(|link| !link.contact.is_peer_slow)
+                .filter_map(|link| link.flaw.as_ref())
+        };
+        let has_unexplained_flaw = unexplained_flaws().next().is_some();
+        let overload = unexplained_flaws().find_map(|flaw| match flaw {
+            Flaw::Overloaded(time) => Some(*time),
+            _ => None,
+        });
 
         for peer in members.others().map(|member| member.node) {
             let Some(link) = self.links.get(&peer) else { continue };
@@ -112,6 +121,8 @@ impl Machine {
                 usual_round_trip: self.usual_round_trip(peer, now),
                 relay_time: link.relay.and_then(|relay| self.time_to_relay(relay, now)),
                 is_node_suspect,
+                suspect_overload: if is_node_suspect { overload } else { None },
+                store_time: self.store_rate.time(limits.pulse),
                 is_another_stuck: self
                     .other_links(peer)
                     .any(|other| other.contact.was_stuck(limits.late, now)),
@@ -179,12 +190,16 @@ impl Machine {
         best.map(|(relay, _)| Path::Relay(relay.node)).collect()
     }
 
-    /// Two nodes of the other two zones that are in prompt contact and not slow, as far as they
+    /// Two eligible nodes of the other two zones that are in prompt contact, as far as they
     /// last said. The first one will be asked to measure, so one that responds is preferred.
-    fn link_between_other_zones(&self, now: Instant) -> Option<Path> {
+    pub(super) fn link_between_other_zones(
+        &self,
+        now: Instant,
+        is_eligible: fn(&Contact) -> bool,
+    ) -> Option<Path> {
         let candidates: Vec<(&Member, &Link)> = self
             .peers()
-            .filter(|(peer, link)| self.is_in_other_zone(peer.node) && !link.contact.is_peer_slow)
+            .filter(|(peer, link)| self.is_in_other_zone(peer.node) && is_eligible(&link.contact))
             .collect();
         let responds = |link: &Link| link.contact.has_responded(self.limits.down, now);
 

@@ -48,6 +48,13 @@ pub(super) struct World {
     pub(super) wires: [Wire; 3],
     /// For each link and direction, the connections that send as fast as they can.
     pub(super) load: [[u64; 2]; 3],
+    /// Whether that load is live traffic. If not, replicas catch up.
+    pub(super) is_load_live: bool,
+    /// The rate at which node 1 stores entries.
+    pub(super) stored_kbits: u64,
+    /// Whether the peers cannot call node 1, although they respond to it.
+    pub(super) is_port_blocked: bool,
+    pub(super) is_peer_out_of_service: [bool; 2],
     pub(super) are_peers_older: bool,
     pub(super) are_peers_starved: bool,
     pub(super) disk_wait: Duration,
@@ -58,6 +65,7 @@ pub(super) struct World {
     pub(super) ms: u64,
     start: Instant,
     members: Arc<Members>,
+    stored_bytes: u64,
     bytes: [[u64; 2]; 3],
     flows: Vec<Flow>,
 }
@@ -70,6 +78,11 @@ impl World {
             machine: Machine::new(Thresholds::usual(), members.clone(), start),
             wires: [wire; 3],
             load: Default::default(),
+            is_load_live: false,
+            stored_kbits: 0,
+            is_port_blocked: false,
+            is_peer_out_of_service: [false; 2],
+            stored_bytes: 0,
             are_peers_older: false,
             are_peers_starved: false,
             disk_wait: Duration::ZERO,
@@ -93,6 +106,7 @@ impl World {
     pub(super) fn run(&mut self, time_ms: u64) {
         for _ in 0..time_ms / STEP_MS {
             self.ms += STEP_MS;
+            self.stored_bytes += self.stored_kbits * STEP_MS / 8;
             self.carry();
             if self.ms.is_multiple_of(100) {
                 self.pulses();
@@ -105,13 +119,16 @@ impl World {
         self.observe(Observation::Tick {
             members: self.members.clone(),
             disk_wait: self.disk_wait,
+            stored_bytes: self.stored_bytes,
         });
     }
 
     pub(super) fn pulses(&mut self) {
         for (index, peer) in [NodeId(2), NodeId(3)].into_iter().enumerate() {
             let wait = ms(if self.connections(index, 1) > 0 { 2_000 } else { 0 });
-            let mut signs = vec![Signal::Traffic { received: self.bytes[index][0], wait }];
+            let is_queued = self.is_load_live && self.connections(index, 1) > 0;
+            let mut signs =
+                vec![Signal::Traffic { received: self.bytes[index][0], wait, is_queued }];
             if let Some(round_trip) = self.round_trip(&self.route(index)).filter(|it| *it <= 1_000)
             {
                 let is_prompt = self.round_trip(&[BETWEEN]).is_some_and(|it| it <= 360);
@@ -120,11 +137,17 @@ impl World {
                 let is_waiting =
                     self.connections(index, 0) > 0 && self.wires[index].kbits[0] < 1_000_000;
                 let is_starved = self.are_peers_starved;
-                signs.extend([
-                    Signal::Called,
-                    Signal::Pulse { delivered, is_waiting, is_starved },
-                    Signal::Response { round_trip: ms(round_trip), reaches, is_slow: false },
-                ]);
+                let is_queued = self.is_load_live && self.connections(index, 0) > 0;
+                if !self.is_port_blocked {
+                    signs.push(Signal::Called);
+                    signs.push(Signal::Pulse { delivered, is_waiting, is_queued, is_starved });
+                }
+                signs.push(Signal::Response {
+                    round_trip: ms(round_trip),
+                    reaches,
+                    is_slow: false,
+                    is_out_of_service: self.is_peer_out_of_service[index],
+                });
             }
             signs.into_iter().for_each(|sign| self.observe(Observation::Peer(peer, sign)));
         }
