@@ -3,11 +3,13 @@
 //!
 //! Invariant: every node of the two zones must serve its client, and so must every other node for
 //! as long as it passes its health check. A node that passes it must also keep up with the
-//! metadata. Must not know what the clients call.
+//! metadata, and one that is out of service must give up its leaderships. Must not know what the
+//! clients call.
 
 use std::collections::BTreeMap;
 
 use rand::seq::IndexedRandom;
+use tristream_client::domain::{GroupId, NodeId};
 use tristream_state::metadata::cluster_version::NEWEST;
 
 use super::cluster::Cluster;
@@ -24,6 +26,10 @@ const HEALTH_WAIT_MS: u64 = 2_000;
 /// A node that passes its health check has applied the metadata that another node had this long
 /// ago.
 const BEHIND_MAX_MS: u64 = 6_000;
+
+/// A node that is out of service has handed a group over within this time, if two others can lead
+/// it.
+const HANDOVER_MAX_MS: u64 = 10_000;
 
 /// Runs the phase, unless an upgrade is unfinished: an older node cannot relay, and the cluster
 /// version, which the tables and queues need, rises only when all nodes respond. `step` runs one
@@ -54,10 +60,12 @@ pub(super) fn check(
 
     probes.begin(waiting.keys().copied());
     let mut goals = Goals::default();
+    let mut kept_since = BTreeMap::new();
     while !waiting.is_empty() {
         step(cluster)?;
         let now = cluster.now();
         check_metadata(cluster, probes, waiting.keys().copied(), &mut goals);
+        check_leaders(cluster, &mut kept_since);
 
         let is_last = now > begun + HEALTH_WAIT_MS && waiting.keys().all(|node| node % 3 == zone);
         waiting.retain(|&node, since| {
@@ -135,6 +143,53 @@ fn check_metadata(
             ));
         }
     }
+}
+
+/// `kept_since` has the leaderships that should have been given up, each with the time since when.
+fn check_leaders(cluster: &mut Cluster, kept_since: &mut BTreeMap<(usize, GroupId), u64>) {
+    let now = cluster.now();
+    let kept = leaderships_to_give_up(cluster);
+    kept_since.retain(|leadership, _| kept.contains(leadership));
+
+    for (node, group) in kept {
+        let since = kept_since.entry((node, group)).or_insert(now);
+        if now > *since + HANDOVER_MAX_MS {
+            *since = now;
+            let name = name(node);
+            cluster.violate(format!(
+                "{PROMISE} BROKEN: {name} is out of service, but has kept leading group {group} \
+                 for {HANDOVER_MAX_MS} ms"
+            ));
+        }
+    }
+}
+
+/// The groups whose leader is out of service, although two other voters are in service and have
+/// every committed entry.
+fn leaderships_to_give_up(cluster: &Cluster) -> Vec<(usize, GroupId)> {
+    let is_in_service = |id: NodeId| {
+        cluster
+            .places
+            .iter()
+            .map(|place| place.window())
+            .any(|window| window.service() == Some((id, true)))
+    };
+
+    let mut kept = Vec::new();
+    for (node, place) in cluster.places.iter().enumerate() {
+        let window = place.window();
+        let Some((me, false)) = window.service() else { continue };
+
+        for (group, status) in window.replicas() {
+            let successors = status.matched.iter().filter(|(id, matched)| {
+                status.members.contains(id) && *matched >= status.committed && is_in_service(*id)
+            });
+            if status.led_by() == Some(me) && successors.count() >= 2 {
+                kept.push((node, group));
+            }
+        }
+    }
+    kept
 }
 
 /// The zone whose faults stay: the one with incomplete replicas, or else one with a faulty link, or

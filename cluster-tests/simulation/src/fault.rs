@@ -61,6 +61,8 @@ pub enum Fault {
         bytes_max: usize,
         lasts: u64,
     },
+    /// A firewall drops what the other nodes send to a node's peer port. Its own connections work.
+    BlockedPort { node: usize, lasts: u64 },
     /// All other faults end, and a node is down until it has missed so many kB of records. Later
     /// events are postponed until it returns. All links are then narrow, so that no relay is
     /// faster.
@@ -230,6 +232,7 @@ impl Fault {
             "narrow_link",
             "narrow_everywhere",
             "gray_link",
+            "blocked_port",
             "backlog",
             "loss",
             "slow_sync",
@@ -278,6 +281,7 @@ impl Fault {
             Fault::NarrowLink { .. } => "narrow_link",
             Fault::NarrowEverywhere { .. } => "narrow_everywhere",
             Fault::GrayLink { .. } => "gray_link",
+            Fault::BlockedPort { .. } => "blocked_port",
             Fault::Backlog { .. } => "backlog",
             Fault::Loss { .. } => "loss",
             Fault::SlowSync { .. } => "slow_sync",
@@ -325,6 +329,7 @@ impl Fault {
             | Fault::Delay { node, .. }
             | Fault::SlowZone { node, .. }
             | Fault::SlowLinks { node, .. }
+            | Fault::BlockedPort { node, .. }
             | Fault::Backlog { node, .. }
             | Fault::Loss { node, .. }
             | Fault::SlowSync { node, .. }

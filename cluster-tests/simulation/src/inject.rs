@@ -72,6 +72,9 @@ impl Cluster {
             Fault::GrayLink { node, peer, bytes_max, lasts } => {
                 self.limit_links([Some(node), peer], Limit::BytesMax(bytes_max), lasts)
             }
+            Fault::BlockedPort { node, lasts } => {
+                self.limit_links([Some(node), None], Limit::BlockedPort(node), lasts)
+            }
             Fault::Loss { node, permille, lasts } => {
                 self.set_loss(node, f64::from(permille) / 1000.0);
                 self.after(lasts, Undo::Loss(node));

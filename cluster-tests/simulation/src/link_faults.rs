@@ -50,6 +50,7 @@ fn last(random: &mut SmallRng, node: Option<usize>) -> Option<Fault> {
         13 => Fault::NarrowEverywhere { kbits, lasts },
         // Two links copy this in 16 s. Wider ones would need more records, which cost CPU time.
         14 | 15 => Fault::Backlog { node, kbytes: 4 * KBITS_MIN, kbits: KBITS_MIN, lasts },
+        16..19 => Fault::BlockedPort { node, lasts },
         _ => return None,
     })
 }

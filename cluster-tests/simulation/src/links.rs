@@ -1,5 +1,5 @@
-//! Keeps the limits that faults put on the links between nodes: a bandwidth, a largest message, or
-//! a delay.
+//! Keeps the limits that faults put on the links between nodes: a bandwidth, a largest message, a
+//! delay, or a blocked port.
 //!
 //! Invariant: where faults overlap, the strictest limit applies. The links of clients have none.
 //! Must not know how a connection obeys a limit.
@@ -18,6 +18,8 @@ pub(super) enum Limit {
     Kbits(u64),
     BytesMax(usize),
     DelayMs(u64),
+    /// Nothing reaches the peer port of this node.
+    BlockedPort(usize),
 }
 
 /// A limit on every link that has these ends.
@@ -97,16 +99,19 @@ impl Cluster {
                 let mut kbits = None::<u64>;
                 let mut bytes_max = None::<usize>;
                 let mut delay = None;
+                let mut is_blocked = false;
                 for fault in self.links.faults.iter().filter(hits) {
                     match fault.limit {
                         Limit::Kbits(it) => kbits = Some(it.min(kbits.unwrap_or(it))),
                         Limit::BytesMax(it) => bytes_max = Some(it.min(bytes_max.unwrap_or(it))),
                         Limit::DelayMs(it) => delay = delay.max(Some(it)),
+                        Limit::BlockedPort(node) => is_blocked |= node == to,
                     }
                 }
                 let from = self.sim.lookup(name(from));
                 let to = self.sim.lookup(name(to));
                 socket::limit((from, to), kbits, bytes_max);
+                socket::block_peer_port((from, to), is_blocked);
                 if let Some(ms) = delay {
                     self.sim.set_link_latency(from, to, Duration::from_millis(ms));
                 }

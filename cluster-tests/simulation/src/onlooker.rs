@@ -257,6 +257,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         Fault::GrayLink { node, peer, lasts, .. } => {
             on(Lossy, node, lasts, &format!("exchanges only small messages with {}", toward(peer)))
         }
+        Fault::BlockedPort { node, lasts } => on(Cut, node, lasts, "has a blocked peer port"),
         Fault::Loss { node, permille, lasts } => {
             on(Lossy, node, lasts, &format!("loses {permille} of 1,000 messages"))
         }

@@ -12,7 +12,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 50] = planted![
+pub const PLANTED: [(&str, &str); 51] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -63,6 +63,7 @@ pub const PLANTED: [(&str, &str); 50] = planted![
     "refusal-before-deduplication",
     "progress-unchecked",
     "backlog-blocks",
+    "out-of-service-leads",
 ];
 
 /// The faults that take records at every lower level of durability, whoever leads and however the

@@ -119,8 +119,9 @@ impl Settings {
     /// Whether the run has the phase with lasting faults. Other planted bugs and lost records would
     /// only confuse it.
     fn checks_availability(&self) -> bool {
-        use planted::Plant::{BacklogBlocks, NoRelay, ProgressUnchecked};
-        let sought = [NoRelay, ProgressUnchecked, BacklogBlocks].map(Plant::Node);
+        use planted::Plant::{BacklogBlocks, NoRelay, OutOfServiceLeads, ProgressUnchecked};
+        let sought =
+            [NoRelay, ProgressUnchecked, BacklogBlocks, OutOfServiceLeads].map(Plant::Node);
         let is_sound =
             self.plant.is_none_or(|plant| sought.contains(&plant)) && self.durability.is_none();
         self.workloads.contains(&Workload::Availability) && is_sound && !self.recovers()

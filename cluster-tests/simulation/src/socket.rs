@@ -5,7 +5,7 @@
 //! link without limits they leave at once. Must not know why a link has its limits.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -18,6 +18,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 use turmoil::net::TcpStream;
+
+use super::names::PEER_PORT;
 
 /// The size of the send buffer, as a node sets it. Like Linux, it wakes a writer when it is half
 /// empty.
@@ -35,6 +37,8 @@ type Direction = (IpAddr, IpAddr);
 thread_local! {
     /// The links that have limits. A run has its own thread.
     static LINKS: RefCell<BTreeMap<Direction, Link>> = const { RefCell::new(BTreeMap::new()) };
+    /// The directions in which nothing reaches the receiver's peer port.
+    static BLOCKED: RefCell<BTreeSet<Direction>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 /// One direction between two hosts.
@@ -54,6 +58,35 @@ pub(super) fn limit(direction: Direction, kbits: Option<u64>, bytes_max: Option<
             links.insert(direction, Link { kbits, bytes_max, ..old });
         }
     });
+}
+
+pub(super) fn block_peer_port(direction: Direction, is_blocked: bool) {
+    BLOCKED.with_borrow_mut(|blocked| {
+        if is_blocked {
+            blocked.insert(direction);
+        } else {
+            blocked.remove(&direction);
+        }
+    });
+}
+
+/// Whether a firewall drops what this end of the connection sends.
+fn is_blocked(stream: &TcpStream) -> bool {
+    let (Ok(from), Ok(to)) = (stream.local_addr(), stream.peer_addr()) else { return false };
+    to.port() == PEER_PORT && BLOCKED.with_borrow(|blocked| blocked.contains(&(from.ip(), to.ip())))
+}
+
+/// Opens a connection. The attempt hangs for as long as the port is blocked.
+pub(super) async fn connect(address: &str) -> io::Result<Socket> {
+    loop {
+        let stream = TcpStream::connect(address).await?;
+        if !is_blocked(&stream) {
+            return Socket::new(stream);
+        }
+
+        drop(stream);
+        sleep(RETRANSMISSION_TIME).await;
+    }
 }
 
 impl Link {
@@ -107,7 +140,11 @@ async fn drain(direction: Direction, shared: Arc<Mutex<Shared>>) {
     let mut is_abandoned = false;
     loop {
         let unsent = shared.lock().unsent.len();
-        let turn = LINKS.with_borrow_mut(|it| Some(it.get_mut(&direction)?.take_turn(unsent)));
+        let turn = if is_blocked(&shared.lock().stream) {
+            Some((0, RETRANSMISSION_TIME))
+        } else {
+            LINKS.with_borrow_mut(|it| Some(it.get_mut(&direction)?.take_turn(unsent)))
+        };
         let (bytes, wait) = turn.unwrap_or((unsent, Duration::ZERO));
         if !wait.is_zero() {
             sleep(wait).await;
@@ -179,7 +216,9 @@ impl AsyncWrite for Socket {
             return Poll::Pending;
         }
         if state.unsent.is_empty() {
-            if buf.is_empty() || !LINKS.with_borrow(|links| links.contains_key(&self.direction)) {
+            let has_limits = LINKS.with_borrow(|links| links.contains_key(&self.direction))
+                || is_blocked(&state.stream);
+            if buf.is_empty() || !has_limits {
                 return Pin::new(&mut state.stream).poll_write(cx, buf);
             }
             tokio::spawn(drain(self.direction, self.shared.clone()));

@@ -18,11 +18,11 @@ use tristream_base::entropy::Entropy;
 use tristream_base::net::{Listener, Net, Stream};
 use tristream_client::domain::Timestamp;
 use tristream_control::securing;
-use turmoil::net::{TcpListener, TcpStream};
+use turmoil::net::TcpListener;
 
 use super::cluster::CLIENTS;
 use super::place::DATA_DIR;
-use super::socket::Socket;
+use super::socket::{self, Socket};
 
 /// turmoil's network, as the current host sees it.
 #[derive(Clone, Default)]
@@ -54,7 +54,7 @@ impl Net for SimulatedNet {
     }
 
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move { Ok(Stream::new(Socket::new(TcpStream::connect(addr).await?)?)) })
+        Box::pin(async move { Ok(Stream::new(socket::connect(addr).await?)) })
     }
 }
 

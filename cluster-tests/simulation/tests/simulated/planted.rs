@@ -100,6 +100,7 @@ pinned! {
     barrier_ignores_vote "barrier-ignores-vote",
     progress_unchecked "progress-unchecked",
     backlog_blocks "backlog-blocks",
+    out_of_service_leads "out-of-service-leads",
     leader_not_ready "leader-not-ready",
     // `tristream-lab model --save` wrote this script.
     publish_before_open "publish-before-open",

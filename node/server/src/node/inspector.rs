@@ -45,6 +45,14 @@ impl Window {
         self.look(|layers| Some(layers.groups.neighbours().has_heard_any())) == Some(true)
     }
 
+    /// The node's id, and whether it is in service.
+    #[doc(hidden)]
+    pub fn service(&self) -> Option<(NodeId, bool)> {
+        self.look(|Layers { groups, .. }| {
+            Some((groups.me(), groups.neighbours().outage().is_none()))
+        })
+    }
+
     /// The node's view of the metadata.
     pub fn view(&self) -> Option<Arc<View>> {
         self.look(|layers| Some(layers.view.get()?.1.borrow().clone()))
