@@ -210,7 +210,8 @@ def of_clients() -> Iterator[Cell]:
     ):
         only = (balancer,)
         fault = Injected(kind + " --az {one}")
-        cell = Cell(f"clients/{kind}-{balancer}", fault, only, flawless=only, serving=only)
+        # `sdks.failures` judges the failed calls.
+        cell = Cell(f"clients/{kind}-{balancer}", fault, only, flawless=(), serving=only)
         cell.values = (kind, balancer)
         cell.seconds = 3
         cell.may_exit = kind in EXITS

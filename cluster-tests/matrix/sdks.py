@@ -1,6 +1,7 @@
 """The SDKs of the cells `clients/*`, which all make calls at the same time."""
 
 import hashlib
+import re
 import shutil
 import subprocess
 import sys
@@ -10,8 +11,8 @@ from pathlib import Path
 from . import nodejs
 from .bridge import Bridge
 from .clients import Client, Load
-from .cluster import BALANCERS, ROOT
-from .history import Error, History
+from .cluster import BALANCERS, ROOT, ZONES
+from .history import Call, Error, History
 from .judge import has_failed
 
 SOURCE = Path(__file__).with_name("programs")
@@ -40,6 +41,9 @@ COMMANDS = {
 }
 # These send no call ID, so the record of a retry may be stored twice.
 WITHOUT_IDS = {"go-1", "javascript-2"}
+# capo retries neither a write to a connection that has just been closed, nor the calls of a
+# connection on which any frame follows a GOAWAY, although HTTP/2 allows that.
+CAPO_DEFECTS = re.compile(r"WriteError\(|ProtocolError\(.* in state ConnectionState\.CLOSED")
 # The callers that share the client of an SDK, and the seconds that each waits between its calls.
 CALLERS = ["put", "put", "batch", "poll"]
 PAUSE = 0.6
@@ -84,6 +88,12 @@ def add_all(load: Load) -> None:
             load.add(client, getattr(client, kind))
 
 
+def error_of(call: Call) -> Error | None:
+    if has_failed(call):
+        return call.error
+    return next((it for it in call.records.values() if isinstance(it, Error)), None)
+
+
 def failures(history: History) -> list[str]:
     """Prints the counts of each SDK, and returns a problem for each one that has failed a call."""
     calls: Counter[str] = Counter()
@@ -92,13 +102,20 @@ def failures(history: History) -> list[str]:
         name = call.client.split("/")[1]
         sdk = name if name in COMMANDS else "boto3"
         calls[sdk] += 1
-        if call.error and has_failed(call):
-            errors[sdk].append(call.error)
+        if error := error_of(call):
+            errors[sdk].append(error)
 
     problems = []
     for sdk, of_sdk in errors.items():
         counts = f"{sdk}: {len(of_sdk)} of {calls[sdk]} calls failed"
-        print(counts)
-        if of_sdk:
-            problems.append(f"{counts}, first: {of_sdk[0].message}")
+        print(counts, *(error.message for error in of_sdk), sep="\n  ")
+        if unexcused := beyond_defects(sdk, of_sdk):
+            problems.append(f"{counts}, such as: {unexcused[0].message}")
     return problems
+
+
+def beyond_defects(sdk: str, errors: list[Error]) -> list[Error]:
+    """The errors that no known defect explains. A defect costs each caller one call per fault."""
+    if sdk != "capo" or len(errors) > len(CALLERS) * len(ZONES):
+        return errors
+    return [it for it in errors if not CAPO_DEFECTS.search(it.message)]
