@@ -158,6 +158,7 @@ pub struct Metrics {
     purges: Counter,
     trimming_paused: Gauge,
     clock_steps: Counter,
+    task_restarts: Counter,
     disk_free: Gauge,
     disk_reserve: Gauge,
     disk_low: Gauge,
@@ -254,6 +255,7 @@ impl Metrics {
             purges: Counter::default(),
             trimming_paused: Gauge::default(),
             clock_steps: Counter::default(),
+            task_restarts: Counter::default(),
             disk_free: Gauge::default(),
             disk_reserve: Gauge::default(),
             disk_low: Gauge::default(),
@@ -370,6 +372,11 @@ impl Metrics {
     /// Shards led here whose last trim failed.
     pub fn set_trimming_paused(&self, shards: usize) {
         self.trimming_paused.set(shards as i64);
+    }
+
+    /// A permanent loop panicked, and runs again.
+    pub(crate) fn observe_task_restart(&self) {
+        self.task_restarts.inc();
     }
 
     /// The wall clock was set.

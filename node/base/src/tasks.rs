@@ -1,22 +1,31 @@
 //! The tasks of a node: how they start and end, and which failures stop the node.
 //!
 //! Invariant: no task outlives `Tasks::shutdown`. When a task panics or reports a failure, its kind
-//! decides whether the node stops. Must not know what the tasks do.
+//! decides whether the node stops. A permanent loop that does not stop the node is restarted. Must
+//! not know what the tasks do.
 
 use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+use crate::failpoint::Failpoints;
+use crate::metrics::Metrics;
+
+/// The pause before a loop that has panicked runs again. It doubles with each panic, and is the
+/// shortest again once the loop has run for as long as the longest.
+const RESTART_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// What a task is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +105,14 @@ pub struct Tasks {
     is_stopping: Arc<AtomicBool>,
     failure: Arc<watch::Sender<Option<String>>>,
     began: Instant,
+    observers: Option<Arc<Observers>>,
+}
+
+/// Those who learn of the starts and the panics of permanent loops.
+struct Observers {
+    /// Weak, because the collectors of the metrics may hold these tasks.
+    metrics: Weak<Metrics>,
+    failpoints: Arc<dyn Failpoints>,
 }
 
 impl Default for Tasks {
@@ -113,7 +130,16 @@ impl Tasks {
             is_stopping: Arc::default(),
             failure: Arc::new(watch::channel(None).0),
             began: Instant::now(),
+            observers: None,
         }
+    }
+
+    /// An empty set that reports the panics of its loops to `metrics`. Each run of a loop begins at
+    /// the failpoint that has the loop's name.
+    #[doc(hidden)]
+    pub fn observed(metrics: &Arc<Metrics>, failpoints: Arc<dyn Failpoints>) -> Tasks {
+        let observers = Observers { metrics: Arc::downgrade(metrics), failpoints };
+        Tasks { observers: Some(Arc::new(observers)), ..Tasks::new() }
     }
 
     /// The next multiple of `period` since the node began: after now, and at most `period` away.
@@ -139,6 +165,79 @@ impl Tasks {
     /// Runs `work` to its end, also while the node stops: `shutdown` waits for it.
     pub fn spawn_to_end(&self, kind: Kind, work: impl Future<Output = ()> + Send + 'static) {
         self.run(kind, None, Box::pin(work));
+    }
+
+    /// Spawns a permanent loop as a [`Kind::Helper`]: see [`Tasks::restarting`].
+    #[doc(hidden)]
+    pub fn spawn_loop<Parts, Run>(
+        &self,
+        name: &'static str,
+        parts: Parts,
+        run: impl FnMut(Parts) -> Run + Send + 'static,
+    ) where
+        Parts: Clone + Send + 'static,
+        Run: Future<Output = ()> + Send + 'static,
+    {
+        self.spawn(Kind::Helper, self.restarting(name, parts, run));
+    }
+
+    /// Runs a loop until it returns. After a panic and a pause, `run` gets a new clone of `parts`,
+    /// so whatever the loop kept in its own variables is fresh. Operators see the `name`.
+    #[doc(hidden)]
+    pub fn restarting<Parts, Run>(
+        &self,
+        name: &'static str,
+        parts: Parts,
+        mut run: impl FnMut(Parts) -> Run + Send + 'static,
+    ) -> BoxFuture<'static, ()>
+    where
+        Parts: Clone + Send + 'static,
+        Run: Future<Output = ()> + Send + 'static,
+    {
+        let start = move || run(parts.clone()).boxed();
+        self.clone().restart_after_panics(name, Box::new(start)).boxed()
+    }
+
+    async fn restart_after_panics(
+        self,
+        name: &'static str,
+        mut start: Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>,
+    ) {
+        let mut pause = RESTART_PAUSE_MIN;
+        loop {
+            let began = Instant::now();
+            let run = async {
+                if let Some(observers) = &self.observers {
+                    observers.failpoints.reach(name).await;
+                }
+                start().await;
+            };
+            if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
+                return;
+            }
+            self.report_panic(name);
+
+            if began.elapsed() >= RESTART_PAUSE_MAX {
+                pause = RESTART_PAUSE_MIN;
+            }
+            // The pause is boxed, because every group has a loop, and few loops ever pause.
+            if Box::pin(self.stop.run_until_cancelled(sleep(pause))).await.is_none() {
+                return;
+            }
+            pause = (pause * 2).min(RESTART_PAUSE_MAX);
+        }
+    }
+
+    fn report_panic(&self, name: &str) {
+        let text = format!(
+            "the task \"{name}\" panicked and is restarted: this is a bug, so please report it \
+             with the node's log"
+        );
+        tracing::error!("{text}");
+        if let Some(metrics) = self.observers.as_ref().and_then(|it| it.metrics.upgrade()) {
+            metrics.observe_task_restart();
+            metrics.warnings().note(&text);
+        }
     }
 
     /// The work is boxed, so that tokio's code for tasks is compiled once and not for each kind of
@@ -229,6 +328,24 @@ mod tests {
         assert_eq!(next, [200, 200, 500].map(ms));
         tasks.tick(ms(100)).await;
         assert_eq!(tasks.next_tick(ms(100)) - began, ms(300), "a tick comes once");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loop_that_panics_runs_again_after_growing_pauses_until_it_returns() {
+        let metrics = Arc::new(Metrics::new());
+        let tasks = Tasks::observed(&metrics, Arc::new(crate::failpoint::NoFailpoints));
+        let starts = Arc::new(parking_lot::Mutex::new(Vec::new()));
+        let began = Instant::now();
+        tasks.spawn_loop("sweeping", starts.clone(), move |starts| async move {
+            starts.lock().push(began.elapsed().as_millis());
+            let count = starts.lock().len();
+            assert!(count > 3, "the first three runs panic");
+        });
+
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(*starts.lock(), [0, 100, 300, 700]);
+        assert!(metrics.encode().contains("tristream_task_restarts_total 3\n"));
+        assert!(metrics.warnings().texts()[0].contains("\"sweeping\" panicked"));
     }
 
     #[test]

@@ -40,7 +40,7 @@ use tristream_base::faults::{Faults, Halt, Processes};
 use tristream_base::members::{Member, NODES_MAX};
 use tristream_base::metrics::Metrics;
 use tristream_base::net::Net;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_log::Log;
 use tristream_proto::domain::{GroupId, NodeId, StreamName};
 use tristream_proto::wire::ArchiveStatus;
@@ -122,7 +122,7 @@ impl Console {
             reports: std::array::from_fn(|_| Default::default()),
             parts,
         });
-        console.parts.tasks.spawn(Kind::Helper, recorder::run(console.clone()));
+        console.parts.tasks.spawn_loop("console history", console.clone(), recorder::run);
         console
     }
 

@@ -62,12 +62,12 @@ pub fn start(
         Arc::new(Keeper { router, metadata, archive, room, metrics, gauges, tasks: tasks.clone() });
 
     tasks.spawn(Kind::Helper, keeper.clone().check_setting(entropy.u64()));
-    tasks.spawn(Kind::Helper, keeper.clone().upload());
-    tasks.spawn(Kind::Helper, keeper.clone().write_points());
-    tasks.spawn(Kind::Helper, keeper.clone().sweep());
-    tasks.spawn(Kind::Helper, keeper.clone().warn());
-    tasks.spawn(Kind::Helper, keeper.clone().find_offline());
-    tasks.spawn(Kind::Helper, keeper.measure());
+    tasks.spawn_loop("archive uploads", keeper.clone(), Keeper::upload);
+    tasks.spawn_loop("restore points", keeper.clone(), Keeper::write_points);
+    tasks.spawn_loop("archive sweep", keeper.clone(), Keeper::sweep);
+    tasks.spawn_loop("archive warnings", keeper.clone(), Keeper::warn);
+    tasks.spawn_loop("archive checks", keeper.clone(), Keeper::find_offline);
+    tasks.spawn_loop("archive metrics", keeper, Keeper::measure);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tristream_base::metrics::Metrics;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_proto::domain::Durability;
 use tristream_raft::{Groups, Levels};
 use tristream_router::router::Router;
@@ -41,7 +41,8 @@ pub fn start(
     };
     put_in_force(Durability::QuorumFsync, None);
     let Some(turned_down) = set.warning() else { return };
-    tasks.spawn(Kind::Helper, async move {
+    let parts = (router, put_in_force, turned_down);
+    tasks.spawn_loop("durability", parts, move |(router, put_in_force, turned_down)| async move {
         let mut others = Others::new();
         let mut told = String::new();
         loop {

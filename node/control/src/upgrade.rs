@@ -34,7 +34,9 @@ pub fn start(router: Router, metadata: metadata::Handle, tasks: &Tasks) {
     } else {
         router.finish_starting()
     }
-    tasks.spawn(Kind::Helper, run(router, metadata, None));
+    tasks.spawn_loop("cluster version", (router, metadata), |(router, metadata)| {
+        run(router, metadata, None)
+    });
 }
 
 /// A cluster is founded with the first version, in which a stream would belong to every account and

@@ -226,6 +226,7 @@ struct Shared {
     log: u64,
     files: Files,
     read_ahead: Mutex<read::ahead::ReadAhead>,
+    read_health: Arc<read::watched::Health>,
     pool: Pool,
     marker: Option<watermark::Marker>,
     state: Mutex<State>,
@@ -339,6 +340,7 @@ impl Log {
             sealer: Notify::new(),
             compaction: Notify::new(),
             read_ahead: Mutex::default(),
+            read_health: Arc::default(),
             footer_repair: Semaphore::new(1),
             ended: CancellationToken::new(),
         });
@@ -349,6 +351,7 @@ impl Log {
         tasks.spawn(Kind::LogMaintenance, compaction::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, hot_cache::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, scrub::run(Arc::clone(&shared)));
+        tasks.spawn(Kind::LogMaintenance, read::watched::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, watermark::run(Arc::clone(&shared)));
 
         shared.sealer.notify_one();
@@ -387,6 +390,36 @@ impl Log {
     /// damage first.
     pub fn faulty(&self) -> Vec<(GroupId, u64)> {
         self.shared.state.lock().faulty()
+    }
+
+    /// Waits until a read of the disk has taken 2 s while `is_affected` holds. It returns at once
+    /// if reads have not worked since such a read.
+    #[doc(hidden)]
+    pub async fn reads_hang(&self, is_affected: impl Fn() -> bool) {
+        self.shared.read_health.hangs(is_affected).await;
+    }
+
+    /// The numbers of at most `count` segments, from the number `first` on.
+    #[doc(hidden)]
+    pub fn segments_from(&self, first: u64, count: usize) -> Vec<u64> {
+        let state = self.shared.state.lock();
+        state.segments.range(first..).map(|(sequence, _)| *sequence).take(count).collect()
+    }
+
+    /// The number of the newest segment without a footer, which receives the appends.
+    #[doc(hidden)]
+    pub fn unsealed_segment(&self) -> Option<u64> {
+        let state = self.shared.state.lock();
+        let newest = state.segments.iter().rfind(|(_, segment)| segment.trailer().is_none());
+        newest.map(|(sequence, _)| *sequence)
+    }
+
+    /// The file of a segment, unless the log has dropped that segment or is dropping it.
+    #[doc(hidden)]
+    pub fn path_if_live(&self, sequence: u64) -> Option<PathBuf> {
+        let state = self.shared.state.lock();
+        let is_live = state.segments.contains_key(&sequence) && !state.dropping.contains(&sequence);
+        is_live.then(|| segment::path(&self.shared.config.dir, sequence))
     }
 
     /// Makes everything accepted so far durable and closes the segment. The node is stopping.

@@ -6,6 +6,7 @@
 
 pub(super) mod ahead;
 mod flip;
+pub(super) mod watched;
 
 use std::io;
 use std::ops::Range;
@@ -221,7 +222,10 @@ impl Shared {
         segment: u64,
     ) -> io::Result<Option<std::sync::Arc<dyn tristream_base::disk::File>>> {
         match self.files.get(segment) {
-            Ok(file) => Ok(Some(file)),
+            Ok(file) => {
+                let health = self.read_health.clone();
+                Ok(Some(std::sync::Arc::new(watched::Watched { file, segment, health })))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if self.state.lock().segments.contains_key(&segment) {
                     Err(error)

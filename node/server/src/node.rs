@@ -13,6 +13,7 @@ mod entry;
 mod inspector;
 mod listeners;
 mod loopback;
+mod lost_files;
 mod readiness;
 mod security;
 mod standing;
@@ -157,9 +158,9 @@ impl Node {
         } = options;
         config.validate()?;
 
-        let tasks = Tasks::new();
-        let http_tasks = Tasks::new();
         let metrics = Arc::new(Metrics::new());
+        let tasks = Tasks::observed(&metrics, world.failpoints.clone());
+        let http_tasks = Tasks::observed(&metrics, world.failpoints.clone());
         let descriptors_max = world.net.descriptors_max();
         let admission = Admission::new(descriptors_max);
 
@@ -200,7 +201,7 @@ impl Node {
         let peer_acceptor = acceptors.on(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
         let services = services.guarded(guard.clone(), acceptors.ports.tls);
         if let Some(copier) = audit_copier {
-            tasks.spawn(Kind::Helper, copier.run(slots.router.subscribe(), world.entropy.clone()));
+            copier.spawn(slots.router.subscribe(), world.entropy.clone(), &tasks);
         }
         let recovery = services.recovery.clone();
         let others: Vec<String> = config.others().map(|node| node.peer.clone()).collect();

@@ -21,6 +21,8 @@ pub struct Stops {
 struct Shared {
     state: watch::Sender<State>,
     reached: Mutex<Vec<(usize, &'static str)>>,
+    /// The seats and points at which a panic is due.
+    panics: Mutex<Vec<(usize, &'static str)>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,6 +40,11 @@ impl Stops {
     /// The next node that reaches `point` is held there.
     pub fn arm(&self, point: &'static str) {
         self.shared.state.send_replace(State::Armed(point));
+    }
+
+    /// The node in `seat` panics when it next reaches `point`.
+    pub fn panic_at(&self, seat: usize, point: &'static str) {
+        self.shared.panics.lock().push((seat, point));
     }
 
     /// Waits until a node is held, and tells which.
@@ -75,6 +82,9 @@ impl Stops {
     }
 
     async fn pass(&self, seat: usize, point: &'static str) {
+        let due = self.shared.panics.lock().extract_if(.., |it| *it == (seat, point)).count();
+        assert_eq!(due, 0, "the test wants a panic at {point}");
+
         self.shared.reached.lock().push((seat, point));
         let held = State::Held { seat, point };
         let caught = self.shared.state.send_if_modified(|state| {

@@ -11,7 +11,7 @@ use tristream_proto::domain::Timestamp;
 
 use super::Clock;
 use crate::metrics::Metrics;
-use crate::tasks::{Kind, Tasks};
+use crate::tasks::Tasks;
 
 /// Time between two looks.
 const TICK: Duration = Duration::from_secs(1);
@@ -28,8 +28,8 @@ const SUBJECT: &str = "clock";
 
 /// Watches `clock` until the node stops.
 pub fn watch(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, tasks: &Tasks) {
-    let ticks = tasks.clone();
-    tasks.spawn(Kind::Helper, async move {
+    let parts = (clock, metrics, tasks.clone());
+    tasks.spawn_loop("clock watch", parts, |(clock, metrics, ticks)| async move {
         let mut steps = Steps::default();
         let mut warned: Option<Instant> = None;
         loop {

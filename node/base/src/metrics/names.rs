@@ -141,6 +141,11 @@ impl Metrics {
             "Times that this node's wall clock was set, or its machine slept",
             self.clock_steps.clone(),
         );
+        r.register(
+            "task_restarts",
+            "Times that a background task of this node panicked and was restarted",
+            self.task_restarts.clone(),
+        );
 
         r.register("reshards", "Splits and merges that this node completed", self.reshards.clone());
         r.register_with_unit(

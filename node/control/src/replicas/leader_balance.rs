@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use tristream_base::tasks::{Kind, Tasks, pause_between_passes};
+use tristream_base::tasks::{Tasks, pause_between_passes};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_raft::{Groups, Status};
 use tristream_state::metadata::{self, Stream, StreamStatus, View};
@@ -150,8 +150,10 @@ pub(super) fn spawn(
     after: Duration,
     tasks: &Tasks,
 ) {
-    // If this task fails, the load is spread unevenly, which is no reason to stop the node.
-    tasks.spawn(Kind::Helper, run(me, metadata, groups, after, tasks.clone()));
+    let parts = (metadata, groups, tasks.clone());
+    tasks.spawn_loop("leader balance", parts, move |(metadata, groups, tasks)| {
+        run(me, metadata, groups, after, tasks)
+    });
 }
 
 async fn run(

@@ -28,7 +28,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::time::{Instant, timeout};
 use tristream_base::metrics::Metrics;
-use tristream_base::tasks::{Kind, Tasks, pause_between_passes};
+use tristream_base::tasks::{Tasks, pause_between_passes};
 use tristream_proto::domain::GroupId;
 use tristream_router::router::Router;
 use tristream_state::metadata::{self, Stream, StreamStatus, View};
@@ -55,6 +55,7 @@ const SAVES_PER_RETENTION: u32 = 32;
 const METADATA_ENTRIES_MAX: u64 = 10_000;
 
 /// Everything that retention uses.
+#[derive(Clone)]
 pub struct Parts {
     /// Gives the shards of this node, the metadata view, and the ages of entries.
     pub router: Router,
@@ -70,20 +71,23 @@ pub struct Parts {
 
 /// Starts the tasks of retention. They end with the node.
 pub fn start(mut parts: Parts, tasks: &Tasks) {
-    let router = parts.router.clone();
-    let metrics = parts.metrics.clone();
-    tasks.spawn(
-        Kind::Helper,
-        dormant::Dormant { router, metrics, day: parts.day }.run(tasks.clone()),
-    );
-    tasks.spawn(Kind::Helper, left_behind::run(parts.router.clone(), tasks.clone()));
-    let seeds = Seeds::new(std::mem::take(&mut parts.without_ages));
-    let memory = BTreeMap::new();
-    let saved = Instant::now();
-    let retention = Retention { parts, memory, seeds, saved, fails_to_save: false };
-    // If this task fails, the disk fills, which the node reports; that is no reason to stop the
-    // node.
-    tasks.spawn(Kind::Helper, retention.run(tasks.clone()));
+    let mut without_ages = std::mem::take(&mut parts.without_ages);
+    let parts = (parts, tasks.clone());
+
+    tasks.spawn_loop("retention of closed shards", parts.clone(), |(parts, tasks)| {
+        let Parts { router, metrics, day, .. } = parts;
+        dormant::Dormant { router, metrics, day }.run(tasks)
+    });
+    tasks.spawn_loop("replicas left behind", parts.clone(), |(parts, tasks)| {
+        left_behind::run(parts.router, tasks)
+    });
+    tasks.spawn_loop("retention", parts, move |(parts, tasks)| {
+        // Only the first run takes ages from timestamps. Without them, records are kept longer.
+        let seeds = Seeds::new(std::mem::take(&mut without_ages));
+        let memory = BTreeMap::new();
+        let saved = Instant::now();
+        Retention { parts, memory, seeds, saved, fails_to_save: false }.run(tasks)
+    });
 }
 
 struct Retention {

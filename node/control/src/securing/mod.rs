@@ -129,8 +129,8 @@ impl Keeper {
             let error = follower.follow_views().await;
             failing.failed(Kind::Boot, format!("{error:#}"));
         });
-        tasks.spawn(Kind::Helper, securing.clone().follow_file());
-        tasks.spawn(Kind::Helper, securing.clone().take_steps());
+        tasks.spawn_loop("secret file", securing.clone(), Securing::follow_file);
+        tasks.spawn_loop("securing", securing.clone(), Securing::take_steps);
         Ok(securing)
     }
 

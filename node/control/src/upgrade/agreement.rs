@@ -51,10 +51,18 @@ impl Agreement {
         adopt: impl Fn(&SharedSettings) + Send + 'static,
         tasks: &Tasks,
     ) {
-        tasks.spawn(Kind::Helper, run(router.clone(), metadata.clone(), Some(self.clone())));
-        let failing = tasks.clone();
-        tasks.spawn(Kind::Helper, async move {
-            if let Err(contradiction) = self.follow(&router, &metadata, adopt).await {
+        let parts = (self, router, metadata);
+        tasks.spawn_loop("cluster version", parts.clone(), |(agreement, router, metadata)| {
+            run(router, metadata, Some(agreement))
+        });
+
+        // The lock lets one run after the other use `adopt`, which cannot be cloned.
+        let parts = (parts, Arc::new(tokio::sync::Mutex::new(adopt)), tasks.clone());
+        tasks.spawn_loop("shared settings", parts, |parts| async move {
+            let ((agreement, router, metadata), adopt, failing) = parts;
+            let adopt = adopt.lock_owned().await;
+            let adopt = move |settings: &SharedSettings| (*adopt)(settings);
+            if let Err(contradiction) = agreement.follow(&router, &metadata, adopt).await {
                 failing.failed(Kind::Boot, contradiction);
             }
         });

@@ -241,8 +241,12 @@ async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<(
             costly: !shared.state.lock().lives_in(&[sequence].into()),
             "segment {sequence} is removed while it has live frames"
         );
+        shared.state.lock().dropping.insert(sequence);
         remove(shared, sequence).await?;
-        shared.state.lock().segments.remove(&sequence);
+
+        let mut state = shared.state.lock();
+        state.segments.remove(&sequence);
+        state.dropping.remove(&sequence);
     }
     Ok(())
 }

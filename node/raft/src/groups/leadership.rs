@@ -7,7 +7,6 @@ use std::sync::{Arc, atomic};
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftServerMetrics;
-use tristream_base::tasks::Kind;
 
 use super::Groups;
 use crate::Leadership;
@@ -19,13 +18,15 @@ impl Groups {
     /// Keeps `Inner::leadership` up to date, whenever openraft's vote or the newest applied term
     /// changes.
     pub(super) fn spawn_leadership(&self, inner: &Arc<Inner>) {
-        let mut server = inner.raft.server_metrics();
-        let mut applied = inner.shared.applied_leader.subscribe();
+        let server = inner.raft.server_metrics();
+        let applied = inner.shared.applied_leader.subscribe();
         let group = Arc::downgrade(inner);
         let metrics = self.inner.metrics.clone();
         let ends = self.inner.ends.clone();
 
-        self.inner.tasks.spawn(Kind::Helper, async move {
+        let parts = (server, applied, group, metrics, ends);
+        self.inner.tasks.spawn_loop("leader publishing", parts, |parts| async move {
+            let (mut server, mut applied, group, metrics, ends) = parts;
             let mut was_ready = false;
             loop {
                 let Some(inner) = group.upgrade() else { return };

@@ -77,17 +77,18 @@ impl Groups {
         let weak = Arc::downgrade(&self.inner);
         let groups = move || weak.upgrade().map(|inner| Groups { inner });
 
-        tasks.spawn(Kind::Helper, observer::run(groups.clone()));
-        tasks.spawn(
-            Kind::Helper,
-            background_repair::run(repair.clone(), tasks.clone(), groups.clone()),
-        );
-        tasks.spawn(
-            Kind::Helper,
-            retired::run(self.inner.retired.clone(), tasks.clone(), groups.clone()),
-        );
+        tasks.spawn_loop("group observer", groups.clone(), observer::run);
+        let parts = (repair.clone(), tasks.clone(), groups.clone());
+        tasks.spawn_loop("repair", parts, |(repair, tasks, groups)| {
+            background_repair::run(repair, tasks, groups)
+        });
+        let parts = (self.inner.retired.clone(), tasks.clone(), groups.clone());
+        tasks.spawn_loop("dormancy", parts, |(retired, tasks, groups)| {
+            retired::run(retired, tasks, groups)
+        });
         tasks.spawn(Kind::Failover, heartbeats::run(config.clone(), tasks.clone(), groups.clone()));
-        tasks.spawn(Kind::Helper, drain::run(self.inner.drained_until.subscribe(), groups.clone()));
+        let parts = (self.inner.drained_until.subscribe(), groups.clone());
+        tasks.spawn_loop("drains", parts, |(drains, groups)| drain::run(drains, groups));
         tasks.spawn(Kind::Failover, takeover::run(groups));
 
         let health = Driver {

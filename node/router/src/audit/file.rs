@@ -49,6 +49,13 @@ impl Writer {
     /// Writes until `stop`, and then what is left, unless that takes too long.
     #[boxed]
     pub async fn run(mut self, stop: CancellationToken) {
+        self.run_borrowed(stop).await;
+    }
+
+    /// Like [`Writer::run`], but the writer can run again after a panic.
+    #[doc(hidden)]
+    #[boxed]
+    pub async fn run_borrowed(&mut self, stop: CancellationToken) {
         let audit = self.audit.clone();
         let dir = self.dir.clone();
         let summing = async {

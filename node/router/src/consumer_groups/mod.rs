@@ -53,7 +53,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tristream_base::entropy::Entropy;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, Incarnation, NodeId, ReadFrom, ShardId, StreamName};
 use tristream_raft::Leadership;
@@ -153,7 +153,7 @@ impl ConsumerGroups {
     ) -> ConsumerGroups {
         let inner = Inner { router, entropy, tasks: tasks.clone(), home, term: Mutex::default() };
         let groups = ConsumerGroups { inner: Arc::new(inner) };
-        tasks.spawn(Kind::Helper, groups.clone().follow_leadership());
+        tasks.spawn_loop("consumer groups", groups.clone(), ConsumerGroups::follow_leadership);
         groups
     }
 
@@ -227,6 +227,12 @@ impl ConsumerGroups {
 
     async fn follow_leadership(self) {
         let Inner { router, entropy, tasks, term: current, .. } = &*self.inner;
+        // A run that panicked has left its term behind.
+        let abandoned = current.lock().take();
+        if let Some(term) = abandoned {
+            term.end();
+        }
+
         if router.watch_view().wait_for(|view| view.tables.is_some()).await.is_err() {
             return;
         }

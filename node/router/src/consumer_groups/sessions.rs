@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tristream_base::entropy::Entropy;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
 
 use super::items::Key;
@@ -136,9 +136,11 @@ impl Term {
     fn roll<'a>(self: &Arc<Self>, groups: &'a mut BTreeMap<Key, Roll>, key: &Key) -> &'a mut Roll {
         groups.entry(key.clone()).or_insert_with(|| {
             let roll = Roll::default();
-            let work = coordinator::run(self.clone(), key.clone(), roll.wake.clone());
-            let work = self.ended.clone().run_until_cancelled_owned(Box::pin(work));
-            self.tasks.spawn(Kind::Helper, async move { work.await.unwrap_or_default() });
+            let parts = (self.clone(), key.clone(), roll.wake.clone());
+            self.tasks.spawn_loop("group coordinator", parts, |(term, key, wake)| async move {
+                let work = coordinator::run(term.clone(), key, wake);
+                term.ended.run_until_cancelled(Box::pin(work)).await;
+            });
             roll
         })
     }

@@ -27,8 +27,8 @@ mod streams;
 pub(crate) mod tables;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -200,6 +200,8 @@ struct Inner {
     /// The result of the last probe of the other nodes.
     probe_results: Mutex<ProbeResults>,
     page_limit: page_limit::PageLimit,
+    /// Tells when the disk hangs: see [`Router::watch_disk_of`].
+    log: OnceLock<tristream_log::Log>,
     /// Whether AWS's limits on control calls are enforced.
     limited: bool,
     keys: Arc<Keys>,
@@ -257,6 +259,7 @@ impl Router {
             holds: Holds::default(),
             probe_results: Mutex::default(),
             page_limit: Default::default(),
+            log: OnceLock::new(),
             limited,
             keys,
             has_confirmed_keys: AtomicBool::new(false),

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tristream_base::entropy::Entropy;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
@@ -45,13 +45,31 @@ pub(super) fn start(
     let (copies, copier) = copying.unzip();
     let dir = config.data_dir.join("audit");
     let writer = Writer { audit: audit.clone(), lines, dir, copies, metrics: metrics.clone() };
-    tasks.spawn_to_end(Kind::Helper, writer.run(tasks.stopping()));
+
+    // The lines that wait must survive a restart, so each run borrows the same writer.
+    let parts = (Arc::new(Mutex::new(writer)), tasks.stopping());
+    let writing = tasks.restarting("audit log", parts, |(writer, stop)| async move {
+        writer.lock().await.run_borrowed(stop).await;
+    });
+    tasks.spawn_to_end(Kind::Helper, writing);
     (audit, copier)
 }
 
 impl Copier {
-    pub(super) async fn run(
-        mut self,
+    pub(super) fn spawn(
+        self,
+        routers: watch::Receiver<Option<Router>>,
+        entropy: Arc<dyn Entropy>,
+        tasks: &Tasks,
+    ) {
+        let parts = (Arc::new(Mutex::new(self)), routers, entropy);
+        tasks.spawn_loop("audit copy", parts, |(copier, routers, entropy)| async move {
+            copier.lock().await.run(routers, entropy).await;
+        });
+    }
+
+    async fn run(
+        &mut self,
         mut routers: watch::Receiver<Option<Router>>,
         entropy: Arc<dyn Entropy>,
     ) {

@@ -41,7 +41,7 @@ use tristream_state::metadata;
 use tristream_state::shard::Shards;
 
 use super::entry::{WATERMARK, log_dir};
-use super::readiness;
+use super::{lost_files, readiness};
 use crate::config::Config;
 use crate::rpc;
 
@@ -134,11 +134,13 @@ impl Boot {
         let (peers, log) = self.enter().await?;
         let members = peers.roster().now();
         let groups_in_log = log.groups();
+        let data_dir = self.config.data_dir.clone();
+        lost_files::watch(self.world.disk.clone(), data_dir, log.clone(), &self.tasks);
 
         // Start Raft and the metadata group.
         let groups = self.start_raft(&log, &peers)?;
         let is_metadata_empty = log.group(GroupId::META).state().last.is_none();
-        self.close_at_shutdown(&groups, log);
+        self.close_at_shutdown(&groups, log.clone());
         self.serve_raft_messages(&groups, &members);
         let metadata = self.open_metadata(&groups, &members, is_metadata_empty).await?;
 
@@ -165,6 +167,7 @@ impl Boot {
             keys,
             self.tasks.clone(),
         );
+        router.watch_disk_of(log);
         self.start_archive(&router, &metadata, &groups)?;
         self.start_durability(&router, &groups);
 
@@ -407,7 +410,7 @@ impl Boot {
             self.start_lag(router.clone(), retention_day);
         }
         steps::watch(self.world.clock.clone(), self.metrics.clone(), &self.tasks);
-        self.tasks.spawn(Kind::Helper, router.clone().keep_encrypted());
+        self.tasks.spawn_loop("encryption", router.clone(), Router::keep_encrypted);
 
         let retention = retention::Parts {
             router: router.clone(),

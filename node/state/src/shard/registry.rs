@@ -106,7 +106,10 @@ impl Shards {
                     .collect(),
             )
         };
-        inner.tasks.spawn(Kind::Helper, super::dedupe_budget::run(budgets.dedupe_bytes, handles));
+        let bytes = budgets.dedupe_bytes;
+        inner.tasks.spawn_loop("deduplication budget", handles, move |handles| {
+            super::dedupe_budget::run(bytes, handles)
+        });
         Shards { inner }
     }
 

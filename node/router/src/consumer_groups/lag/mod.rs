@@ -35,7 +35,7 @@ use tokio::time::{Instant, timeout};
 use tristream_base::clock::Clock;
 use tristream_base::entropy::Entropy;
 use tristream_base::metrics::Metrics;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
 use tristream_jobs::Job;
 use tristream_proto::wire::{GroupLag, GroupSelector};
@@ -109,7 +109,10 @@ impl Lag {
         });
         let gauges = metrics::Gauges::default();
         metrics.register_collector(gauges.clone());
-        tasks.spawn(Kind::Helper, metrics::run(lag.clone(), gauges, tasks.clone()));
+        let parts = (lag.clone(), gauges, tasks.clone());
+        tasks.spawn_loop("consumer lag", parts, |(lag, gauges, tasks)| {
+            metrics::run(lag, gauges, tasks)
+        });
         lag
     }
 

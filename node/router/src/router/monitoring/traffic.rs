@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tristream_base::metrics::traffic::{Counted, MINUTE_MS, Metric, Samples, Source, Traffic};
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{Incarnation, Timestamp};
 use tristream_proto::wire;
@@ -203,14 +203,17 @@ impl Router {
 
         // The task must not keep the router alive.
         let router = Arc::downgrade(&self.inner);
-        let ticks = tasks.clone();
-        tasks.spawn(Kind::Helper, async move {
-            loop {
-                ticks.tick(COLLECT_PAUSE).await;
-                let Some(inner) = router.upgrade() else { return };
-                Router { inner }.collect_traffic();
-            }
-        });
+        tasks.spawn_loop(
+            "traffic history",
+            (router, tasks.clone()),
+            |(router, ticks)| async move {
+                loop {
+                    ticks.tick(COLLECT_PAUSE).await;
+                    let Some(inner) = router.upgrade() else { return };
+                    Router { inner }.collect_traffic();
+                }
+            },
+        );
     }
 
     /// Moves new samples into the history.

@@ -5,12 +5,14 @@
 //! | `records.rs` | pages and seeks; a read begins here |
 //! | `barrier.rs` | the confirmation of the tip by a quorum |
 //! | `remote_reads.rs` | reads through another node |
+//! | `bad_disk.rs` | reads while the disk of this node fails or hangs |
 //! | `page_limit.rs` | the size of forwarded pages |
 //! | `quota.rs` | the read quota and the read metrics of a shard |
 //! | `feed.rs` | records that are pushed to subscribers |
 //! | `subscription_leases.rs` | one subscription per consumer and shard |
 //! | `inspection.rs` | summaries and samples, without a barrier |
 
+mod bad_disk;
 pub(super) mod barrier;
 pub(super) mod feed;
 pub(super) mod inspection;

@@ -16,6 +16,7 @@ use tristream_proto::wire;
 use tristream_state::shard::{self, Page, ReadError};
 
 use super::Local;
+use super::bad_disk::here_or_there;
 use super::remote_reads::{ReadSize, is_worth_forwarding};
 use crate::router::{Error, Router};
 
@@ -49,8 +50,8 @@ impl Router {
         self.read_anywhere(shard, from, ReadSize { count_max, bytes_max }, false).await
     }
 
-    /// Reads this node's replica, or another one if this one is missing or behind. If no other one
-    /// responds, a replica that is behind returns what it has.
+    /// Reads this node's replica, or another one if this one is missing, behind or on a bad disk.
+    /// If no other one responds, a replica that is behind returns what it has.
     pub(crate) async fn read_anywhere(
         &self,
         shard: &Shard,
@@ -62,11 +63,19 @@ impl Router {
         if self.has_replica(shard)
             && let Ok(replica) = self.replica(shard.group).await
         {
-            let local = if is_counted {
-                self.count_read(&replica, from, size.count_max, size.bytes_max).await?
-            } else {
-                self.read_here(shard, from, size.count_max, size.bytes_max).await?
+            let hangs = self.disk_hangs(|| replica.needs_disk(from));
+            let here = async {
+                if is_counted {
+                    self.count_read(&replica, from, size.count_max, size.bytes_max).await
+                } else {
+                    self.read_here(shard, from, size.count_max, size.bytes_max).await
+                }
             };
+            let there = || async {
+                let (page, is_stale) = self.forward_read(shard, from, size, is_counted).await?;
+                Ok(Local::Page(page, is_stale))
+            };
+            let local = here_or_there(hangs, here, there).await?;
             match local {
                 Local::Page(page, is_stale) => return Ok((page, is_stale)),
                 Local::Behind => lagging_replica = Some(replica),
@@ -157,10 +166,13 @@ impl Router {
             ReadFrom::Time(at) => Some(at),
         };
 
-        if self.has_replica(shard)
-            && let Some(found) = self.seek_here(shard, time).await?
-        {
-            return Ok(found);
+        if self.has_replica(shard) {
+            // Only the search for a time reads the disk.
+            let hangs = self.disk_hangs(|| time.is_some());
+            let there = || async { self.seek_there(shard, time).await.map(Some) };
+            if let Some(found) = here_or_there(hangs, self.seek_here(shard, time), there).await? {
+                return Ok(found);
+            }
         }
         self.seek_there(shard, time).await
     }

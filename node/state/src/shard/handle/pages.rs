@@ -131,6 +131,15 @@ impl Handle {
         last.is_some_and(|last| last >= from && last.index >= self.kept_from())
     }
 
+    /// Whether a read from `from` begins on this node's disk, and not in memory or in the archive.
+    #[doc(hidden)]
+    pub fn needs_disk(&self, from: RecordPosition) -> bool {
+        let extent = self.extent();
+        let first = from.index.max(extent.kept_from);
+        let is_in_log = first < extent.end() && self.archive_of(first).is_none();
+        is_in_log && !self.inner.group.is_in_memory(first)
+    }
+
     /// The arrival time of the first retained record at or after `from`. It usually reads two
     /// entries at most.
     #[boxed]

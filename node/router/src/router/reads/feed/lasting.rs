@@ -242,7 +242,20 @@ impl Lasting {
             Some(feed) => feed,
             None => self.open().await?,
         };
-        let mut portion = self.wait_for_news(&mut feed).await?;
+        let mut portion = match self.news_unless_disk_hangs(&mut feed).await {
+            Some(Err(error @ Error::Damaged(_))) => {
+                return match self.attempt_there().await {
+                    Err(Error::Unavailable(_)) => Err(error),
+                    forwarded => forwarded,
+                };
+            }
+            Some(news) => news?,
+            None => match self.attempt_there().await {
+                // No other replica responds, so the feed waits for the disk.
+                Err(Error::Unavailable(_)) => self.wait_for_news(&mut feed).await?,
+                forwarded => return forwarded,
+            },
+        };
         let page = &mut portion.page;
         self.position = page.next;
 
@@ -286,6 +299,18 @@ impl Lasting {
         let stream = self.stream.clone();
         let views = self.router.watch_view();
         Ok(Feed::new(stream, self.shard.id, handle, views, self.position, self.bytes_max))
+    }
+
+    /// Like [`Lasting::wait_for_news`], but `None` if the records are on a disk that hangs.
+    async fn news_unless_disk_hangs(&mut self, feed: &mut Feed) -> Option<Result<Portion, Error>> {
+        let router = self.router.clone();
+        let handle = feed.handle.clone();
+        let position = self.position;
+        tokio::select! {
+            biased;
+            () = router.disk_hangs(|| handle.needs_disk(position)) => None,
+            news = self.wait_for_news(feed) => Some(news),
+        }
     }
 
     /// The next portion with records, or an empty one if a check of the tip contradicts the last

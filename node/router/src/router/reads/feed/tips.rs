@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_proto::domain::GroupId;
 
 use crate::router::Router;
@@ -90,10 +90,10 @@ impl Router {
         let checks =
             all.entry(group).and_modify(|it| it.wanted.notify_one()).or_insert_with(|| {
                 let checks = Arc::<Checks>::default();
-                tasks.spawn(
-                    Kind::Helper,
-                    Box::pin(self.clone().keep_checking(group, checks.clone())),
-                );
+                let parts = (self.clone(), checks.clone());
+                tasks.spawn_loop("tip checks", parts, move |(router, checks)| {
+                    router.keep_checking(group, checks)
+                });
                 checks
             });
         TipWatch { last: checks.last.subscribe(), since }

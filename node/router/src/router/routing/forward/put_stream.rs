@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 
@@ -69,7 +69,7 @@ impl PutStream {
     pub(super) fn turn(self: &Arc<Self>, tasks: &Tasks) -> Option<Turn<'_>> {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.is_tended, true) {
-            tasks.spawn(Kind::Helper, self.clone().tend());
+            tasks.spawn_loop("stream of forwarded puts", self.clone(), PutStream::tend);
         }
         let (puts, began) = state.puts.clone()?;
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
