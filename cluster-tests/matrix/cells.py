@@ -2,11 +2,12 @@
 
 import itertools
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
-from . import http2, networks, pairwise, strain, sweeps
+from . import disks, http2, networks, pairwise, strain, sweeps
 from .faults import EXITS, Fault, Injected, backlog, cut
 from .offered import GRACE, HEALTHY
 
@@ -39,6 +40,8 @@ class Cell:
     # For how many random links the fault is repeated. With 0, it is aimed at a zone.
     links: int = 0
     may_exit: bool = False
+    # Turns the binary into the program that the node `one` runs.
+    wrap: Callable[[Path], Path] | None = None
     # In a sweep, the value from each of its lists. The first part of the name is the sweep.
     values: tuple[str, ...] = ()
     # It needs the cores to itself.
@@ -204,6 +207,29 @@ def bandwidths() -> Iterator[Cell]:
     yield steady
 
 
+def of_disks() -> Iterator[Cell]:
+    faults: dict[tuple[str, ...], Fault] = {}
+    for how in ("fail", "hang"):
+        faults["reads", how] = partial(disks.bad_reads, how)
+    for calls in ("writes", "syncs"):
+        faults[calls, "fail"] = partial(disks.refused_writes, f"{calls} fail")
+        faults[calls, "hang"] = partial(disks.hanging_writes, f"{calls} hang")
+    for what in ("directory", "segments"):
+        faults[what, "deleted"] = partial(disks.deleted, what)
+    faults["filesystem", "readonly"] = partial(disks.refused_writes, "filesystem readonly")
+
+    for (what, how), fault in faults.items():
+        cell = swept("disk", (what, how), fault)
+        cell.may_exit = what != "reads" and how != "hang"
+        cell.wrap = disks.with_shim
+        yield cell
+
+    stalled = swept("disk", ("queue", "full"), disks.full_queue)
+    stalled.node_flags = ("--enable-faults",)
+    stalled.is_heavy = True
+    yield stalled
+
+
 def of_clients() -> Iterator[Cell]:
     for kind, balancer in itertools.product(
         ("kill", "pause", "partition", "stop"), ("up", "haproxy")
@@ -229,6 +255,7 @@ GROUPS = (
     over_http2,
     firewalls,
     bandwidths,
+    of_disks,
     of_clients,
 )
 CELLS = {cell.name: cell for group in GROUPS for cell in group()}

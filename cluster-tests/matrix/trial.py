@@ -142,6 +142,8 @@ def run_cell(
     cluster = Cluster(binary, cell.nodes, logs, cell.is_of_up)
     if cell.is_of_up:
         cluster.start_up(flags)
+    elif cell.wrap:
+        cluster.start(flags, older | {zone: cell.wrap(older.get(zone, binary))})
     else:
         cluster.start(flags, older)
     note("Starting the clients.")
