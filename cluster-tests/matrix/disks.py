@@ -5,7 +5,8 @@ import shlex
 import shutil
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -17,8 +18,7 @@ from urllib3.exceptions import HTTPError
 
 from .cluster import EXITED, Node, run, wait, within
 from .faults import Injected, Scene
-from .networks import create, sdk_at
-from .offered import OfferedLoad
+from .networks import create, delay_between, sdk_at
 
 # The shim reads the active fault from this file, such as `reads fail`.
 FAULT = Path("disk-fault")
@@ -94,7 +94,7 @@ def subscribe(sdk: Any, consumer: str) -> list[bytes]:
 def unreadable(node: Node, consumer: str) -> Iterator[str]:
     """The ways of reading that do not return the older records at this node."""
     sdk = impatient_sdk(node)
-    ways = {
+    ways: dict[str, Callable[[], list[bytes]]] = {
         "a poll": lambda: poll(sdk, ShardIteratorType="TRIM_HORIZON"),
         "a seek": lambda: poll(sdk, ShardIteratorType="AT_TIMESTAMP", Timestamp=1),
         "a subscription": lambda: subscribe(sdk, consumer),
@@ -212,10 +212,17 @@ def deleted(what: str, scene: Scene) -> Iterator[None]:
 
 @contextmanager
 def full_queue(scene: Scene) -> Iterator[None]:
-    """A disk stalls under a load that fills its write queue of 64 MiB within the grace."""
-    assert isinstance(scene.load, OfferedLoad)
+    """The nearest follower's disk stalls, under a load that fills its write queue of 64 MiB."""
+    delay_between([it for it in scene.cluster.nodes if it is not scene.one], 0.002)
+    sdk = sdk_at(scene.other)
+    # A leader sends a silent follower only a little of each shard, so it takes many shards.
+    create(sdk, STREAM, 96)
+
+    def put(shard: int) -> None:
+        key = str((2 * shard + 1) * 2**128 // (2 * 96))
+        sdk.put_record(StreamName=STREAM, PartitionKey="k", ExplicitHashKey=key, Data=bytes(10**6))
+
     with Injected("stalled-disk --az {one}")(scene):
-        scene.load.offer(2e6)
-        time.sleep(12)
-        scene.load.offer(0)
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(put, range(96)))
         yield

@@ -9,7 +9,7 @@ import struct
 import subprocess
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -157,16 +157,15 @@ def stale_reads(sdk: Any, shard: str) -> int:
     return sum("x-tristream-stale" in page["ResponseMetadata"]["HTTPHeaders"] for page in pages)
 
 
-@contextmanager
-def far_zones(scene: Scene) -> Iterator[None]:
-    """Every packet between nodes takes 150 ms. No read is stale, and a node's death is survived.
+def delay_between(nodes: Sequence[Node], seconds: float) -> None:
+    """Delays every packet between these nodes for the rest of the cell.
 
     Not every kernel has netem, so the packets are routed through a TUN device.
     """
-    device, nodes = os.open("/dev/net/tun", os.O_RDWR), scene.cluster.nodes
+    device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"far", TUN_WITHOUT_HEADER))
     multiprocessing.get_context("fork").Process(
-        target=reflect, args=(device, 0.15), daemon=True
+        target=reflect, args=(device, seconds), daemon=True
     ).start()
     for name, value in {"ip_forward": 1, "conf/all/rp_filter": 0, "conf/far/rp_filter": 0}.items():
         Path("/proc/sys/net/ipv4", name).write_text(str(value))
@@ -175,6 +174,13 @@ def far_zones(scene: Scene) -> Iterator[None]:
     run("ip", "rule", "add", "iif", "bridge0", "table", 1)
     for here, there in itertools.permutations(nodes, 2):
         run(*here.inside, "ip", "route", "add", there.ip, "via", BALANCERS["haproxy"])
+
+
+@contextmanager
+def far_zones(scene: Scene) -> Iterator[None]:
+    """Every packet between nodes takes 150 ms. No read is stale, and a node's death is survived."""
+    nodes = scene.cluster.nodes
+    delay_between(nodes, 0.15)
     time.sleep(3)
     readers = list(itertools.product(map(sdk_at, nodes), scene.load.shards * 2))
     with ThreadPoolExecutor(len(readers)) as pool:
