@@ -228,7 +228,7 @@ impl Node {
         let http_ports =
             acceptors.for_http(kinesis_listener, keyed_proxy, optional_listeners, clients_max);
         if let Some(certificate) = certificate {
-            tasks.spawn(Kind::Helper, certificate.follow(metrics.clone()));
+            certificate.spawn_follower(metrics.clone(), &tasks);
         }
 
         let layers = Arc::new(OnceLock::new());

@@ -243,7 +243,9 @@ impl Server {
     ) {
         self.event_streams.stop = tasks.stopping();
         let server = Arc::new(self);
-        tasks.spawn(Kind::Helper, shedding::watch_health(server.clone(), tasks.clone()));
+        tasks.spawn_loop("health watch", (server.clone(), tasks.clone()), |(server, tasks)| {
+            shedding::watch_health(server, tasks)
+        });
         for (listener, tls, proxies) in listeners {
             let greeter = Arc::new(Greeter { tls, proxies, signpost: listener.signpost() });
             let accept = accept_all(server.clone(), listener, greeter, tasks.clone());

@@ -119,14 +119,29 @@ impl Tls {
     #[boxed]
     pub async fn follow(self, metrics: Arc<Metrics>) {
         metrics.register_collector(Expiry(self.certificate.clone()));
-        loop {
-            self.certificate.look(&metrics).await;
-            sleep(LOOK_EVERY).await;
-        }
+        self.certificate.keep_looking(metrics).await;
+    }
+
+    /// Like [`Tls::follow`], as a permanent loop among `tasks`.
+    #[doc(hidden)]
+    pub fn spawn_follower(self, metrics: Arc<Metrics>, tasks: &crate::tasks::Tasks) {
+        metrics.register_collector(Expiry(self.certificate.clone()));
+        tasks.spawn_loop(
+            "certificate files",
+            (self.certificate, metrics),
+            |(certificate, metrics)| certificate.keep_looking(metrics),
+        );
     }
 }
 
 impl Certificate {
+    async fn keep_looking(self: Arc<Self>, metrics: Arc<Metrics>) {
+        loop {
+            self.look(&metrics).await;
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
     /// Also runs when the files are unchanged, because certificates become valid and expire with
     /// time.
     async fn look(&self, metrics: &Metrics) {

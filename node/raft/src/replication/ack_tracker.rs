@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tristream_base::members::{PerPeer, Roster};
 use tristream_base::planted;
-use tristream_base::tasks::{Kind, Tasks};
+use tristream_base::tasks::Tasks;
 use tristream_log::{Entry, EntryId, EntryKind};
 use tristream_proto::domain::{Durability, GroupId, NodeId};
 use tristream_proto::wire;
@@ -91,7 +91,7 @@ impl Copies {
         });
 
         let swept = Arc::downgrade(&copies);
-        tasks.spawn(Kind::Helper, async move {
+        tasks.spawn_loop("receipt sweep", swept, |swept| async move {
             loop {
                 sleep(SWEEP_EVERY).await;
                 let (Some(copies), now) = (swept.upgrade(), Instant::now()) else { return };

@@ -59,7 +59,7 @@ pub(super) fn start(listener: Box<dyn Listener>, nodes: Vec<String>, key: String
     let health = watch::Sender::new(vec![Health::Serving; nodes.len()]);
     let balancer = Arc::new(Balancer { nodes, key, health });
     for node in 0..balancer.nodes.len() {
-        tasks.spawn(Kind::Helper, balancer.clone().watch(node));
+        tasks.spawn_loop("health checks", balancer.clone(), move |balancer| balancer.watch(node));
     }
     tasks.spawn(Kind::Door, balancer.accept_all(listener, tasks.clone()));
 }
