@@ -1,5 +1,6 @@
 //! The metrics of a node, in Prometheus text. Their names and help texts are in `metrics/names.rs`,
 //! the metrics of the log in `metrics/log.rs`, and what clients report in `metrics/cloudwatch.rs`.
+//! `api/src/http/admin.rs` serves them at `/metrics`.
 //!
 //! Invariants: one `Metrics` per node and no globals, so that three nodes run in one process; names
 //! have the prefix `tristream_`, base units (seconds, bytes), and `_total` on counters. Must not

@@ -65,7 +65,7 @@ pub(crate) struct Thresholds {
     /// this long.
     lasting: Duration,
     /// 10 s: see [`LOST_LEASES`]. While most zones are starved of CPU time, only this much silence
-    /// counts.
+    /// makes a peer down. It also bounds a measurement.
     lost: Duration,
     /// 360 ms: a link with longer round trips is slow.
     round_trip_max: Duration,
@@ -78,8 +78,8 @@ pub(crate) struct Thresholds {
 impl Thresholds {
     /// Paths are compared by the time in which they deliver this many bytes in each direction.
     const PROBE_BYTES: u64 = 256 << 10;
-    /// A link is left for a path that is this many times as fast. It is good again at half of this
-    /// ratio.
+    /// A link that lacks bandwidth is left for a path that is this many times as fast. Half of this
+    /// ratio is enough to leave a slow link, whose round trips are evidence of their own.
     const RATIO: u32 = 4;
     /// No path shows a shorter time reliably, so a link within [`Thresholds::RATIO`] of this is
     /// never measured for its load.
@@ -89,8 +89,7 @@ impl Thresholds {
     const WARM_UP_TRIPS: u32 = 8;
     /// How many relays take part in a measurement.
     const RELAYS_MAX: usize = 3;
-    /// The pause between two measurements of a link. It doubles while no path is better, because
-    /// probes load the links.
+    /// The bounds of the pause between two measurements of a link (`Link::next_pause`).
     const PAUSE_MIN: Duration = Duration::from_millis(500);
     const PAUSE_MAX: Duration = Duration::from_secs(8);
     /// How long a link that was left must be good. The time doubles if it fails again before it is
@@ -98,6 +97,12 @@ impl Thresholds {
     const HOLD_MIN: Duration = Duration::from_secs(5);
     const HOLD_MAX: Duration = Duration::from_secs(80);
     const STABLE_AFTER: Duration = Duration::from_secs(300);
+
+    /// 5 s: a path that takes longer for a probe's bytes, and so has less than 420 kbit/s, counts
+    /// as delivering nothing.
+    fn probe_time_max(&self) -> Duration {
+        self.lost / 2
+    }
 
     pub(crate) fn of(config: &Config) -> Thresholds {
         Thresholds {
@@ -136,7 +141,7 @@ pub(crate) enum Leading {
     /// It accepts no leadership transfer, and is the last to start an election.
     Avoided,
     /// It also hands over the groups that it leads.
-    HandedOver,
+    MustHandOver,
 }
 
 /// A path with which a direct link is compared.

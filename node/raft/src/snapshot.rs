@@ -1,6 +1,8 @@
 //! Snapshots: chooses the checkpoint that a leader sends to a replica that lags too far, and up to
 //! which a log is purged.
 //!
+//! `replication/network/checkpoints` sends it, and `storage/state_machine` installs it.
+//!
 //! Owns nothing: the log stores the checkpoints. Invariant: a snapshot is a checkpoint at or below
 //! the trim point, or the one at the purge point, so a replica that installs it misses no retained
 //! entry. (After a snapshot of the newest state it would lack the whole log.) Must not know what is

@@ -60,7 +60,7 @@ pub(super) async fn run(
 
 async fn transfer_while_out_of_service(groups: impl Fn() -> Option<Groups>) {
     while let Some(groups) = groups() {
-        if groups.leading() == Leading::HandedOver {
+        if groups.leading() == Leading::MustHandOver {
             transfer_all(&groups, groups.transport().claims.groups()).await;
         }
         let tick = groups.tasks().tick(CHECK_INTERVAL);

@@ -40,7 +40,8 @@ impl Groups {
         let deadline = if self.is_slow() { self.lease() } else { TAKE_OVER_TIMEOUT };
         let would =
             connection.ask_take_over(needed, deadline + self.neighbours().round_trip()).await;
-        let refused = "it cannot read all of its log, or is missing committed entries";
+        let refused = "it is drained, out of service or short of disk space, cannot read all of its \
+                       log, or is missing committed entries";
         anyhow::ensure!(would.map_err(anyhow::Error::msg)?, refused);
         group.transfer_leadership(to.0).await.map_err(anyhow::Error::msg)
     }

@@ -1,7 +1,8 @@
 //! The evidence about one peer: when it was last heard, what it said, and how many bytes its link
 //! has delivered.
 //!
-//! Pure. Invariant: only a sign of the peer changes it. Must not know what is decided from it.
+//! Pure. Invariant: only a [`Signal`] changes it, never the time alone. Must not know what is
+//! decided from it.
 
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ pub(crate) struct Contact {
     pub(crate) died: Option<Instant>,
     /// The moving average.
     pub(crate) round_trip: Duration,
-    /// It has said that it is out of service because of its links.
+    /// It has said that it is out of service because of its links (`gives_way` on the wire).
     pub(crate) is_peer_slow: bool,
     /// It has said that it is out of service, for whatever reason.
     pub(crate) is_out_of_service: bool,

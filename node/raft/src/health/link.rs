@@ -20,7 +20,8 @@ use super::contact::{Contact, is_within};
 use super::measurement::{Alternative, Estimate, Measurement};
 use super::{Action, Path, Thresholds};
 
-/// What is wrong with a direct link.
+/// What is wrong with a direct link. A *node* is called slow if all its direct links have a flaw,
+/// of whatever kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
     /// No new connection reaches the peer, with this error.
@@ -131,7 +132,8 @@ impl Link {
     pub(super) fn tick(&mut self, context: &LinkContext, actions: &mut Vec<Action>) {
         let LinkContext { peer, limits, now, .. } = *context;
 
-        // The matter is urgent if the present route, direct or relayed, does not work at all.
+        // The matter is urgent if the present route, direct or relayed, does not work at all. A
+        // relay that is out of service as slow counts as failed.
         let silence_max = if context.are_most_starved { limits.lasting } else { limits.late };
         let is_silent = !self.contact.has_responded(silence_max, now);
         let has_relay_failed = self.relay.is_some() && context.relay_time.is_none();
@@ -142,8 +144,10 @@ impl Link {
         let has_choice = self.relay.is_some() || context.paths.iter().any(could_help);
 
         // What was measured while the route still worked is outdated now.
-        let began_as_urgent = self.measurement.as_ref().is_some_and(|it| it.is_urgent);
-        if is_urgent && !(began_as_urgent && has_choice) {
+        let began_before_failure = self.measurement.as_ref().is_some_and(|it| !it.is_urgent);
+        let is_outdated = is_urgent && began_before_failure;
+        let is_pointless = is_urgent && !has_choice;
+        if is_outdated || is_pointless {
             self.abandon_measurement(peer, actions);
         }
 
@@ -277,6 +281,8 @@ impl Link {
             None => self.contact.round_trip,
             Some(_) => measurement.connect_time().unwrap_or_default() / 2,
         };
+        // For the same reason, a relayed link never counts as slow. Its latency shows in the time
+        // that a connection takes, and so it counts as cut.
         let is_slow = self.relay.is_none() && self.contact.is_slow() && !context.are_most_starved;
 
         let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;
@@ -307,7 +313,8 @@ impl Link {
     }
 
     /// The time within which the link counts as good. With a flaw, it must come within half of the
-    /// ratio for which it was left, so that it does not flap at the threshold.
+    /// ratio for which it was left, so that it does not flap at the threshold. The caller also
+    /// accepts any time that was `enough` for the probes, which decides beside a fast path.
     fn good_time(&self, context: &LinkContext) -> Duration {
         if self.flaw.is_none() {
             return context.limits.down;
@@ -330,12 +337,12 @@ impl Link {
 
         // Cut: the first relay that reaches the peer will do. But a saturated link may lose pulses
         // and handshakes for a moment, so a link that still delivers is not cut.
-        let still_delivers = reading.best_time_since(measurement.began) < limits.lost / 2
+        let still_delivers = reading.best_time_since(measurement.began) < limits.probe_time_max()
             && self.contact.has_responded(limits.lasting, now);
         let is_cut = is_urgent && findings.is_cut && !still_delivers;
         if is_cut && let Some(relay) = measurement.working_relay() {
             // The relay was not timed. Assuming a long time lets even a narrow link return.
-            self.set_flaw(cut(measurement), limits.lost / 4, now);
+            self.set_flaw(cut(measurement), limits.probe_time_max() / 2, now);
             return Some(Verdict::UseRelay(relay));
         }
 
@@ -395,8 +402,8 @@ impl Link {
             limits.down
         } else {
             match measurement.time(&self.contact, limits.down, now) {
-                Estimate::Known(time) => (time / Thresholds::RATIO).min(limits.lost / 2),
-                Estimate::AtLeast(_) => limits.lost / 2,
+                Estimate::Known(time) => (time / Thresholds::RATIO).min(limits.probe_time_max()),
+                Estimate::AtLeast(_) => limits.probe_time_max(),
             }
         };
 
@@ -410,7 +417,9 @@ impl Link {
 
     /// Gives the link a flaw if another path is much better. Returns the first such relay.
     ///
-    /// `slow_time` is the link's time if it is slow, and `narrow_time` if it is narrow.
+    /// Both arguments are times for a probe's bytes: `slow_time` at the rate that the link has
+    /// delivered since its round trips became too long, and `narrow_time` as measured, if that is
+    /// too long.
     fn compare(
         &mut self,
         measurement: &Measurement,

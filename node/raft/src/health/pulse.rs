@@ -89,6 +89,7 @@ async fn send(transport: &Transport, to: NodeId, log: &Log, config: &Config, tas
 fn may_renew_claims(transport: &Transport, log: &Log, config: &Config) -> bool {
     let liveness = &transport.liveness;
     let has_quorum_contact = liveness.are_majority(|peer| peer.has_responded(config.lease()));
+    // Unlike an outage, this knows no leniency: another leader is better whatever the cause.
     let is_disk_stalled = log.stalled_for() >= liveness.monitor.limits.stalled;
 
     config.knows_pulses && has_quorum_contact && !is_disk_stalled

@@ -323,7 +323,7 @@ fn a_node_whose_links_cannot_carry_the_load_leaves_once_and_returns_when_it_has_
         for loaded in [&[0][..], &[0, 1]] {
             let mut world = overloaded_node(kbits, loaded);
             world.run(10_000);
-            assert_eq!(world.machine.leading, Leading::HandedOver, "{kbits} {loaded:?}");
+            assert_eq!(world.machine.leading, Leading::MustHandOver, "{kbits} {loaded:?}");
 
             // It now only catches up, so no live traffic queues any more.
             world.is_load_live = false;
@@ -390,7 +390,7 @@ fn a_node_that_is_out_of_service_for_a_lease_hands_over() {
         world.run(900);
         assert_eq!(world.machine.leading, Leading::Allowed);
         world.run(100);
-        assert_eq!(world.machine.leading, Leading::HandedOver);
+        assert_eq!(world.machine.leading, Leading::MustHandOver);
     }
 }
 

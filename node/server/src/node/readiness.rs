@@ -2,7 +2,7 @@
 //! every read of the shards that it holds, through whatever node leads.
 //!
 //! Readiness does not decide whether the node leaves service. That decision is made in
-//! `raft/src/health/machine.rs`, and `standing.rs` reports it.
+//! `raft/src/health/machine/out_of_service.rs`, and `standing.rs` reports it.
 //!
 //! Owns what is told while it cannot: the text of `/readyz`, one line in the log when it begins and
 //! one when it is over, and the warnings of `tristream status`. Streams in CREATING and the

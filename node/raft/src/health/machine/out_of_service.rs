@@ -49,7 +49,7 @@ impl Machine {
     /// pulses. A slow node has had its wait, and knows that the other zones are connected.
     fn judge_leading(&self, now: Instant) -> Leading {
         if self.is_slow {
-            return Leading::HandedOver;
+            return Leading::MustHandOver;
         }
 
         let has_lasted =
@@ -57,7 +57,7 @@ impl Machine {
         if !has_lasted || planted!(OutOfServiceLeads) {
             Leading::Allowed
         } else if self.can_other_zones_elect(now) {
-            Leading::HandedOver
+            Leading::MustHandOver
         } else {
             Leading::Avoided
         }
@@ -120,12 +120,16 @@ impl Machine {
     }
 
     /// Whether this node is the cause of its bad links, so that no relay can help. It ends when one
-    /// direct link has lost its flaw, which takes that link's hold.
+    /// direct link has lost its flaw: after its hold, or at once when the other zones are no longer
+    /// connected (`relays`).
     fn judge_slowness(&self, now: Instant) -> bool {
+        // This also holds without any direct link, so a slow node that loses its last peer for a
+        // moment stays slow.
         let all_direct_links_are_bad = self.direct_links().all(|link| link.flaw.is_some());
         let has_direct_link = self.direct_links().next().is_some();
 
-        // Leaving service helps only if the other two zones can serve without this node.
+        // Leaving service helps only if the other two zones can serve without this node. The review
+        // of the links has just noted whether they can, in the same tick.
         let are_other_zones_connected = self.other_zones_connected_at == Some(now);
         let may_leave = has_direct_link && are_other_zones_connected;
 

@@ -128,11 +128,15 @@ impl Machine {
                     .any(|other| other.contact.was_stuck(limits.late, now)),
                 are_most_starved: self.are_most_zones_starved(),
             };
-            self.links.entry(peer).or_default().tick(&context, actions);
+            let link = self.links.entry(peer).or_default();
+            let relay_before = link.relay;
+            link.tick(&context, actions);
 
             // A relay that has just been better is no longer as narrow as it may once have been.
-            if let Some(Action::Route { via: Some(relay), .. }) = actions.last() {
-                self.links.entry(*relay).or_default().time = Duration::ZERO;
+            if let Some(relay) = link.relay
+                && link.relay != relay_before
+            {
+                self.links.entry(relay).or_default().time = Duration::ZERO;
             }
         }
     }
