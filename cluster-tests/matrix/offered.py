@@ -19,10 +19,12 @@ HEALTHY = "healthy"
 # A fault may take so many seconds to be overcome.
 GRACE = 15
 SHARE_MIN = 0.9
-# Each of two nodes has so many writers for each shard, and each writer makes one put per second.
-WRITERS = 4
-PUTS_PER_SECOND = 2 * WRITERS
+# The writers of each shard at the two nodes. Each makes one put per second, and only those of the
+# first node send large records, so that one link carries all forwarded bytes.
+WRITERS = (8, 2)
+PUTS_PER_SECOND = sum(WRITERS)
 POLL_PERIOD = 0.5
+SMALL_BYTES = 100
 
 
 class OfferedLoad(Load):
@@ -30,24 +32,24 @@ class OfferedLoad(Load):
 
     def __init__(self, healthy: Sequence[Node], shards: int) -> None:
         self.healthy = healthy
-        super().__init__([HEALTHY], shards, visitors=0, rate=1, record_bytes=100)
+        super().__init__([HEALTHY], shards, visitors=0, rate=1, record_bytes=SMALL_BYTES)
 
     def connect(self, balancer: str) -> Any:
         return sdk_at(self.healthy[0])
 
     def populate(self, balancer: str, nodes: int, visitors: int) -> None:
-        for node in self.healthy:
+        for node, writers in zip(self.healthy, WRITERS, strict=True):
             for number, shard in enumerate(self.shards):
                 # The writers of a shard share a client, which has a connection for each.
                 sdk = sdk_at(node)
-                for writer in range(WRITERS):
+                for writer in range(writers):
                     client = Client(self, balancer, f"{node.name}/put-{number}-{writer}", sdk)
-                    self.pace(client, partial(self.put, client, shard), 1, writer / WRITERS)
+                    self.pace(client, partial(self.put, client, node, shard), 1, writer / writers)
                 reader = Client(self, balancer, f"{node.name}/poll-{number}", sdk)
                 self.pace(reader, partial(reader.poll, shard), POLL_PERIOD, 0)
 
-    def put(self, client: Client, shard: str) -> None:
-        client.send([shard], self.record_bytes)
+    def put(self, client: Client, node: Node, shard: str) -> None:
+        client.send([shard], self.record_bytes if node is self.healthy[0] else SMALL_BYTES)
 
     def pace(self, client: Client, step: Callable[[], None], period: float, delay: float) -> None:
         """Repeats a step on schedule. A step that is late is not made up for."""
@@ -65,7 +67,7 @@ class OfferedLoad(Load):
 
     def offer(self, bytes_per_second: float) -> None:
         """Sets the load of each shard."""
-        self.record_bytes = max(100, int(bytes_per_second / PUTS_PER_SECOND))
+        self.record_bytes = max(SMALL_BYTES, int(bytes_per_second / WRITERS[0]))
 
 
 def shortfalls(history: History, shards: Sequence[str], begin: float, end: float) -> Iterator[str]:

@@ -10,7 +10,7 @@ from .offered import OfferedLoad
 from .strain import link, no_relay
 
 # The load of each shard, as a share of a link's bandwidth. The busiest link of a zone carries the
-# entries of one shard and half of the puts to another, which is one and a half times that.
+# entries of one shard and the puts to another, which is twice that.
 LOADS = {"below": 0.2, "above": 0.8}
 
 

@@ -86,11 +86,11 @@ class SweepTest(unittest.TestCase):
             calls = [put(20, a=A) for _ in range(taken)]
             return list(shortfalls(History([*calls, *others]), ["shard"], 15, 25))
 
-        self.assertEqual(problems(72), [])
-        self.assertEqual(problems(71), ["shard took 71 of 80 puts"])
-        self.assertEqual(problems(71, put(5, a=A)), ["shard took 71 of 80 puts"])
-        self.assertEqual(problems(72, put(5, UNKNOWN)), [])
-        self.assertEqual(len(problems(72, put(20, UNKNOWN))), 1)
+        self.assertEqual(problems(90), [])
+        self.assertEqual(problems(89), ["shard took 89 of 100 puts"])
+        self.assertEqual(problems(89, put(5, a=A)), ["shard took 89 of 100 puts"])
+        self.assertEqual(problems(90, put(5, UNKNOWN)), [])
+        self.assertEqual(len(problems(90, put(20, UNKNOWN))), 1)
 
     def test_a_pairwise_selection_is_small_and_has_every_pair(self) -> None:
         cells = {"".join(it): it for it in itertools.product("ab", "cd", "ef", "ghi")}
