@@ -172,7 +172,8 @@ impl Driver {
             Path::Relay(relay) => {
                 self.peers.test_route(peer, Some(relay)).await.ok()?;
                 self.found(peer, ProbeResult::Reached(path));
-                time_route(&self.peers, peer, Some(relay), Thresholds::PROBE_BYTES, within).await
+                let bytes = Thresholds::PROBE_BYTES;
+                time_route(&self.peers, peer, Some(relay), bytes, within, limits.late).await
             }
             Path::Between(from, to) => {
                 let request = self.transport.test_link(from, to, within);
@@ -189,16 +190,30 @@ impl Driver {
 
 /// The time in which a route carries so many bytes each way, unless that takes longer than
 /// `within`.
+///
+/// A time of a few milliseconds is easily spoiled, by a new connection or a busy core. So a probe
+/// that is too slow is repeated until the path is `late`.
 async fn time_route(
     peers: &Peers,
     to: NodeId,
     via: Option<NodeId>,
     bytes: u64,
     within: Duration,
+    late: Duration,
 ) -> Option<Duration> {
     let probe = peers.open_probe(to, via).await.ok()?;
-    let both = try_join(probe.carry(false, bytes), probe.carry(true, bytes));
-    timeout(within, both).await.ok()?.ok().map(|(down, up)| down.max(up))
+
+    let attempts = async {
+        loop {
+            let both = try_join(probe.carry(false, bytes), probe.carry(true, bytes));
+            let (download, upload) = both.await.ok()?;
+            let time = download.max(upload);
+            if time <= within {
+                return Some(time);
+            }
+        }
+    };
+    timeout(within.max(late), attempts).await.ok()?
 }
 
 /// Times the direct link to another node, for a peer that compares its own links with it.
@@ -219,7 +234,7 @@ pub(crate) async fn time_for_peer(
         micros => (Thresholds::PROBE_BYTES, Duration::from_micros(micros).min(monitor.limits.lost)),
     };
 
-    let time = time_route(groups.peers(), to, None, bytes, within).await;
+    let time = time_route(groups.peers(), to, None, bytes, within, monitor.limits.late).await;
     let probe_micros = time.map(|time| time.as_micros() as u64);
     wire::AppendAnswer { is_link_fast: Some(time.is_some()), probe_micros, ..Default::default() }
 }
