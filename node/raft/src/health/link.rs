@@ -47,7 +47,7 @@ pub(super) struct LinkContext<'a> {
     pub(super) relay_time: Option<Duration>,
     /// Another link has a flaw that no relay avoids, so this node may be the cause.
     pub(super) is_node_suspect: bool,
-    /// If that flaw is an overload, the time of that link.
+    /// If that link cannot carry its load, its time.
     pub(super) suspect_overload: Option<Duration>,
     /// The time in which this node now stores a probe's bytes. No link has to carry more than that.
     pub(super) store_time: Duration,
@@ -126,6 +126,14 @@ impl Link {
             && self.contact.saturated_time(limits, now).is_none()
             && self.flaw.is_none()
             && self.measurement.is_none()
+    }
+
+    /// The link's time, if it was left for its load, or if live traffic still queues on it.
+    pub(super) fn overload_time(&self, limits: &Thresholds, now: Instant) -> Option<Duration> {
+        match self.flaw {
+            Some(Flaw::Overloaded(time)) => Some(time),
+            _ => self.contact.saturated_time(limits, now),
+        }
     }
 
     /// Begins, advances or ends a measurement.
@@ -227,7 +235,9 @@ impl Link {
             Some(_) => return None,
             None => {
                 let own = self.contact.saturated_time(context.limits, context.now);
-                own.or(context.suspect_overload)?
+                // Another link that is still in its hold says nothing once the load has fallen.
+                let suspected = context.suspect_overload.map(|time| time.max(context.store_time));
+                own.or(suspected)?
             }
         };
 
@@ -316,12 +326,16 @@ impl Link {
     /// ratio for which it was left, so that it does not flap at the threshold. The caller also
     /// accepts any time that was `enough` for the probes, which decides beside a fast path.
     fn good_time(&self, context: &LinkContext) -> Duration {
-        if self.flaw.is_none() {
-            return context.limits.down;
+        match self.flaw {
+            None => context.limits.down,
+            // The load decides (`time_for_load`). This only excludes a link that has become far
+            // worse.
+            Some(Flaw::Overloaded(_)) => 2 * context.limits.down,
+            Some(_) => {
+                let replacement_time = self.better_time.max(context.relay_time.unwrap_or_default());
+                replacement_time * Thresholds::RATIO / 2
+            }
         }
-
-        let replacement_time = self.better_time.max(context.relay_time.unwrap_or_default());
-        replacement_time * Thresholds::RATIO / 2
     }
 
     /// Judges a link that is in use and has not proved good.

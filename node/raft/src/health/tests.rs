@@ -319,7 +319,8 @@ fn overloaded_node(kbits: u64, loaded: &[usize]) -> World {
 
 #[test]
 fn a_node_whose_links_cannot_carry_the_load_leaves_once_and_returns_when_it_has_fallen() {
-    for kbits in [4_000, 8_000, 16_000, 32_000, 64_000] {
+    // The model's steps of 10 ms are too coarse for wider links, which the fault matrix covers.
+    for kbits in [4_500, 8_000, 16_000, 32_000] {
         for loaded in [&[0][..], &[0, 1]] {
             let mut world = overloaded_node(kbits, loaded);
             world.run(10_000);
@@ -337,7 +338,19 @@ fn a_node_whose_links_cannot_carry_the_load_leaves_once_and_returns_when_it_has_
             world.stored_kbits = kbits / 10;
             world.run(30_000);
             assert_eq!(world.machine.outage, None, "{kbits} {loaded:?}");
+            world.run(60_000);
+            assert_eq!(world.reports.len(), 2, "{kbits} {loaded:?}: {:#?}", world.reports);
         }
+    }
+}
+
+/// At about this bandwidth, one link may count as narrow and the other one not.
+#[test]
+fn a_node_with_one_narrow_link_leaves_if_the_other_could_not_carry_the_load_either() {
+    for kbits in (3_000..=4_500).step_by(250) {
+        let mut world = overloaded_node(kbits, &[0]);
+        world.run(10_000);
+        assert_eq!(world.machine.leading, Leading::MustHandOver, "{kbits}");
     }
 }
 

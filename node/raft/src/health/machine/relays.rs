@@ -90,16 +90,10 @@ impl Machine {
 
         // If a bad link has no relay and its peer is not at fault, this node may be. Its other
         // direct links are then measured too.
-        let unexplained_flaws = || {
-            self.direct_links()
-                .filter(|link| !link.contact.is_peer_slow)
-                .filter_map(|link| link.flaw.as_ref())
-        };
-        let has_unexplained_flaw = unexplained_flaws().next().is_some();
-        let overload = unexplained_flaws().find_map(|flaw| match flaw {
-            Flaw::Overloaded(time) => Some(*time),
-            _ => None,
-        });
+        let unexplained =
+            || self.direct_links().filter(|link| link.flaw.is_some() && !link.contact.is_peer_slow);
+        let has_unexplained_flaw = unexplained().next().is_some();
+        let overload = unexplained().find_map(|link| link.overload_time(&limits, now));
 
         for peer in members.others().map(|member| member.node) {
             let Some(link) = self.links.get(&peer) else { continue };
