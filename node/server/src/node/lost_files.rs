@@ -31,6 +31,8 @@ struct Watcher {
 
 /// Watches the files in `data_dir` until the node stops.
 pub(super) fn watch(disk: Arc<dyn Disk>, data_dir: PathBuf, log: Log, tasks: &Tasks) {
+    // This drops each `.` from the path that the operator will read.
+    let data_dir = data_dir.components().collect();
     let watcher = Watcher { disk, data_dir, log, next_segment: 0 };
     tasks.spawn(Kind::LogMaintenance, watcher.run(tasks.clone()));
 }
@@ -46,8 +48,9 @@ impl Watcher {
 
         let why = format!(
             "{} was deleted or moved while the node ran, so the node cannot keep its copy of the \
-             records. If it was moved, move it back and start the node again. Otherwise empty {} \
-             and start the node with --join",
+             records. If it was moved or a link to it was removed, undo that and start the node \
+             again. Only if it is lost, and the other zones have their data, empty {} and start \
+             the node with --join",
             lost.display(),
             self.data_dir.display()
         );
