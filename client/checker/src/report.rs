@@ -15,11 +15,16 @@
 //! | shards from birth to close, and their leaders | `report/shards.rs` |
 //! | the calls of each producer; times without acks | `report/calls.rs`; `report/gaps.rs` |
 //! | how long each put took | `report/latency.rs` |
+//! | rates and percentiles, by fault and over time | `report/costs.rs` |
+//! | changes of health, and elections | `report/reasons.rs` |
+//! | two runs side by side | `report/comparison.rs` |
 //! | how far each reader is behind | `report/readers.rs` |
 //! | one HTML file, of the scripts in `report/page/` | `report/page.rs` |
 //! | a small SVG picture | `report/picture.rs` |
 
 mod calls;
+mod comparison;
+mod costs;
 mod fault_count;
 mod gaps;
 mod head;
@@ -29,6 +34,7 @@ mod nodes;
 mod page;
 mod picture;
 mod readers;
+mod reasons;
 mod shards;
 mod story;
 #[cfg(test)]
@@ -46,6 +52,12 @@ use tristream_client::recording::{Event, Note};
 use crate::recording::trial::Trial;
 use crate::recording::{Judgement, Recording};
 
+#[doc(hidden)]
+pub use comparison::Comparison;
+#[doc(hidden)]
+pub use costs::Costs;
+#[doc(hidden)]
+pub use fault_count::SLOW_PERIOD;
 pub use page::is_page;
 
 /// All that is shown of a run.
@@ -58,6 +70,13 @@ pub struct Proof {
     /// The verdict on the application, if one has written some of the lines.
     #[doc(hidden)]
     pub application: Option<Trial>,
+    /// What each fault cost the clients.
+    #[doc(hidden)]
+    pub costs: Costs,
+    cost_table: costs::Table,
+    steps: Vec<costs::Step>,
+    #[serde(flatten)]
+    reasons: reasons::Reasons,
     length: u64,
     head: head::Head,
     promises: Vec<verdicts::Promise>,
@@ -126,10 +145,16 @@ impl Proof {
         let length = run.length;
         let latencies = latency::of(&run);
         let readers = readers::of(&run);
+        let load = costs::Load::of(&run);
+        let costs = load.costs(&nodes);
         Proof {
             verdict,
             clean,
             application,
+            cost_table: costs.table(),
+            costs,
+            steps: load.steps(length),
+            reasons: reasons::Reasons::of(&run, &nodes, &shards),
             length,
             head,
             promises,
@@ -164,6 +189,10 @@ impl Span {
 
     fn touches(self, other: Span) -> bool {
         self.from <= other.to && other.from <= self.to
+    }
+
+    fn covers(self, other: Span) -> bool {
+        self.from <= other.from && other.to <= self.to
     }
 
     /// The part that both have, if it has a length.

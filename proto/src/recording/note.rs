@@ -107,6 +107,16 @@ pub enum Note {
         /// By node: the newest entry that the leader knows to be on that disk, or 0.
         matched: BTreeMap<String, u64>,
     },
+    /// A node's health has changed, or its view of a peer.
+    #[doc(hidden)]
+    Health {
+        /// Its name.
+        node: String,
+        /// The change and its reason, as the rest of a sentence that begins with that name.
+        what: String,
+        /// The node that is now in trouble, if one is.
+        suspect: Option<String>,
+    },
     /// What the run itself found of a promise. It may know more than its recording holds.
     Judged(Finding),
     /// Something failed that is no promise.

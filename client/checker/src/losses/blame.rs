@@ -106,6 +106,8 @@ impl Fault<'_> {
         let is_elsewhere = !self.zones.iter().any(|zone| zone == leader);
         let rank = match self.kind {
             FaultKind::Clock => return None,
+            // An outage of the endpoint, or a slow period.
+            FaultKind::Silent | FaultKind::Slow if self.zones.is_empty() => return None,
             // Two nodes had the record, and one of them must have forgotten it.
             FaultKind::Down if level == Durability::QuorumMemory => 0,
             FaultKind::Down | FaultKind::Paused | FaultKind::Cut if !is_elsewhere => 1,

@@ -7,6 +7,9 @@ use tristream_client::recording::{Event, FaultKind};
 use super::nodes::{Fault, NOTED_WITHIN};
 use super::{Span, Timeline};
 
+/// How the id of a slow period begins. It is shown like a fault, but is only the effect of one.
+pub const SLOW_PERIOD: &str = "slow-period-";
+
 /// `faults` are sorted by their beginnings. The page counts the foreign ones separately.
 pub(super) fn of(run: &Timeline<'_>, faults: &[Fault]) -> usize {
     let calls = run.events().filter(|(.., event)| {
@@ -15,7 +18,8 @@ pub(super) fn of(run: &Timeline<'_>, faults: &[Fault]) -> usize {
     let times = Vec::from_iter(calls.map(|(at, ..)| at));
     let from = times.iter().copied().min().unwrap_or(0);
     let used = Span { from, to: times.into_iter().max().unwrap_or(u64::MAX) };
-    let faults = Vec::from_iter(faults.iter().filter(|it| !it.foreign && it.span.touches(used)));
+    let own = faults.iter().filter(|it| !it.foreign && !it.id.starts_with(SLOW_PERIOD));
+    let faults = Vec::from_iter(own.filter(|it| it.span.touches(used)));
     let is_repeat = |place: usize, fault: &Fault| {
         faults[..place].iter().any(|earlier| fault.repeats(earlier))
             || faults.iter().any(|injected| fault.is_effect_of(injected))

@@ -20,10 +20,10 @@ pub(super) struct Head {
     stream: String,
     /// Milliseconds since 1970.
     began: u64,
-    runs: Vec<Run>,
+    pub(super) runs: Vec<Run>,
     more_runs: usize,
     /// As text, since a script would round it.
-    seed: Option<String>,
+    pub(super) seed: Option<String>,
     pub(super) durability: Option<String>,
     /// The durability is less than the full one, or was so at some time.
     pub(super) turned_down: bool,

@@ -30,7 +30,7 @@ pub(super) struct Nodes {
     pub(super) replacements: Vec<Replacement>,
     moves: Vec<Move>,
     /// What an older recording says of faults: times and words only.
-    remarks: Vec<(u64, String)>,
+    pub(super) remarks: Vec<(u64, String)>,
 }
 
 /// A time in which a recorder watched.

@@ -10,9 +10,9 @@ use std::path::Path;
 use super::{Proof, picture};
 
 /// How every page begins.
-const OPENING: &str = "<!doctype html>\n<!-- Tristream: the proof of one run -->\n";
+pub(super) const OPENING: &str = "<!doctype html>\n<!-- Tristream: the proof of one run -->\n";
 const BODY: &str = include_str!("page/body.html");
-const STYLE: &str = include_str!("page/style.css");
+pub(super) const STYLE: &str = include_str!("page/style.css");
 /// One module, in which each part uses those before it.
 const SCRIPT: &str = concat!(
     include_str!("page/elements.js"),
@@ -20,6 +20,8 @@ const SCRIPT: &str = concat!(
     include_str!("page/cluster.js"),
     include_str!("page/producers.js"),
     include_str!("page/latency.js"),
+    include_str!("page/costs.js"),
+    include_str!("page/reasons.js"),
     include_str!("page/readers.js"),
     include_str!("page/figure.js"),
     include_str!("page/steering.js"),

@@ -1,5 +1,6 @@
 //! Proofs of hand-made recordings.
 
+mod costs;
 mod logs;
 
 use serde_json::{Value, json};

@@ -18,13 +18,13 @@ use crate::recording::{Judgement, Ruling};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Promise {
-    promise: &'static str,
+    pub(super) promise: &'static str,
     name: &'static str,
-    ruling: Ruling,
+    pub(super) ruling: Ruling,
     /// What was checked, or why nothing was.
     evidence: String,
     /// How it is broken.
-    damage: Option<String>,
+    pub(super) damage: Option<String>,
     /// The first breach, in the words of the check.
     breach: Option<String>,
     pub(super) story: Vec<Step>,

@@ -77,6 +77,21 @@ function nodeLane(zone, node) {
   };
 }
 
+/** What concerns no node: an outage of the endpoint, or a slow period. */
+function elsewhereLane() {
+  const faults = proof.faults.filter(fault => !fault.zones.length);
+  return faults.length && {
+    name: 'elsewhere', height: 32, stops: bordersOf(faults),
+    draw(pen) {
+      for (const fault of faults.filter(view.shows)) {
+        pen.box('fault', fault, 15, 15, PATTERNS[fault.kind] ?? 'dots');
+        pen.near(fault.label, fault.from, 11);
+      }
+    },
+    tell: time => faults.filter(during(time, 2 * view.pixel)).map(fault => `${fault.what}, for ${duration(lengthOf(fault))}.`),
+  };
+}
+
 /** The faults of an older recording, of which only words and times are known. */
 function remarkLane() {
   return {

@@ -6,11 +6,13 @@
 
 const GROUPS = [
   ['', '', [axisLane(), proof.head.phases.length && phaseLane()]],
-  ['Nodes', 'one colour for each zone; height: the share of all keys that each one leads; hatched: a fault; steps: a new node receives its shards; bars: moves', proof.zones.map(nodeLane)],
+  ['Nodes', 'one colour for each zone; height: the share of all keys that each one leads; hatched: a fault; steps: a new node receives its shards; bars: moves', [...proof.zones.map(nodeLane), elsewhereLane()]],
+  ['Why', 'changes of health and of leaders; ▼\u00a0a node in trouble; △\u00a0any other change; point at one for its reason', reasonLanes()],
   ['Faults', 'this recording has only their words; point at one', [proof.remarks.length && remarkLane()]],
   ['Shards', `height: hash keys${proof.watches.length ? '; colour and name: the leader; hatched: none; grey: not watched' : ''}`,
     [proof.shards.length && shardLane()]],
   ['Producers', producersLegend(), producers.map(producerLane)],
+  ['Cost', 'thick: rate or median; thin: p99; dashed: without faults; shaded: a fault; ×\u00a0never ended', costLanes()],
   ['Latency', 'of each put with its retries, at the time of its sending; ×\u00a0never acked', [proof.latencies.length && latencyLane()]],
   ['No ack', 'for 250 ms or more while calls wait',
     [proof.gaps.length && gapLane('all shards', proof.gaps), proof.shard_gaps.length && gapLane('one shard', proof.shard_gaps)]],

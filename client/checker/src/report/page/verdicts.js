@@ -99,4 +99,6 @@ setChildren(byId('breaches'), titled('Promises that are broken', ruled('broken')
   titled('Failures', head.failures.map(failure => entry('broken', 'The run failed', html('p', {}, failure)))));
 const heldTitle = proof.application ? 'Promises that the cluster kept, whatever the application did' : 'Promises that held';
 setChildren(byId('promises'), titled(heldTitle, ruled('held')), titled('Not tested by this run', ruled('not_applicable')));
+setChildren(byId('costs'), costTable());
+setChildren(byId('reasons'), reasonList());
 draw();

@@ -11,7 +11,7 @@ use super::browser::Browser;
 const TEXT: &str = "</script><img src=x>\"'&amp;<!-- שלום";
 /// Goes through all lanes by keys, and gives what the page told.
 const WALK: &str =
-    "Array(12).fill(['ArrowDown', 'ArrowRight', 'ArrowLeft', '+', '-']).flat().map(key => {
+    "Array(16).fill(['ArrowDown', 'ArrowRight', 'ArrowLeft', '+', '-']).flat().map(key => {
     document.getElementById('lanes').dispatchEvent(new KeyboardEvent('keydown', { key }));
     return document.getElementById('told').textContent;
 }).join()";
@@ -29,6 +29,7 @@ fn lines() -> Vec<Value> {
         json!({"event": "invoke", "record": 1, "key": TEXT, "data": TEXT}),
         json!({"event": "ok", "record": 1, "shard": TEXT, "sequence_number": "7"}),
         json!({"note": "fault_begins", "id": TEXT, "kind": "down", "zones": [TEXT], "what": TEXT}),
+        json!({"note": "health", "node": TEXT, "what": TEXT, "suspect": TEXT}),
         json!({"note": "replicas", "zone": TEXT, "node": 4, "has": 1, "of": 3}),
         json!({"event": "invoke", "record": 2, "key": TEXT, "data": ""}),
         json!({"event": "refused", "record": 2, "why": TEXT}),
@@ -61,7 +62,9 @@ async fn the_page_of_a_run_tells_a_breach_and_keeps_text_as_text() -> anyhow::Re
 
     let mut page = Browser::start().await?;
     page.open(&format!("file://{}", file.display())).await?;
-    for part in ["#durability", "#head code", "table", "#breaches", "#lanes"] {
+    page.click("#reasons summary").await?;
+    for part in ["#costs", "#reasons", "#durability", "#head code", "table", "#breaches", "#lanes"]
+    {
         page.sees(part, TEXT).await?;
     }
     page.sees("#lanes", "copying").await?;
