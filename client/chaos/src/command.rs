@@ -19,11 +19,13 @@ use tristream_client::StreamStatus;
 use tristream_client::domain::StreamName;
 
 use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
+use crate::output::junit;
 use crate::plan::power_loss;
 use crate::plan::scenarios::{SCENARIOS, Scenario};
 use crate::plan::schedule::Plan;
 use crate::plan::script::Script;
 use crate::port::Port;
+use crate::progress::Progress;
 use crate::recording::fault_log;
 use crate::run::testbed::how_to_delete_table;
 use crate::run::watch::Watch;
@@ -108,6 +110,9 @@ pub struct Arguments {
     /// With --faults-only, append the faults to it, for `tristream verify`.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
+    /// Write JUnit XML to this file, with a test case for each promise and expectation.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
     /// Print the result, or the error, as one JSON object.
     #[arg(long)]
     json: bool,
@@ -129,7 +134,7 @@ fn recover_within(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let ended = Box::pin(test(arguments)).await;
+    let ended = test_with_junit(arguments).await;
     if arguments.json
         && let Err(error) = &ended
     {
@@ -137,6 +142,19 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         let _ = screen::line(json!({"clean": false, "error": format!("{error:#}")}).to_string());
     }
     ended
+}
+
+/// Leaves a JUnit file also if the run ends without a verdict.
+async fn test_with_junit(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    let Some(path) = &arguments.junit else { return Box::pin(test(arguments)).await };
+    let scenario = arguments.scenario.as_deref().map(Path::new);
+    junit::begin(path, &[arguments.history.as_deref(), arguments.report.as_deref(), scenario])?;
+    hand_over(path);
+
+    Box::pin(test(arguments)).await.inspect_err(|error| {
+        // The file already says that the run did not finish.
+        let _ = junit::write_error(path, &format!("{error:#}"));
+    })
 }
 
 async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
@@ -159,6 +177,8 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let seed = seed.unwrap_or_else(|| rand::random::<u32>().into());
     let length = MINUTE.mul_f64(minutes);
 
+    let progress = Progress::new();
+    let reminder = progress.remind(screen::say);
     let mut signals = StopSignals::listen()?;
     let accepts = if arguments.load_only { "" } else { " and accepts faults" };
     screen::say(format!("checking that the cluster is healthy{accepts}"));
@@ -186,6 +206,7 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 
     let mut run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
     run.recover_within = load.as_ref().map(|_| arguments.recover_within.unwrap_or(RECOVER_WITHIN));
+    run.progress = progress;
     run.allows_deaths = arguments.allow_deaths || arguments.load_only;
     if matches!(run.plan, Plan::Random) && load.is_some() {
         run.announce_power_loss().await.context(UNCHANGED)?;
@@ -231,11 +252,16 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Ok(Report { history: arguments.history.clone(), ..Report::of(&run, outcome) })
     };
 
-    let report = tokio::select! {
+    let mut report = tokio::select! {
         report = Box::pin(finished) => report?,
         () = abandoned => return Ok(INTERRUPTED.into()),
     };
 
+    drop(reminder);
+    if let Some(path) = &arguments.junit {
+        let written = junit::write(path, &report);
+        report.failures.extend(failure(written));
+    }
     report.history.iter().chain(&report.report).for_each(|path| hand_over(path));
     report.print(arguments.json)?;
     Ok(if report.is_clean() {

@@ -25,6 +25,7 @@ impl Run<'_> {
 
         // The report counts from its first note, and so shows the same times as the narration.
         self.enter("start");
+        self.progress.begin("starting the clients");
         let created = client.create_stream(stream, Some(load.shards.into())).await;
         created.with_context(|| format!("cannot create the stream {stream}"))?;
         self.stream = Some(stream.clone());
@@ -38,12 +39,15 @@ impl Run<'_> {
 
         let ran = ran.map(|outcome| {
             self.say("checking every record");
+            self.progress.begin("checking the records");
             let is_read = outcome.is_read;
             let mut report = Report::judged(&self, outcome);
+            self.progress.begin("writing the report");
             report.save(&self, load, is_read);
             report
         });
 
+        self.progress.begin("deleting the stream");
         let is_evidence = ran.as_ref().is_ok_and(Report::has_evidence);
         let deleted = if is_evidence {
             Err(anyhow!("it shows a violation"))

@@ -10,7 +10,7 @@
 //!
 //! | part | modules |
 //! |---|---|
-//! | times, and calls to the nodes | `span`, `port`, `cluster` |
+//! | times, progress, and calls to the nodes | `span`, `progress`, `port`, `cluster` |
 //! | which fault comes when, and what is expected | `plan` |
 //! | producers and readers; the clients of iterators, tables and consumer groups | `load`, `workloads` |
 //! | injecting faults, and observing their effects | `run` |
@@ -28,6 +28,7 @@ pub mod load;
 mod output;
 mod plan;
 mod port;
+mod progress;
 mod recording;
 pub mod report;
 mod run;

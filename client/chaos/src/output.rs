@@ -3,6 +3,7 @@
 //! Must not call the cluster.
 
 mod files;
+pub(crate) mod junit;
 pub(crate) mod page;
 mod summary;
 

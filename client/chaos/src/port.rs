@@ -235,16 +235,32 @@ impl Port {
     }
 
     pub(crate) async fn health(&self, path: &str, patience: Duration) -> Health {
+        self.health_in_words(path, patience).await.0
+    }
+
+    /// The same, with the response of an unhealthy node.
+    pub(crate) async fn health_in_words(&self, path: &str, patience: Duration) -> (Health, String) {
         let Ok(mut connection) = Connection::open(&self.address, PROBE_CONNECT).await else {
-            return Health::Gone;
+            return (Health::Gone, String::new());
         };
         let check = connection.send(Request::get(path), Default::default(), LIMITS);
         match timeout(patience, check).await {
-            Ok(Ok((status, _))) if status.is_success() => Health::Serving,
-            Ok(Ok(_)) => Health::Unhealthy,
-            Ok(Err(_)) => Health::Gone,
-            Err(_) => Health::Silent,
+            Ok(Ok((status, _))) if status.is_success() => (Health::Serving, String::new()),
+            Ok(Ok((_, body))) => (Health::Unhealthy, String::from_utf8_lossy(&body).into()),
+            Ok(Err(_)) => (Health::Gone, String::new()),
+            Err(_) => (Health::Silent, String::new()),
         }
+    }
+
+    /// Whether a request gets any response, over TLS if the port uses it.
+    pub(crate) async fn responds(&self, patience: Duration) -> bool {
+        let response = Box::pin(self.send(Request::get("/healthz"), None, String::new()));
+        matches!(timeout(patience, response).await, Ok(Ok(_)))
+    }
+
+    /// Whether it takes TCP connections.
+    pub(crate) async fn is_open(&self) -> bool {
+        Connection::open(&self.address, CONNECT).await.is_ok()
     }
 
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {

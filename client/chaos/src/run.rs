@@ -5,6 +5,9 @@
 
 pub(crate) mod applications;
 mod deaths;
+mod endpoint;
+mod health;
+mod health_log;
 mod inject;
 pub(crate) mod injected;
 pub(crate) mod leaders;
@@ -14,6 +17,7 @@ pub(crate) mod observations;
 pub(crate) mod outcome;
 mod phases;
 pub(crate) mod reshards;
+mod survivor;
 pub(crate) mod tally;
 pub(crate) mod testbed;
 pub(crate) mod watch;
@@ -33,6 +37,7 @@ use tristream_client::recording::Note;
 use crate::cluster::{Cluster, Node, RECOVERY_LIMIT};
 use crate::load::producers::Pace;
 use crate::plan::schedule::Plan;
+use crate::progress::Progress;
 use crate::run::injected::Injected;
 use crate::run::leaders::Leaders;
 use crate::run::observations::Monitor;
@@ -88,6 +93,7 @@ pub struct Run<'a> {
     pub(crate) seed: u64,
     length: Duration,
     narrate: &'a dyn Fn(&str),
+    pub(crate) progress: Progress,
     /// Ends the faults early. The rest of the run still follows.
     pub(crate) stop: CancellationToken,
     pub(crate) stream: Option<StreamName>,
@@ -127,6 +133,7 @@ impl<'a> Run<'a> {
             seed,
             length,
             narrate,
+            progress: Progress::new(),
             stop: Default::default(),
             stream: Default::default(),
             history: Default::default(),
@@ -160,11 +167,17 @@ impl<'a> Run<'a> {
         with(&self.history, |history| history.note(Note::Phase { name: phase.to_owned() }));
     }
 
+    /// Notes something that was noticed only after it had happened.
+    pub(crate) fn note_at(&self, at_ms: u64, note: Note) {
+        with(&self.history, |history| history.note_at(Duration::from_millis(at_ms), note));
+    }
+
     pub(crate) fn now_ms(&self) -> u64 {
         with(&self.history, |history| history.age().as_millis() as u64)
     }
 
     pub(crate) fn say(&self, words: &str) {
+        self.progress.note_line();
         (self.narrate)(&format!("{:>5.1} s: {words}", self.now_ms() as f64 / 1000.0));
     }
 }

@@ -8,6 +8,7 @@ mod conditions;
 mod expectations;
 mod judgement;
 mod pauses;
+mod slow_periods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use tristream_checker::history::History;
 use tristream_checker::losses::Losses;
 use tristream_checker::promises::{About, Verdict};
 use tristream_checker::recording::{Case, Ruling, Story};
+use tristream_checker::report::Costs;
 use tristream_client::domain::Durability;
 use tristream_client::recording::Finding;
 
@@ -71,6 +73,9 @@ impl From<&Case> for Promise {
 /// One expectation, and what happened.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Expectation {
+    /// The same in every run of a script, whichever node led and when.
+    #[serde(skip)]
+    pub(crate) name: String,
     pub(crate) expected: String,
     pub(crate) observed: String,
     pub(crate) met: bool,
@@ -123,6 +128,8 @@ pub struct Report {
     /// The longest wait of any client, and the calls that failed, except at unhealthy nodes.
     pub(crate) wait_ms: Option<u64>,
     pub(crate) failed_calls: Option<u64>,
+    /// The figures of the HTML report; `None` in a run without load.
+    pub(crate) costs: Option<Costs>,
     pub(crate) expectations: Vec<Expectation>,
     pub(crate) foreign_faults: Vec<Foreign>,
     pub(crate) deaths: Vec<Death>,
@@ -171,6 +178,7 @@ impl Report {
             untested: BTreeMap::new(),
             wait_ms: None,
             failed_calls: None,
+            costs: None,
             expectations: Vec::new(),
             foreign_faults: Vec::new(),
             deaths: Vec::new(),

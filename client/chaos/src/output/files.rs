@@ -84,6 +84,7 @@ impl Report {
         }
 
         let proof = Proof::new(&recording, &judged);
+        self.costs = Some(proof.costs.clone());
         let page = load
             .report
             .as_deref()

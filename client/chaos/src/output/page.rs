@@ -17,6 +17,17 @@ pub(crate) fn write(
     output: Option<&Path>,
 ) -> anyhow::Result<PathBuf> {
     let path = output.map_or_else(|| files[0].with_extension("html"), Path::to_owned);
+    check_path(&path, files, output)?;
+    proof.write(&path)?;
+    Ok(path)
+}
+
+/// Fails if a page must not be written to this path.
+pub(crate) fn check_path(
+    path: &Path,
+    files: &[PathBuf],
+    output: Option<&Path>,
+) -> anyhow::Result<()> {
     let shown = path.display();
     ensure!(
         output.is_some() || files[0].is_file(),
@@ -28,12 +39,11 @@ pub(crate) fn write(
             files.iter().any(|file| file.canonicalize().is_ok_and(|file| file == there));
         ensure!(!is_recording, "{shown} is the recording: name another file with -o");
         ensure!(
-            output.is_some() || report::is_page(&path),
+            output.is_some() || report::is_page(path),
             "{shown} is not the page of a run: move it, or name a file with `report -o`"
         );
     }
-    proof.write(&path)?;
-    Ok(path)
+    Ok(())
 }
 
 /// Says on standard error where the page is, or why there is none.

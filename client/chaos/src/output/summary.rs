@@ -10,6 +10,7 @@ use tristream_cli::screen;
 use crate::output::story_in_words;
 use crate::plan::promises::{HEALS, PROMISES};
 use crate::run::injected::windows;
+use crate::run::observations::Subject;
 use crate::span::{overlap, seconds};
 use crate::verdict::{Expectation, Promise, Report};
 
@@ -56,8 +57,13 @@ impl Report {
             } else {
                 format!("FOREIGN, until {until}: {}", it.what)
             };
-            let at = format!("{}{at}", if it.precision_ms.is_some() { '~' } else { '<' });
-            let hit = if it.silent.is_some() { "yes" } else { "-" };
+            let at = match it.precision_ms {
+                _ if it.subject == Subject::Clients => at,
+                Some(_) => format!("~{at}"),
+                None => format!("<{at}"),
+            };
+            let is_out = it.silent.is_some() || it.subject == Subject::Endpoint;
+            let hit = if is_out { "yes" } else { "-" };
             rows.push((it.at_ms, row([&at, hit, &leaders, &pause, &wait, &failed, &what])));
         }
 
@@ -70,7 +76,8 @@ impl Report {
         )?;
         rows.iter().try_for_each(|(_, row)| writeln!(f, "{row}"))?;
 
-        if let Some(ms) = self.foreign_faults.iter().filter_map(|it| it.precision_ms).max() {
+        let probed = self.foreign_faults.iter().filter(|it| it.subject != Subject::Clients);
+        if let Some(ms) = probed.filter_map(|it| it.precision_ms).max() {
             writeln!(
                 f,
                 "~ A probe observed this start. The fault may have begun up to {ms} ms earlier."
@@ -120,7 +127,7 @@ impl Report {
             .try_for_each(|(name, why)| writeln!(f, "{name:<24} not tested: {why}"))?;
         writeln!(f)?;
 
-        for Expectation { expected, observed, met } in &self.expectations {
+        for Expectation { expected, observed, met, .. } in &self.expectations {
             writeln!(
                 f,
                 "expected {expected}: {} ({observed})",
@@ -130,7 +137,22 @@ impl Report {
         if self.expectations.is_empty() { Ok(()) } else { writeln!(f) }
     }
 
-    fn conclusion(&self) -> String {
+    /// What `--load-only` has found, as the subject and the verb of a sentence.
+    fn observed(&self) -> String {
+        let count = |subject| self.foreign_faults.iter().filter(|it| it.subject == subject).count();
+        let (outages, verb) = match self.outages().count() + count(Subject::Endpoint) {
+            0 => ("no outage".to_owned(), "was"),
+            1 => ("1 outage".to_owned(), "was"),
+            count => (format!("{count} outages"), "were"),
+        };
+        match count(Subject::Clients) {
+            0 => format!("{outages} {verb}"),
+            1 => format!("{outages} and 1 slow period were"),
+            count => format!("{outages} and {count} slow periods were"),
+        }
+    }
+
+    pub(super) fn conclusion(&self) -> String {
         let lost = self.losses.lost;
         let durability = self.losses.durability;
         let tested = self.promises.iter().filter(|it| it.checked > 0);
@@ -146,12 +168,8 @@ impl Report {
         let all = self.events.len();
         let cause = if self.is_clean() {
             if self.load_only {
-                let outages = match self.outages().count() {
-                    0 => "no outage was".to_owned(),
-                    1 => "1 outage was".to_owned(),
-                    count => format!("{count} outages were"),
-                };
-                return format!("PASSED: {outages} observed, and {tested} and held.");
+                let observed = self.observed();
+                return format!("PASSED: {observed} observed, and {tested} and held.");
             }
             if all == 0 {
                 return "No fault was injected.".into();
@@ -190,6 +208,9 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { seed, acked, unknown, errors, reshards, .. } = self;
         self.table(f)?;
+        if let Some(costs) = &self.costs {
+            writeln!(f, "{}\n", costs.lines().join("\n"))?;
+        }
         self.verdicts(f)?;
         self.watch.iter().try_for_each(|watch| writeln!(f, "{watch}"))?;
         if let Some(failed) = self.failed_calls {

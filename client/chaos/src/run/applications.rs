@@ -27,6 +27,10 @@ pub(crate) fn uses_endpoint(words: &str) -> bool {
     words.starts_with("endpoint-") || words.starts_with(subscriber::NAME)
 }
 
+pub(crate) fn is_producer(client: &str) -> bool {
+    ![POLLER, subscriber::NAME].contains(&client)
+}
+
 impl Cluster {
     /// Two native producers, three that use the endpoint, and one on a node of each zone. Without
     /// an endpoint, those three go from node to node, so that retries still reach other nodes.
@@ -61,7 +65,8 @@ impl Run<'_> {
     /// Waits until every single client has been served again.
     pub(crate) async fn wait_served(&self, producers: &Producers) -> anyhow::Result<()> {
         let begun = self.now_ms();
-        let can_be_served = |name: &str| self.node_of(name).is_none_or(|it| !self.is_absent(&it));
+        let can_be_served = |name: &str| self.can_be_served(name);
+        self.progress.begin("waiting for every producer to succeed again");
         within(self.served_again_within(), async || {
             let unserved = producers.unserved(begun, CALLS_AFTER, can_be_served);
             ensure!(unserved.is_empty(), "these producers still fail: {}", unserved.join("; "));
@@ -69,8 +74,8 @@ impl Run<'_> {
         })
         .await?;
 
-        let consumers = self.consumers().filter(|name| can_be_served(name));
-        let readers = Vec::from_iter(Live::READERS.into_iter().chain(consumers));
+        self.progress.begin("waiting for every reader to catch up");
+        let readers = Vec::from_iter(Live::READERS.into_iter().chain(self.consumers()));
         let calm = begun..self.now_ms();
         within(self.served_again_within(), async || {
             let is_due = |wait: &Span| wait.end == OPEN && calm.contains(&wait.start);
@@ -85,7 +90,8 @@ impl Run<'_> {
                 })
             };
 
-            let unserved = Vec::from_iter(readers.iter().copied().filter(lags));
+            let due = readers.iter().copied().filter(|name| can_be_served(name));
+            let unserved = Vec::from_iter(due.filter(lags));
             ensure!(
                 unserved.is_empty(),
                 "these readers still lack records: {}",
@@ -94,6 +100,15 @@ impl Run<'_> {
             Ok(())
         })
         .await
+    }
+
+    /// Whether the user's faults leave this client something to connect to.
+    fn can_be_served(&self, client: &str) -> bool {
+        let is_endpoint_out = self.monitor.borrow().endpoint_outages().any(|it| it.end == OPEN);
+        match self.node_of(client) {
+            Some(node) => !self.is_absent(&node),
+            None => !(is_endpoint_out && uses_endpoint(client)),
+        }
     }
 
     /// What the producers and the consumers have gone through until now.

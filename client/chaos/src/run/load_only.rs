@@ -25,8 +25,10 @@ impl Run<'_> {
         let begun = self.now_ms();
         let length = self.length.as_secs();
         self.say(&format!("cause your faults now: the load runs for {length} s, or until Ctrl-C"));
+        self.progress.begin("running the load");
         self.stop.run_until_cancelled(sleep(self.length)).await;
         let storm_ms = (self.now_ms() - begun).into();
+        self.progress.begin("waiting for nodes to return");
         for (limit, zones_max) in [(self.served_again_within(), 1), (RETURN_WAIT, 0)] {
             let out = self.out_since(self.now_ms());
             if zones(&out).len() > zones_max {

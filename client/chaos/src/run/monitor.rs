@@ -58,7 +58,9 @@ impl Run<'_> {
     /// Observes until it is dropped.
     pub(crate) async fn monitor(&self) -> Infallible {
         let nodes = join_all(self.cluster.nodes.iter().map(|node| self.monitor_node(node)));
-        tokio::join!(self.monitor_stalls(), self.monitor_leaders(), nodes).0
+        let endpoint = Box::pin(self.monitor_endpoint());
+        let changes = Box::pin(self.monitor_health_changes());
+        tokio::join!(self.monitor_stalls(), self.monitor_leaders(), nodes, endpoint, changes).0
     }
 
     async fn monitor_stalls(&self) -> Infallible {
@@ -95,15 +97,17 @@ impl Run<'_> {
         // The node's faults by ID, each with its place among the foreign ones.
         let mut known = BTreeMap::<u64, Option<usize>>::new();
         let mut last = None::<Probe>;
+        let mut recorded = Health::Serving;
+        let mut alone_ms = None;
         let (pause, patience) = if self.is_load_only() { CLOSELY } else { (PAUSE, PATIENCE) };
 
         loop {
             let asked_ms = self.now_ms();
-            let check = || node.port.health("/readyz?node", patience);
-            let (mut health, listed) = tokio::join!(check(), self.look_at(node));
+            let check = || node.port.health_in_words("/readyz?node", patience);
+            let ((mut health, mut words), listed) = tokio::join!(check(), self.look_at(node));
             if health == Health::Gone && self.is_load_only() && !known.contains_key(&HALTED) {
                 // A stall that is too short to be noted can still make one connection time out.
-                health = check().await;
+                (health, words) = check().await;
             }
             let passes = health == Health::Serving;
             let answered_ms = self.now_ms();
@@ -113,6 +117,12 @@ impl Run<'_> {
             sleep(pause).await;
             let was_stalled =
                 self.monitor.borrow().stalls.last().is_some_and(|it| it.end > asked_ms);
+            if health != recorded && !was_stalled {
+                let has_responded = matches!(health, Health::Serving | Health::Unhealthy);
+                let at_ms = if has_responded { answered_ms } else { asked_ms };
+                self.record_check(node, at_ms, health, &words);
+                recorded = health;
+            }
             let is_silent = matches!(health, Health::Gone | Health::Silent) && listed.is_none();
 
             let mut faults: BTreeMap<u64, Value> = match listed {
@@ -129,11 +139,17 @@ impl Run<'_> {
 
             // A tool that cuts only the links between the nodes shows in nothing but their health
             // checks.
-            let is_unexplained = last.is_none_or(|it| it.health == Health::Serving)
+            let was_serving = last.is_none_or(|it| it.health == Health::Serving);
+            let is_unexplained = (was_serving || alone_ms.is_some())
                 && !was_stalled
                 && faults.values().all(|it| troubled_zones(node, it).is_empty());
-            let is_out =
+            let mut is_out =
                 self.is_load_only() && !passes && (is_unexplained || known.contains_key(&HALTED));
+            if passes {
+                alone_ms = None;
+            } else if is_out && health == Health::Unhealthy && !known.contains_key(&HALTED) {
+                is_out = !self.is_survivor(node, &mut alone_ms).await;
+            }
             faults.extend((is_silent || is_out).then_some((HALTED, Value::Null)));
 
             for (_, place) in known.extract_if(.., |id, _| !faults.contains_key(id)) {
@@ -183,7 +199,7 @@ impl Run<'_> {
         let id = self.note_id(foreign.len());
         let zones = vec![node.name.clone()];
         let note = Note::FaultBegins { id, kind, zones, what: what.clone() };
-        with(&self.history, |it| it.note_at(Duration::from_millis(at_ms), note));
+        self.note_at(at_ms, note);
         foreign.push(Foreign {
             at_ms,
             until_ms: OPEN,

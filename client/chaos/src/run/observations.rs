@@ -6,19 +6,21 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::cluster::Node;
+use crate::run::health_log::HealthLog;
 use crate::run::injected::Injected;
 use crate::span::{OPEN, Span, overlap, seconds};
 
 /// Messages or disks that are no slower than this excuse nothing.
 const HARMLESS_DELAY_MS: u64 = 100;
 /// The effects of a fault whose beginning is unknown are measured from this much earlier.
-const NOTICED_WITHIN_MS: u64 = 3_000;
+pub(super) const NOTICED_WITHIN_MS: u64 = 3_000;
 
 /// What has been observed so far.
 #[derive(Default)]
 pub(crate) struct Monitor {
     pub(crate) stalls: Vec<Span>,
     pub(crate) unhealthy: BTreeMap<String, Vec<Span>>,
+    pub(crate) health_log: HealthLog,
     pub(crate) own: Vec<Own>,
     pub(crate) foreign: Vec<Foreign>,
     /// By node: its lineage, and when it was last seen.
@@ -38,6 +40,17 @@ pub(crate) struct Own {
     pub(crate) is_wipe: bool,
 }
 
+/// Where a fault was observed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Subject {
+    #[default]
+    Node,
+    Endpoint,
+    /// It shows only in slow puts.
+    Clients,
+}
+
 /// A fault that this run did not inject.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Foreign {
@@ -45,6 +58,8 @@ pub(crate) struct Foreign {
     pub(crate) at_ms: u64,
     pub(crate) until_ms: u64,
     pub(crate) what: String,
+    pub(crate) subject: Subject,
+    /// Empty unless the subject is a node.
     pub(crate) node: String,
     /// Whether it was over before the run.
     pub(crate) ended: bool,
@@ -65,6 +80,11 @@ pub(crate) struct Foreign {
 }
 
 impl Monitor {
+    pub(crate) fn endpoint_outages(&self) -> impl Iterator<Item = Span> {
+        let outages = self.foreign.iter().filter(|it| it.subject == Subject::Endpoint);
+        outages.map(|it| it.onset_ms()..it.until_ms)
+    }
+
     /// How long it took until other nodes led all shards of the fault's node, if they did before
     /// its end.
     pub(super) fn failover_ms(&self, fault: &Foreign) -> Option<u64> {
@@ -98,7 +118,7 @@ pub(crate) fn foreign_windows(faults: &[Foreign], events: &[Injected]) -> Vec<Sp
 
 impl Foreign {
     /// When clients could first notice it.
-    fn onset_ms(&self) -> u64 {
+    pub(crate) fn onset_ms(&self) -> u64 {
         self.at_ms.saturating_sub(self.precision_ms.unwrap_or(NOTICED_WITHIN_MS))
     }
 

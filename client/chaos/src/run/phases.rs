@@ -4,11 +4,13 @@
 //! Invariants: every wait has a limit. From the first fault on, an error is noted in the outcome
 //! and the run goes on.
 
+use std::time::Duration;
+
 use anyhow::{Context, ensure};
 use futures::future::{join_all, try_join_all};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tristream_checker::history::{Shared, with};
 use tristream_client::wire::ClusterStatusResponse as Status;
 
@@ -28,6 +30,8 @@ use crate::workloads::Phase;
 
 /// Each reading stays in memory.
 const READERS_PER_ZONE: usize = 2;
+/// The load runs for this long before the first fault, for the figures without faults.
+const BASELINE: Duration = Duration::from_secs(2);
 
 impl Run<'_> {
     /// Injects the faults without any load, and returns as soon as the last one is over.
@@ -38,6 +42,7 @@ impl Run<'_> {
             never = leaders::of_cluster(self.cluster, &self.leaders) => match never {},
             never = self.monitor() => match never {},
         };
+        self.record_health_changes();
         self.add_foreign_faults(&mut outcome);
         outcome
     }
@@ -106,6 +111,7 @@ impl Run<'_> {
             self.add_foreign_faults(&mut outcome);
             self.excuse_outages(&mut outcome);
         }
+        self.record_health_changes();
         Box::pin(self.add_deaths(&mut outcome)).await;
         Ok(outcome)
     }
@@ -118,12 +124,14 @@ impl Run<'_> {
         is_read: &mut bool,
     ) -> anyhow::Result<()> {
         self.ensure_two_zones()?;
+        self.progress.begin("counting the replicas");
         let recovered = recovered.and(self.wait_active(stream).await);
         if self.absent.borrow().is_empty() {
             let limit = if recovered.is_ok() { RECOVERY_LIMIT } else { RECOVERY_LIMIT / 6 };
             let census = self.cluster.census(stream, limit).await;
             with(&self.history, |history| history.replicas.census = census);
         }
+        self.progress.begin("reading the stream back");
         self.enter("reading back");
         let read = Box::pin(self.read_back(stream)).await;
         *is_read = read.is_ok();
@@ -139,6 +147,7 @@ impl Run<'_> {
         mut producers: Producers,
         mut live: Live,
     ) -> (Outcome, anyhow::Result<()>) {
+        self.stop.run_until_cancelled(sleep(BASELINE)).await;
         self.enter("faults");
         let mut outcome = tokio::select! {
             outcome = Box::pin(self.faults()) => outcome,
@@ -151,7 +160,9 @@ impl Run<'_> {
             self.say("checking that every client is served again");
             self.wait_served(&producers).await
         };
-        let (served, stopped) = phases::calm(served.await, &mut producers, &mut live).await;
+        let served = served.await;
+        self.progress.begin("waiting for the clients' last calls");
+        let (served, stopped) = phases::calm(served, &mut producers, &mut live).await;
         outcome.failures.extend(stopped.into_iter().filter_map(failure));
         outcome.errors = producers.complaints().len();
         let served = if served.is_ok() { testbed.wait_settled().await } else { served };
@@ -189,6 +200,7 @@ impl Run<'_> {
         if self.is_load_only() {
             return self.await_users_faults().await;
         }
+        self.progress.begin("injecting faults");
         let begun = Instant::now();
         let mut ended = self.rounds(begun + self.length).await;
         if ended.is_ok() && self.ends_with_power_loss && !self.stop.is_cancelled() {
@@ -254,10 +266,12 @@ impl Run<'_> {
     pub(crate) async fn recover(&self) -> anyhow::Result<()> {
         self.ensure_two_zones()?;
         self.say("the faults are over; waiting for every replica to catch up");
+        self.progress.begin("waiting for the replicas");
         try_join_all(self.present().into_iter().map(Node::wait_ready)).await?;
         self.wait_whole().await?;
         if self.cluster.has_archive {
             self.say("waiting for the archive to catch up");
+            self.progress.begin("waiting for the archive");
             eventually(async || self.cluster.write_point(self.present()[0]).await).await?;
         }
         Ok(())

@@ -98,6 +98,7 @@ impl<'a> Real<'a> {
     /// Waits until the table was used in every zone, and the group has been handed every record.
     pub(crate) async fn wait_settled(&self) -> anyhow::Result<()> {
         self.phase.set(Phase::Audit);
+        self.run.progress.begin("waiting for the consumer group and the lease table");
         eventually(async || {
             let owed = self.owed.borrow();
             let skipped = self.run.skipped.borrow();
@@ -116,6 +117,7 @@ impl<'a> Real<'a> {
 
     /// Deletes the table. The consumer and the group are deleted with the stream.
     pub(crate) async fn clean_up(&self) {
+        self.run.progress.begin("deleting the lease table");
         let deleted = timeout(Duration::from_secs(15), leases::delete(self));
         if self.has_table.get() && !matches!(deleted.await, Ok(Ok(()))) {
             self.run.say(&format!("the table remains: {}", how_to_delete_table(self.stream)));

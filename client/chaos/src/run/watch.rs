@@ -82,6 +82,7 @@ impl Watch {
         let faults = async {
             let mut outcome = faults.await;
             run.say(&format!("reading the rest of {}", self.stream));
+            run.progress.begin("reading the watched stream");
             sleep(AFTERMATH).await;
             let calm_ms = outcome.events.iter().map(|it| it.until_ms).max().unwrap_or_default();
 

@@ -2,7 +2,8 @@
 //! milliseconds of the run.
 //!
 //! Invariant: the cluster does not answer for time in which this process was stalled, in which the
-//! client's own node failed its health check, or in which no two zones were free of faults.
+//! client's own node failed its health check or its endpoint was out, or in which no two zones were
+//! free of faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,8 @@ use tristream_checker::promises::Verdict;
 
 use crate::load::producers::Experience;
 use crate::plan::promises::SERVES;
-use crate::run::observations::Trouble;
+use crate::run::applications::uses_endpoint;
+use crate::run::observations::{Foreign, Subject, Trouble};
 use crate::span::{Span, overlap, seconds};
 use crate::verdict::verdict;
 
@@ -21,6 +23,8 @@ pub(crate) struct Conditions {
     /// By node: when it was not known to pass its health check.
     pub(crate) unhealthy: BTreeMap<String, Vec<Span>>,
     pub(crate) troubles: Vec<Trouble>,
+    /// Only `--load-only` has any.
+    pub(crate) endpoint_outages: Vec<Span>,
 }
 
 impl Conditions {
@@ -41,14 +45,37 @@ impl Conditions {
     /// The calls that failed within `window`, except at a node that failed its health check or
     /// during a stall.
     pub(crate) fn failed_calls(&self, clients: &[Experience], window: &Span) -> u64 {
-        let of_client = |client: &Experience| {
-            let excuses = || self.unhealthy_for(client).iter().chain(&self.stalls);
-            let calls = client.failures.iter().filter(|(call, _)| window.contains(&call.end));
+        let calls = clients.iter().flat_map(|client| self.failures(client));
+        calls.filter(|call| window.contains(&call.end)).count() as u64
+    }
+
+    /// The same for each of the faults. A call within several `windows` counts only for the fault
+    /// that explains it best.
+    pub(crate) fn failed_calls_by_fault(
+        &self,
+        clients: &[Experience],
+        faults: &[Foreign],
+        windows: &[Span],
+    ) -> Vec<u64> {
+        let mut counts = vec![0; faults.len()];
+        for client in clients {
+            for call in self.failures(client) {
+                let rows = (0..faults.len()).filter(|row| windows[*row].contains(&call.end));
+                if let Some(row) = rows.max_by_key(|row| relevance(&faults[*row], client, call)) {
+                    counts[row] += 1;
+                }
+            }
+        }
+        counts
+    }
+
+    fn failures<'a>(&self, client: &'a Experience) -> impl Iterator<Item = &'a Span> {
+        client.failures.iter().map(|(call, _)| call).filter(move |call| {
             // A refused connection takes less than a millisecond.
-            let calls = calls.map(|(call, _)| call.start..call.end.max(call.start + 1));
-            calls.filter(|call| excuses().all(|it| overlap(it, call) == 0)).count() as u64
-        };
-        clients.iter().map(of_client).sum()
+            let call = call.start..call.end.max(call.start + 1);
+            let mut excuses = self.unhealthy_for(client).iter().chain(&self.stalls);
+            excuses.all(|excuse| overlap(excuse, &call) == 0)
+        })
     }
 
     /// Checks each client that waited longer than `limit`, or that one of the `faults` could have
@@ -58,7 +85,10 @@ impl Conditions {
         let mut checked = 0;
         let mut told = Vec::new();
         for client in clients {
-            let excuses = [&outages, self.unhealthy_for(client)].concat();
+            let mut excuses = [&outages, self.unhealthy_for(client)].concat();
+            if uses_endpoint(&client.name) {
+                excuses.extend_from_slice(&self.endpoint_outages);
+            }
             let longest = |spans: &[Span]| {
                 let long = spans.iter().filter(|span| span.end - span.start > limit);
                 let parts = long.map(|span| (self.longest_part(span, &excuses), span.clone()));
@@ -114,6 +144,15 @@ impl Conditions {
     }
 }
 
+/// Ranks the faults that may have failed a call: one on the client's path, that was still active,
+/// that was nearest to the client, and that began last.
+fn relevance(fault: &Foreign, client: &Experience, call: &Span) -> impl Ord + use<> {
+    let is_endpoint = fault.subject == Subject::Endpoint;
+    let is_on_path = !is_endpoint || uses_endpoint(&client.name);
+    let was_active = call.start <= fault.until_ms;
+    (is_on_path, was_active, is_endpoint, fault.at_ms)
+}
+
 #[cfg(test)]
 #[allow(clippy::single_range_in_vec_init)]
 mod tests {
@@ -154,6 +193,41 @@ mod tests {
         assert_eq!([None, Some("b"), Some("a")].map(row), [(95, 1), (95, 1), (20, 0)]);
     }
 
+    #[test]
+    fn a_failed_call_counts_for_one_of_several_faults() {
+        let faults = [(Subject::Node, 0, 90), (Subject::Endpoint, 10, 50), (Subject::Node, 20, 40)]
+            .map(|(subject, at_ms, until_ms)| Foreign {
+                subject,
+                at_ms,
+                until_ms,
+                ..Foreign::default()
+            });
+        for (name, call, counts) in [
+            ("native-0", 12..15, [1, 0, 0]),
+            ("native-0", 25..45, [0, 0, 1]),
+            ("endpoint-0", 25..45, [0, 1, 0]),
+            ("endpoint-0", 60..65, [1, 0, 0]),
+        ] {
+            let clients = client(None, call).map(|it| Experience { name: name.into(), ..it });
+            let windows = [0..99, 10..99, 20..99];
+            assert_eq!(
+                Conditions::default().failed_calls_by_fault(&clients, &faults, &windows),
+                counts
+            );
+        }
+    }
+
+    #[test]
+    fn an_outage_of_the_endpoint_excuses_only_its_clients_and_only_while_it_lasts() {
+        let conditions = Conditions { endpoint_outages: vec![0..50], ..Conditions::default() };
+        for (name, until, broken) in
+            [("endpoint-0", 55, 0), ("endpoint-0", 70, 1), ("native-0", 55, 1)]
+        {
+            let clients = client(None, 0..until).map(|it| Experience { name: name.into(), ..it });
+            assert_eq!(conditions.check(&clients, &[], 10).broken, broken, "{name} {until}");
+        }
+    }
+
     /// Compares the verdict with a clock that is advanced, held or reset in each millisecond.
     #[test]
     fn generated_waits_count_only_while_the_cluster_answers_for_them() {
@@ -184,8 +258,12 @@ mod tests {
             }
 
             let unhealthy = [("a".to_owned(), vec![unhealthy])].into();
-            let conditions =
-                Conditions { stalls: vec![stall], unhealthy, troubles: troubles.into() };
+            let conditions = Conditions {
+                stalls: vec![stall],
+                unhealthy,
+                troubles: troubles.into(),
+                ..Conditions::default()
+            };
             let verdict = conditions.check(&client(node, wait.clone()), &[], 8);
             assert_eq!(verdict.broken > 0, longest > 8, "{wait:?} {node:?} {conditions:?}");
             broken += verdict.broken;

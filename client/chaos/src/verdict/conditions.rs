@@ -19,7 +19,12 @@ impl Monitor {
             self.foreign.iter().filter(|it| !unexpected().any(|death| death.explains(it)));
         let foreign = foreign.map(|it| Trouble { span: it.span(), zones: it.zones.clone() });
         let troubles = own.chain(foreign).filter(|it| !it.zones.is_empty()).collect();
-        Conditions { stalls: self.stalls.clone(), unhealthy: self.unhealthy.clone(), troubles }
+        Conditions {
+            stalls: self.stalls.clone(),
+            unhealthy: self.unhealthy.clone(),
+            troubles,
+            endpoint_outages: self.endpoint_outages().collect(),
+        }
     }
 
     /// When a fault that ended at `end` stops counting. If the next one begins before its node has

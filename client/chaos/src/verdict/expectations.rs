@@ -14,7 +14,12 @@ fn noting(all: &mut Vec<Expectation>, is_disturbed: bool) -> impl FnMut(bool, St
         if is_disturbed && !met {
             observed += ", which a foreign fault excuses";
         }
-        all.push(Expectation { expected, observed, met: met || is_disturbed });
+        all.push(Expectation {
+            name: expected.clone(),
+            expected,
+            observed,
+            met: met || is_disturbed,
+        });
     }
 }
 
@@ -33,9 +38,11 @@ impl Expect {
     /// Checks these expectations of a script, and those of each of its events.
     pub(crate) fn check(&self, report: &Report) -> Vec<Expectation> {
         let mut all = Vec::new();
-        for (event, window) in report.events.iter().zip(windows(&report.events)) {
+        for ((event, window), number) in report.events.iter().zip(windows(&report.events)).zip(1..)
+        {
             let Injected { expect, what, at_ms, failover_ms, stalled_ms, .. } = event;
-            let mut note = noting(&mut all, report.is_disturbed(&window));
+            let mut of_event = Vec::new();
+            let mut note = noting(&mut of_event, report.is_disturbed(&window));
             let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
 
             let of_script = if event.kind != Kind::Split { self.new_leader_within } else { None };
@@ -47,20 +54,21 @@ impl Expect {
                     }
                     None => (false, "none".to_owned()),
                 };
-                note(met, format!("new leaders within {limit} ms{during}"), observed);
+                note(met, format!("new leaders within {limit} ms"), observed);
             }
-            expect.check_clients(event.wait_ms, event.failed_calls, &during, &mut note);
+            expect.check_clients(event.wait_ms, event.failed_calls, note);
+
+            all.extend(of_event.into_iter().map(|it| Expectation {
+                name: format!("{} during fault {number}", it.name),
+                expected: it.expected + &during,
+                ..it
+            }));
         }
 
         let is_disturbed = report.is_disturbed(&(0..OPEN));
-        self.check_clients(
-            report.wait_ms,
-            report.failed_calls,
-            "",
-            &mut noting(&mut all, is_disturbed),
-        );
+        self.check_clients(report.wait_ms, report.failed_calls, noting(&mut all, is_disturbed));
 
-        let mut note = |met, expected, observed| all.push(Expectation { expected, observed, met });
+        let mut note = noting(&mut all, false);
         if let Some(least) = self.reshards {
             note(
                 report.reshards >= least,
@@ -78,6 +86,7 @@ impl Expect {
             note(met, format!("that {name} holds"), observed.to_owned());
         }
 
+        drop(note);
         all
     }
 
@@ -85,14 +94,13 @@ impl Expect {
         &self,
         wait_ms: Option<u64>,
         failed_calls: Option<u64>,
-        during: &str,
-        note: &mut impl FnMut(bool, String, String),
+        mut note: impl FnMut(bool, String, String),
     ) {
         if let Some((limit, ms)) = self.longest_wait.zip(wait_ms) {
-            note(ms <= limit, format!("no wait above {limit} ms{during}"), format!("{ms} ms"));
+            note(ms <= limit, format!("no wait above {limit} ms"), format!("{ms} ms"));
         }
         if let Some((most, calls)) = self.failed_calls.zip(failed_calls) {
-            note(calls <= most, format!("at most {most} failed calls{during}"), calls.to_string());
+            note(calls <= most, format!("at most {most} failed calls"), calls.to_string());
         }
     }
 }

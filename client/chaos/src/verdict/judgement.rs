@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use tristream_checker::history::{Event, History, RecordId, with};
 use tristream_checker::losses::{self, Losses};
 use tristream_checker::promises::{self, Verdict};
-use tristream_client::recording::Note;
+use tristream_checker::report::SLOW_PERIOD;
+use tristream_client::recording::{FaultKind, Note};
 
 use crate::load::producers::Experience;
 use crate::plan::fault::Kind;
 use crate::plan::promises::{DURABLE, HEALS, Needs, PROMISES};
 use crate::plan::schedule::Plan;
 use crate::port::Port;
-use crate::run::applications::uses_endpoint;
+use crate::run::applications::{is_producer, uses_endpoint};
 use crate::run::injected::windows;
 use crate::run::observations::foreign_windows;
 use crate::run::outcome::Outcome;
@@ -23,7 +24,7 @@ use crate::run::{Run, reshards};
 use crate::span::{OPEN, Span};
 use crate::verdict::availability::Conditions;
 use crate::verdict::pauses::Pauses;
-use crate::verdict::{Report, verdict};
+use crate::verdict::{Report, slow_periods, verdict};
 
 /// A power loss tests the acknowledgments of this time around it.
 const AT_RISK_MS: u64 = 1_000;
@@ -93,6 +94,9 @@ impl Report {
         let clients = std::mem::take(&mut outcome.clients);
         let is_read = outcome.is_read;
         let mut report = Report::of(run, outcome);
+        if report.load_only {
+            report.add_slow_periods(run, &clients);
+        }
         report.judge(run, &clients, is_read);
         if let Plan::Script(script) = &run.plan
             && !report.interrupted
@@ -100,6 +104,24 @@ impl Report {
             report.expectations = script.expect.check(&report);
         }
         report
+    }
+
+    fn add_slow_periods(&mut self, run: &Run<'_>, clients: &[Experience]) {
+        let producers = clients.iter().filter(|client| is_producer(&client.name));
+        let puts = producers.flat_map(|producer| producer.waits.clone()).collect();
+        for period in slow_periods::find(puts, &self.foreign_faults, &run.monitor.borrow().stalls) {
+            let id = format!("{SLOW_PERIOD}{}", period.at_ms);
+            let what = period.what.clone();
+            let begins = Note::FaultBegins {
+                id: id.clone(),
+                kind: FaultKind::Slow,
+                zones: Vec::new(),
+                what,
+            };
+            run.note_at(period.at_ms, begins);
+            run.note_at(period.until_ms, Note::FaultEnds { id });
+            self.foreign_faults.push(period);
+        }
     }
 
     /// Adds what the history and the clients show. `is_read` says whether every zone was read to
@@ -175,10 +197,11 @@ impl Report {
             event.stalled_ms = conditions.stalled(&(event.at_ms..failover));
         }
         let windows = foreign_windows(&self.foreign_faults, &self.events);
-        for (window, fault) in windows.iter().zip(&mut self.foreign_faults) {
+        let failed = conditions.failed_calls_by_fault(clients, &self.foreign_faults, &windows);
+        for ((window, fault), failed) in windows.iter().zip(&mut self.foreign_faults).zip(failed) {
             fault.pause_ms = Some(pauses.longest(window.start, fault.until_ms, window.end));
             fault.wait_ms = Some(conditions.longest_wait(clients, window));
-            fault.failed_calls = Some(conditions.failed_calls(clients, window));
+            fault.failed_calls = Some(failed);
         }
         self.wait_ms = Some(conditions.longest_wait(clients, &(0..OPEN)));
         self.failed_calls = Some(conditions.failed_calls(clients, &(0..OPEN)));

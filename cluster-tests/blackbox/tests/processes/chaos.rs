@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout)]
 
 mod command;
+mod costs;
 mod deaths;
 mod endpoint;
 mod load_only;

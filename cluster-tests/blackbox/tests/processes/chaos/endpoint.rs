@@ -23,30 +23,44 @@ use super::verdicts::{has_all, mild, start_with_endpoint};
 type Outage = Arc<Mutex<Option<(&'static str, &'static str)>>>;
 
 /// An endpoint in front of one node.
-struct Endpoint {
-    address: String,
+pub(super) struct Endpoint {
+    pub(super) address: String,
+    /// How long it holds back each put.
+    pub(super) delay: Arc<Mutex<Duration>>,
     outage: Outage,
     _task: JoinSet<()>,
 }
 
 impl Endpoint {
-    async fn start(node: String) -> anyhow::Result<Endpoint> {
+    pub(super) async fn start(node: String) -> anyhow::Result<Endpoint> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let outage = Outage::default();
         let mut task = JoinSet::new();
         let shared = outage.clone();
+        let delay = Arc::<Mutex<Duration>>::default();
+        let shared_delay = delay.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(relay(client, node.clone(), shared.clone()));
+                connections.spawn(relay(
+                    client,
+                    node.clone(),
+                    shared.clone(),
+                    shared_delay.clone(),
+                ));
             }
         });
-        Ok(Endpoint { address, outage, _task: task })
+        Ok(Endpoint { address, delay, outage, _task: task })
     }
 }
 
-async fn relay(mut client: TcpStream, node: String, outage: Outage) -> std::io::Result<()> {
+async fn relay(
+    mut client: TcpStream,
+    node: String,
+    outage: Outage,
+    delay: Arc<Mutex<Duration>>,
+) -> std::io::Result<()> {
     let mut node = TcpStream::connect(node).await?;
     client.set_nodelay(true).and(node.set_nodelay(true))?;
     loop {
@@ -62,6 +76,10 @@ async fn relay(mut client: TcpStream, node: String, outage: Outage) -> std::io::
             client.write_all(refusal.unwrap_or_default().1.as_bytes()).await?;
             client.shutdown().await?;
             return client.read_to_end(&mut request).await.map(drop);
+        }
+        let delay = *delay.lock();
+        if is_hit("Put") && !delay.is_zero() {
+            sleep(delay).await;
         }
         node.write_all(&request).await?;
         client.write_all(&response).await?;

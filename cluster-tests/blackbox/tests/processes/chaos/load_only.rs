@@ -7,6 +7,7 @@ use tokio::time::{Duration, sleep};
 use tristream_blackbox::clusters::processes::{Cluster, ZONES};
 
 use super::command::{Running, has_only_the_users_stream, run, start, tristream};
+use super::endpoint::Endpoint;
 use super::verdicts::has_all;
 
 async fn under_load(cluster: &Cluster, flags: &str) -> anyhow::Result<Running> {
@@ -38,6 +39,10 @@ async fn neither_two_zones_out_nor_a_node_left_down_is_blamed_on_the_cluster() -
     ensure!(columns.iter().all(|it| killed[it].is_u64()) && killed["ended"] == false, "{out}");
     ensure!(result["events"][0].is_null() && result["wait_ms"].as_u64() > Some(15_000), "{out}");
     has_all(&result["untested"]["three_copies_again"].to_string(), &["az-a"])?;
+
+    ensure!(outages.iter().all(|it| it["node"] != "az-c"), "the survivor has a row: {out}");
+    let in_rows: u64 = outages.iter().filter_map(|it| it["failed_calls"].as_u64()).sum();
+    ensure!(Some(in_rows) <= result["failed_calls"].as_u64(), "a call counts twice: {out}");
     cluster.restart("az-a")?;
     has_only_the_users_stream(&cluster).await
 }
@@ -72,4 +77,30 @@ async fn it_fails_when_records_are_lost() -> anyhow::Result<()> {
     let (_, rest) = out.split_once("FAILED: leader-memory lost ").context(out.clone())?;
     let lost = rest.split(' ').next().unwrap_or_default();
     has_all(&out, &[&format!("acked_records_survive    BROKEN: {lost} record")])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_slow_period_and_a_dead_endpoint_get_rows_and_the_cluster_no_blame() -> anyhow::Result<()>
+{
+    let cluster = start("--no-worker").await?;
+    let endpoint = Endpoint::start(cluster.kinesis("az-a")?).await?;
+    let flags = format!(" --json --url http://{}", endpoint.address);
+    let mut chaos = under_load(&cluster, &flags).await?;
+
+    *endpoint.delay.lock() = Duration::from_millis(400);
+    sleep(Duration::from_secs(6)).await;
+    drop(endpoint);
+    sleep(Duration::from_secs(17)).await;
+    chaos.signal(Signal::INT)?;
+    chaos.until("checking every record").await?;
+
+    let out = chaos.finish(0).await?;
+    let result: Value = serde_json::from_str(&out)?;
+    let rows = result["foreign_faults"].as_array().context("no rows")?;
+    let row = |subject| rows.iter().rfind(|it| it["subject"] == subject).context(out.clone());
+    ensure!(row("clients")?["wait_ms"].as_u64() >= Some(400), "{out}");
+    ensure!(row("endpoint")?["wait_ms"].as_u64() > Some(15_000), "{out}");
+    ensure!(row("endpoint")?["failed_calls"].as_u64() > Some(0), "{out}");
+    has_all(&result["costs"].to_string(), &["slow period", "the endpoint"])
 }
