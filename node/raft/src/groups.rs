@@ -51,6 +51,7 @@ use crate::health::peer_liveness::Neighbours;
 use crate::repair::Repair;
 use crate::repair::repairing_log::RepairingLog;
 use crate::replication::ack_tracker::Copies;
+use crate::replication::ballots::Ballot;
 use crate::replication::network::{Factory, Transport};
 use crate::storage::founding;
 use crate::storage::log_store::LogStore;
@@ -271,6 +272,18 @@ impl Groups {
     /// Status of an open group.
     pub fn status(&self, id: GroupId) -> Option<Status> {
         self.replica(id).map(|group| group.status())
+    }
+
+    /// Whether this node's replica of a closed shard has stopped its consensus.
+    #[doc(hidden)]
+    pub fn is_dormant(&self, id: GroupId) -> bool {
+        self.replica(id).is_some_and(|group| group.is_dormant())
+    }
+
+    /// This node's part in the group's elections. It is recorded for a minute after each call.
+    #[doc(hidden)]
+    pub fn watch_ballots(&self, id: GroupId) -> Vec<Ballot> {
+        self.inner.transport.ballots.watch(id)
     }
 
     /// A group's leader, if its lease is valid: see [`Status::led_by`]. Without a voting replica

@@ -26,6 +26,7 @@ use crate::group::replica;
 use crate::groups::Groups;
 use crate::health::pulse;
 use crate::repair::checkpoint_recovery;
+use crate::replication::ballots::{Ballot, Decision};
 use crate::replication::peer_stream::{FORMAT, NO_SESSION};
 use crate::replication::pieces;
 use crate::snapshot::{SnapshotMetaOf, SnapshotOf};
@@ -309,11 +310,16 @@ impl Inbound {
         let ignores_lease =
             message.leadership_transfer || pre_vote::has_lost_leader(&self.groups, &*group);
         let asked = request.vote;
+        let ballot = Ballot::of(&request, false);
         let mut response = group.vote(request, ignores_lease).await.map_err(Status::unavailable)?;
         if planted!(ResumedLeadership) && response.vote.leader_id() == asked.leader_id() {
             response.vote = asked;
             response.vote_granted = true;
         }
+
+        let decision = if response.vote_granted { Decision::Granted } else { Decision::Refused };
+        let ballot = ballot.decided(decision, response.last_log_id);
+        self.groups.transport().ballots.record(GroupId(message.group), ballot);
         Ok(convert::to_wire_vote_response(&response))
     }
 

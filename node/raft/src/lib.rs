@@ -73,6 +73,8 @@ pub use health::{LOST_LEASES, Outage};
 pub use inbound::Inbound;
 pub use quorum::Voters;
 pub use replication::ack_tracker::{Copies, Levels, RECEIPTS_MAX};
+#[doc(hidden)]
+pub use replication::ballots::{Ballot, Decision};
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for
 /// each group.

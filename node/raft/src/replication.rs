@@ -6,6 +6,7 @@
 //! | `peer_stream` | one gRPC stream to a peer, which all groups share |
 //! | `pieces` | splits large checkpoints into messages |
 //! | `ack_tracker` | which nodes have an entry, for receipts and lower durability levels |
+//! | `ballots` | the votes in the groups that the console watches |
 //! | `intake` | limits the rate at which moved replicas arrive |
 //! | `lost_memory` | detects a peer that has lost entries which it had acknowledged |
 //! | `divergence` | detects a leader that lacks committed entries |
@@ -13,6 +14,7 @@
 //! `inbound` is the receiving side. Must not know any open group.
 
 pub(crate) mod ack_tracker;
+pub(crate) mod ballots;
 pub(crate) mod divergence;
 pub(crate) mod intake;
 pub(crate) mod lost_memory;

@@ -19,6 +19,7 @@ use tristream_proto::domain::{GroupId, NodeId};
 use crate::group::leader_status::ReplicaState;
 use crate::group::replica::Replica;
 use crate::groups::Groups;
+use crate::replication::ballots::{Ballot, Decision};
 use crate::replication::network::Connection;
 use crate::types::Types;
 
@@ -135,7 +136,9 @@ pub(crate) async fn handle_pre_vote(
 ) -> Result<VoteResponse<Types>, String> {
     let candidate = NodeId(request.vote.leader_id().node_id);
     let candidate_last = request.last_log_id;
+    let ballot = Ballot::of(&request, true);
     let mut response = group.pre_vote(request).await?;
+    let mut refusal = Decision::HasLeader;
 
     // If this replica is the leader, the heartbeat tells the candidate so, or reveals that this
     // replica was deposed.
@@ -152,6 +155,7 @@ pub(crate) async fn handle_pre_vote(
         let acquire_lock =
             || group.pre_vote_lock().lock().try_acquire(candidate, term, Instant::now());
         response.vote_granted = is_up_to_date && acquire_lock();
+        refusal = if is_up_to_date { Decision::SupportsOther } else { Decision::LogBehind };
 
         // A request without a last entry may come from a leader of release 0.8.0 or older that only
         // confirms a read. In a retired group it comes from an empty replica, and this one may
@@ -164,6 +168,8 @@ pub(crate) async fn handle_pre_vote(
         }
     }
 
+    let decision = if response.vote_granted { Decision::Granted } else { refusal };
+    groups.transport().ballots.record(id, ballot.decided(decision, response.last_log_id));
     Ok(response)
 }
 

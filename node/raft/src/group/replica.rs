@@ -82,6 +82,7 @@ pub(crate) trait Replica: Send + Sync {
     /// Takes the next step towards dormancy, if one is due.
     fn advance_dormancy(&self) -> BoxFuture<'_, ()>;
     fn is_retired(&self) -> bool;
+    fn is_dormant(&self) -> bool;
     fn readers(&self) -> &Readers;
     /// Whether the leader may delay telling this replica what is committed.
     fn commit_can_wait(&self) -> bool;
@@ -317,6 +318,10 @@ impl Replica for Inner {
 
     fn is_retired(&self) -> bool {
         Inner::is_retired(self)
+    }
+
+    fn is_dormant(&self) -> bool {
+        Inner::is_dormant(self)
     }
 
     fn readers(&self) -> &Readers {

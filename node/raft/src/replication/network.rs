@@ -33,6 +33,7 @@ use tristream_proto::wire;
 use tristream_proto::wire::raft_client::RaftClient;
 
 use crate::convert;
+use crate::replication::ballots::Ballot;
 use crate::snapshot::SnapshotOf;
 use crate::types::{RaftVote, Types};
 use append_stream::{AppendStream, Retry};
@@ -121,6 +122,8 @@ impl Connection {
         is_pre_vote: bool,
         deadline: Duration,
     ) -> Result<VoteResponse<Types>, RpcError> {
+        self.transport.ballots.record(self.group, Ballot::of(request, is_pre_vote));
+
         let message = self.vote_message(request);
         let response = if self
             .transport
@@ -313,6 +316,10 @@ impl RaftNetworkV2<Types> for Connection {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RpcError> {
+        let term = request.from_leader().leader_id().term;
+        let successor = NodeId(*request.to_node_id());
+        self.transport.ballots.record(self.group, Ballot::of_transfer(term, successor));
+
         let message = wire::GroupTransfer {
             group: self.group.0,
             from: Some(convert::to_wire_vote(request.from_leader())),

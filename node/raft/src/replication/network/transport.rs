@@ -24,6 +24,7 @@ use crate::health::Thresholds;
 use crate::health::claims::Claims;
 use crate::health::peer_liveness::Neighbours;
 use crate::replication::ack_tracker::Copies;
+use crate::replication::ballots::Ballots;
 use crate::replication::divergence::Diverged;
 use crate::replication::intake::Intake;
 use crate::replication::lost_memory::Acknowledgments;
@@ -39,6 +40,7 @@ pub(crate) struct Transport {
     pub(crate) roster: Roster,
     pub(crate) witness: Witness,
     pub(crate) intake: Intake,
+    pub(crate) ballots: Ballots,
     pub(crate) diverged: Diverged,
     pub(crate) liveness: Neighbours,
     pub(crate) channels: Peers,
@@ -177,6 +179,7 @@ impl Transport {
             me,
             peers: PerPeer::new(&roster, move |peer| streams.link_to(peer)),
             commit_delay,
+            ballots: Ballots::default(),
             diverged: Diverged::default(),
             liveness: Neighbours::new(&roster, limits),
             channels: peers.clone(),
