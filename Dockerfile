@@ -52,7 +52,9 @@ ENV TRISTREAM_UP_DIR=/var/lib/tristream/tristream-data
 EXPOSE 4560 4567 5567 6567
 # Healthy means that the node serves requests and has the streams of TRISTREAM_STREAMS. A new node waits for the other two, and
 # `up --wait` gives up on an unhealthy one, so the start may take long.
-HEALTHCHECK --interval=3s --timeout=3s --start-period=5m --retries=5 CMD ["bash", "-c", \
-    "exec 3<>/dev/tcp/127.0.0.1/4567 && printf 'GET /readyz HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]
+# A whole cluster in one container also serves without its first node, through the endpoint of `up`.
+HEALTHCHECK --interval=3s --timeout=7s --start-period=5m --retries=5 CMD ["bash", "-c", \
+    "ready() (exec 3<>/dev/tcp/127.0.0.1/$1 && printf 'GET /readyz HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' >&3 && read -r -t 3 _ status _ <&3 && [ \"$status\" = 200 ]); \
+    ready 4567 || { [ -d \"$TRISTREAM_UP_DIR\" ] && ready 4560; } || exit 1"]
 ENTRYPOINT ["tristream"]
 CMD ["node"]
