@@ -38,6 +38,8 @@ x-environment: &environment
   TRISTREAM_PROXY_FROM: endpoint
   # The base of the links that commands print.
   TRISTREAM_PUBLIC_URL: "http://127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}"
+  # How the commands and the advice of the console address this cluster from the host.
+  TRISTREAM_COMPOSE_COMMAND: "docker compose ${TRISTREAM_COMPOSE_FLAGS:-}"
   # The first node to start generates a certificate for all three. Clients must trust ca.pem in this directory.
   TRISTREAM_TLS_LISTEN: 0.0.0.0:6567
   TRISTREAM_TLS_DIR: /var/lib/tristream-tls

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 use tristream_boxed::boxed;
 use tristream_proto::domain::limits::{PARTITION_KEY_CHARS_MAX, RECORD_BYTES_DEFAULT};
 use tristream_proto::domain::{PartitionKey, Record, SequenceNumber, ShardId, StreamName};
@@ -48,6 +49,26 @@ impl Change {
             Action::Scale { .. } => "kinesis:UpdateShardCount",
         };
         (action, &self.stream)
+    }
+
+    /// What the audit log says of it. That is never the key or the data of a record.
+    #[doc(hidden)]
+    pub fn parameters(&self) -> Value {
+        let mut parameters = match self.what {
+            Action::Create { shards } => json!({ "shardCount": shards }),
+            Action::Put { .. } => json!({}),
+            Action::Split { shard } => json!({ "shardToSplit": shard.to_string() }),
+            Action::Merge { shard, adjacent } => json!({
+                "shardToMerge": shard.to_string(),
+                "adjacentShardToMerge": adjacent.to_string(),
+            }),
+            Action::Scale { shards } => json!({ "targetShardCount": shards }),
+        };
+
+        let (action, stream) = self.permission();
+        parameters["action"] = json!(action);
+        parameters["streamName"] = json!(stream);
+        parameters
     }
 }
 

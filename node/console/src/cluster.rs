@@ -24,6 +24,8 @@ struct Cluster {
     me: usize,
     /// The directory of the `tristream up` whose nodes can be paused and killed.
     folder: Option<String>,
+    /// The command of Compose, if that runs the nodes.
+    compose: Option<String>,
     zones: Vec<Zone>,
     figures: Point,
     metadata: Group,
@@ -116,6 +118,7 @@ impl Console {
             now,
             me,
             folder: processes.map(|processes| processes.folder().display().to_string()),
+            compose: super::compose::command(),
             zones: zones.collect(),
             figures: Point::of(now.0, &newest),
             metadata: group(GroupId::META),

@@ -206,8 +206,7 @@ impl Console {
         };
         let az = &self.member(zone).name;
         let answer = self.ask(zone, request, body, ANSWER_TIME).await;
-        let silent = format!("{az} does not respond (is it paused or down?)");
-        let (status, body) = answer.map_err(|error| failed(error.context(silent)))?;
+        let (status, body) = answer.map_err(|cause| super::compose::no_response(az, &cause))?;
         if status.is_success() {
             return Ok(());
         }

@@ -10,6 +10,7 @@
 //!  cluster <-- report (this node's) + peers (the reports of the others, by their HTTP ports, which faults spare)
 //!  stream, records <-- a replica of each shard               changes, faults --> router, the nodes' faults
 //!  log_tail <-- the log of one replica                       probe --> one replica, by its node's HTTP port
+//!  family <-- log_tail, labels and votes of related shards
 //! ```
 //!
 //! Responses refer to a node by its place among the members. They call it a zone, as older releases
@@ -18,8 +19,11 @@
 mod backwards;
 mod changes;
 mod cluster;
+mod compose;
+mod family;
 mod faults;
 mod hour;
+mod labels;
 mod latest;
 mod log_tail;
 mod peers;
@@ -50,6 +54,8 @@ use tristream_router::router::{self, Router};
 use tristream_state::metadata::Stream;
 
 pub use changes::Change;
+#[doc(hidden)]
+pub use family::Family;
 pub use faults::{FaultOrder, FaultRight};
 #[doc(hidden)]
 pub use probe::Probe;
@@ -86,6 +92,7 @@ pub struct Console {
     /// What came into shards at this node during the newest sample.
     loads: Mutex<BTreeMap<GroupId, sample::Load>>,
     probes: Mutex<probe::Recent>,
+    labels: Arc<labels::Labels>,
     archive: latest::Latest<Option<ArchiveStatus>>,
     halts: [latest::Latest<Option<Halt>>; NODES_MAX],
     pings: [latest::Latest<report::Ping>; NODES_MAX],
@@ -116,6 +123,7 @@ impl Console {
             hour: Mutex::new(hour::Hour::new(parts.clock.now())),
             loads: Mutex::default(),
             probes: Mutex::default(),
+            labels: Arc::default(),
             archive: latest::Latest::default(),
             halts: std::array::from_fn(|_| Default::default()),
             pings: std::array::from_fn(|_| Default::default()),

@@ -37,6 +37,27 @@ impl From<EntryId> for Entry {
     }
 }
 
+/// Why a node gives no account. Each text follows the node's name.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Absence {
+    #[error("has not opened this log")]
+    NotOpen,
+    #[error("does not respond")]
+    Silent,
+    #[error("needs an upgrade to show its log")]
+    OldRelease,
+    #[error("is starting or busy")]
+    Busy,
+    #[error("refuses to show its log")]
+    Refused,
+}
+
+impl From<Absence> for Value {
+    fn from(absence: Absence) -> Value {
+        json!({ "absent": absence.to_string() })
+    }
+}
+
 impl Console {
     /// The account of the replica on the named node, or on this one. It is `{"absent": REASON}` if
     /// there is none.
@@ -45,29 +66,33 @@ impl Console {
     pub async fn log_tail(&self, group: GroupId, node: Option<String>) -> Result<Value, Error> {
         let account = match node.map(|name| self.place_of(&name)).transpose()? {
             Some(place) if place != self.me() => self.log_tail_at(place, group).await,
-            _ => self.log_tail_here(group).ok_or("has not opened this log"),
+            _ => self.log_tail_here(group).ok_or(Absence::NotOpen),
         };
-        Ok(account.unwrap_or_else(|reason| json!({ "absent": reason })))
+        Ok(account.unwrap_or_else(Value::from))
     }
 
-    async fn log_tail_at(&self, place: usize, group: GroupId) -> Result<Value, &'static str> {
-        let request = Request::get(format!("/console/api/log?group={group}"));
+    pub(super) async fn log_tail_at(&self, place: usize, group: GroupId) -> Result<Value, Absence> {
+        self.account_at(place, format!("/console/api/log?group={group}")).await
+    }
+
+    pub(super) async fn account_at(&self, place: usize, path: String) -> Result<Value, Absence> {
+        let request = Request::get(path);
         let response = async {
             self.ask(place, self.signed(place, request, b"")?, Bytes::new(), RESPONSE_TIME).await
         };
-        let account: Value = match response.await.map_err(|_| "does not respond")? {
+        let account: Value = match response.await.map_err(|_| Absence::Silent)? {
             (StatusCode::OK, body) => serde_json::from_slice(&body).unwrap_or_default(),
-            (StatusCode::NOT_FOUND, _) => return Err("needs an upgrade to show its log"),
-            (StatusCode::SERVICE_UNAVAILABLE, _) => return Err("is starting or busy"),
-            _ => return Err("refuses to show its log"),
+            (StatusCode::NOT_FOUND, _) => return Err(Absence::OldRelease),
+            (StatusCode::SERVICE_UNAVAILABLE, _) => return Err(Absence::Busy),
+            _ => return Err(Absence::Refused),
         };
         // A container may have taken over the address of another one.
         let is_meant = account["node"] == self.member(place).name
             && account["cluster"] == self.parts.router.members().cluster;
-        (is_meant || account["absent"].is_string()).then_some(account).ok_or("does not respond")
+        (is_meant || account["absent"].is_string()).then_some(account).ok_or(Absence::Silent)
     }
 
-    fn log_tail_here(&self, group: GroupId) -> Option<Value> {
+    pub(super) fn log_tail_here(&self, group: GroupId) -> Option<Value> {
         let groups = &self.parts.groups;
         let log = self.parts.log.group(group);
         let status = groups.status(group)?;

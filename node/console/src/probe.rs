@@ -5,6 +5,7 @@
 //! cut off. Must not know who may order it.
 
 mod recent;
+mod verdict;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,13 +14,15 @@ use std::time::Duration;
 use http::Request;
 use http::header::ORIGIN;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tristream_base::tasks::Kind;
 use tristream_boxed::boxed;
 use tristream_log::{EntryId, GroupLog};
-use tristream_proto::domain::{Batch, CallId, Origin, Record, Shard, ShardId, StreamName};
+use tristream_proto::domain::{
+    Batch, CallId, GroupId, HashKey, Origin, Record, ShardId, StreamName,
+};
 use tristream_router::router;
 use tristream_state::shard::AppendError;
 
@@ -35,7 +38,7 @@ const ENTRY_WAIT: Duration = Duration::from_millis(300);
 const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An order to put at one node.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
     stream: StreamName,
@@ -47,6 +50,18 @@ pub struct Probe {
     number: u32,
     /// Cuts the node off for so long, and then puts twice before its lease ends.
     cut_off_ms: Option<u64>,
+    /// By default the shard's first. A series keeps its key when it moves on to a child.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hash_key: Option<HashKey>,
+}
+
+/// One put of a probe.
+#[derive(Clone, Copy)]
+struct Sample {
+    group: GroupId,
+    hash_key: HashKey,
+    call: CallId,
+    number: u64,
 }
 
 impl Probe {
@@ -58,6 +73,16 @@ impl Probe {
     /// Whether it also injects a fault.
     pub fn cuts_off(&self) -> bool {
         self.cut_off_ms.is_some()
+    }
+
+    /// What the audit log says of it.
+    pub fn parameters(&self) -> Value {
+        json!({
+            "streamName": self.stream,
+            "shardId": self.shard.to_string(),
+            "node": self.node,
+            "cutsOff": self.cuts_off(),
+        })
     }
 }
 
@@ -81,7 +106,11 @@ impl Console {
         }
 
         let stream = self.known_stream(&probe.stream)?;
-        let shard = stream.map.get(probe.shard).ok_or(router::Error::NoShard(probe.shard))?.clone();
+        let shard = stream.map.get(probe.shard).ok_or(router::Error::NoShard(probe.shard))?;
+        let hash_key = probe.hash_key.unwrap_or(shard.range.first);
+        if !shard.range.contains(hash_key) {
+            return Err(Error::Invalid(format!("{} does not own hash key {hash_key}", shard.id)));
+        }
         if self.probes.lock().has(probe.id) {
             return Ok(());
         }
@@ -101,7 +130,7 @@ impl Console {
             let call = CallId::of_invocation("console", stream.incarnation, &name, &[]);
             self.probes.lock().add(shard.group, call, probe.id, number);
             let console = self.clone();
-            let shard = shard.clone();
+            let sample = Sample { group: shard.group, hash_key, call, number };
 
             let (placed, next) = oneshot::channel();
             let previous = previous.replace(next);
@@ -109,7 +138,7 @@ impl Console {
                 if let Some(previous) = previous {
                     let _ = timeout(ENTRY_WAIT, previous).await;
                 }
-                console.follow_put(&shard, call, number, placed).await;
+                console.follow_put(sample, placed).await;
             });
         }
         Ok(())
@@ -117,16 +146,11 @@ impl Console {
 
     /// Puts, and notes the entry and the outcome as each becomes known. Drops `placed` at the first
     /// of them.
-    async fn follow_put(
-        &self,
-        shard: &Shard,
-        call: CallId,
-        number: u64,
-        placed: oneshot::Sender<()>,
-    ) {
-        let log = self.parts.log.group(shard.group);
+    async fn follow_put(&self, sample: Sample, placed: oneshot::Sender<()>) {
+        let Sample { group, call, .. } = sample;
+        let log = self.parts.log.group(group);
         let mut unsearched = log.state().committed.map_or(0, |id| id.index + 1);
-        let mut put = pin!(self.put_sample(shard, call, number));
+        let mut put = pin!(self.put_sample(sample));
         let mut result = None;
         let mut entry = None;
         while result.is_none() && entry.is_none() {
@@ -139,25 +163,22 @@ impl Console {
             Some(result) => result,
             None => put.await,
         };
+        let met_seal = result == Err(AppendError::Sealed);
         let outcome = match result {
             Ok(()) => Outcome::Acknowledged,
             Err(AppendError::Unknown(reason)) => Outcome::Unknown(reason),
             Err(AppendError::Unavailable(reason)) => Outcome::Refused(reason),
             Err(error) => Outcome::Refused(error.to_string()),
         };
-        self.probes.lock().set_outcome(call, outcome);
+        self.probes.lock().set_outcome(call, outcome, met_seal);
     }
 
-    async fn put_sample(
-        &self,
-        shard: &Shard,
-        call: CallId,
-        number: u64,
-    ) -> Result<(), AppendError> {
-        let replica = self.parts.router.local_shard(shard.group);
+    async fn put_sample(&self, sample: Sample) -> Result<(), AppendError> {
+        let Sample { group, hash_key, call, number } = sample;
+        let replica = self.parts.router.local_shard(group);
         let replica = replica.ok_or(AppendError::NotLeader { leader: None })?;
         let record = Record {
-            explicit_hash_key: Some(shard.range.first),
+            explicit_hash_key: Some(hash_key),
             origin: Some(Origin { call, ordinal: 0 }),
             ..Record::new("console", json!({ "put": number }).to_string())
                 .expect("the key is valid")

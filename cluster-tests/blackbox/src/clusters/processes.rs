@@ -272,7 +272,7 @@ impl Cluster {
         let mut command = Command::new(&self.binary);
         command.arg("node").args(flags).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         if self.as_compose {
-            command.envs(compose::environment(self, zone)?)
+            command.envs(compose::environment(self, zone)?).envs(self.variables.clone())
         } else {
             command.arg("--config").arg(self.data_dir().join(zone).join("node.toml"))
         };

@@ -5,10 +5,13 @@
 mod aggregates;
 mod api;
 mod browser;
+mod compose;
 mod logs;
 mod proof_page;
 mod proxy;
+mod reshards;
 mod rights;
+mod under_chaos;
 
 use std::time::Duration;
 
@@ -74,7 +77,7 @@ async fn reshard(page: &mut Browser) -> anyhow::Result<()> {
     visit(page, "stream").await?;
     page.click("#create button").await?;
     page.sees("#shape", "has 4 open shards").await?;
-    page.sees("#split", "tristream stream split orders 0").await?;
+    page.sees("#split", "tristream stream split playground 0").await?;
     page.click("#split button").await?;
     page.sees("#shape", "has 5 open shards").await?;
     page.sees("#shard-words", "created from 0").await?;
@@ -127,13 +130,13 @@ async fn consumers(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> 
     leases::put_lease(&address, "shardId-000000000001", "TRIM_HORIZON", DATA).await?;
     page.sees("#lag-words", "leases is ").await?;
     page.sees("#lag-shards", DATA).await?;
-    page.sees("#lag-command", "tristream group show leases --stream orders").await?;
+    page.sees("#lag-command", "tristream group show leases --stream playground").await?;
     let other = "000000000000:zoo:1:shardId-000000000000";
     leases::put_lease(&address, other, KEY, "second").await?;
     page.sees("#lag-words", "2 consumer groups").await?;
     page.sees("#lag-note", "no leases of an existing stream").await?;
     page.click("#lag-groups tr:last-child td:nth-child(3)").await?;
-    page.sees("#lag-note", "orders keeps records for 24").await?;
+    page.sees("#lag-note", "playground keeps records for 24").await?;
     let made = page.value("document.querySelectorAll('main :is(img, script)').length").await?;
     ensure!(made == 0, "a user's text became elements");
     Ok(())
@@ -223,7 +226,7 @@ async fn wipe(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     // At the lowest rate, these records keep one group from moving for a while.
     let lines = cluster.data_dir().join("lines");
     std::fs::write(&lines, ("x".repeat(500_000) + "\n").repeat(60))?;
-    run(&format!("put orders --key one --file {}", lines.display())).await?;
+    run(&format!("put playground --key one --file {}", lines.display())).await?;
     run("moves --rate 1MiB --wait").await?;
     page.click("[value=wipe]").await?;
     page.sees("#impose", "tristream fault wipe az-b").await?;

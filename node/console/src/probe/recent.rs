@@ -24,6 +24,8 @@ pub(crate) struct Put {
     id: u32,
     number: u64,
     entry: Option<Entry>,
+    /// Whether it was refused because the shard is sealed, so that it belongs in a child.
+    met_seal: bool,
     #[serde(flatten)]
     outcome: Outcome,
 }
@@ -51,15 +53,26 @@ impl Recent {
         if self.0.len() == PUTS_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Put { group, call, id, number, entry: None, outcome: Outcome::Waiting });
+        self.0.push_back(Put {
+            group,
+            call,
+            id,
+            number,
+            entry: None,
+            met_seal: false,
+            outcome: Outcome::Waiting,
+        });
     }
 
     pub(super) fn set_entry(&mut self, call: CallId, entry: Option<EntryId>) {
         self.matching(call).for_each(|put| put.entry = entry.map(Entry::from));
     }
 
-    pub(super) fn set_outcome(&mut self, call: CallId, outcome: Outcome) {
-        self.matching(call).for_each(|put| put.outcome = outcome.clone());
+    pub(super) fn set_outcome(&mut self, call: CallId, outcome: Outcome, met_seal: bool) {
+        for put in self.matching(call) {
+            put.outcome = outcome.clone();
+            put.met_seal = met_seal;
+        }
     }
 
     fn matching(&mut self, call: CallId) -> impl Iterator<Item = &mut Put> {

@@ -80,6 +80,7 @@ pub struct Running<'a, F: Fn() -> Value> {
     call: &'a Call,
     parameters: F,
     error_code: Option<&'static str>,
+    is_postponed: bool,
 }
 
 impl<F: Fn() -> Value> Running<'_, F> {
@@ -87,11 +88,21 @@ impl<F: Fn() -> Value> Running<'_, F> {
     pub fn finish(mut self, error_code: Option<&'static str>) {
         self.error_code = error_code;
     }
+
+    /// Leaves the audit to whoever gets the result, for a call whose work outlives its response.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn postpone(mut self) -> Call {
+        self.is_postponed = true;
+        self.call.clone()
+    }
 }
 
 impl<F: Fn() -> Value> Drop for Running<'_, F> {
     fn drop(&mut self) {
-        self.call.finish(&self.parameters, self.error_code);
+        if !self.is_postponed {
+            self.call.finish(&self.parameters, self.error_code);
+        }
     }
 }
 
@@ -454,7 +465,7 @@ impl Call {
 
     /// Like [`Call::finish`] later on, for a call that may be canceled after it has taken effect.
     pub fn begin<F: Fn() -> Value>(&self, parameters: F) -> Running<'_, F> {
-        Running { call: self, parameters, error_code: Some("Interrupted") }
+        Running { call: self, parameters, error_code: Some("Interrupted"), is_postponed: false }
     }
 
     /// Audits a call that was carried out, or has failed with `error_code`. Only the first outcome

@@ -6,7 +6,7 @@ use tristream_proto::domain::{NodeId, Record, SequenceNumber};
 
 pub use super::appender::rules::{Choice, awaits_earlier_terms, awaits_seal, choose};
 pub use super::appender::task::ENTRIES_IN_FLIGHT_MAX;
-pub use super::command::{Outline, append, calls, outline, seal};
+pub use super::command::{Outline, append, calls, has_opening, outline, seal};
 pub use super::handover::steps;
 pub use super::machine::{Closed, Outcome, Reply, ShardMachine};
 

@@ -250,6 +250,11 @@ pub fn calls(command: &[u8]) -> Result<Vec<CallRun>, CommandError> {
     Batch::calls(command.get(1..).unwrap_or_default()).map_err(bad)
 }
 
+/// Whether this is the inherit command that tells a child where its parents have ended.
+pub fn has_opening(command: &Bytes) -> bool {
+    inheritance(command).is_ok_and(|(_, opening)| opening.is_some())
+}
+
 /// Decodes an inherit command into its window parts and its opening. The rows stay encoded.
 pub(super) fn inheritance(
     command: &Bytes,

@@ -90,6 +90,66 @@ async fn observing_putting_injecting_and_reading_each_need_their_right() -> anyh
         .await?;
         ensure!(log["puts"][0]["id"] == 4 && log["puts"][1].is_null(), "{log}");
         ensure!(log["faults"] == json!([]) && !log.to_string().contains("private"), "{log}");
+
+        let family = injector.get(&format!("family?stream=s&shard=0&node={node}")).await?;
+        ensure!(family["logs"]["0"]["labels"].is_array(), "{family}");
+        ensure!(!family.to_string().contains("private"), "{family}");
+    }
+    Ok(())
+}
+
+/// Waits for the one line in which az-a has audited a user's call with this parameter.
+async fn audited(cluster: &Cluster, parameter: &str, value: &str) -> anyhow::Result<Value> {
+    admin::wait(&format!("{parameter} = {value} in the audit log"), LIMIT, async || {
+        let log = std::fs::read_to_string(cluster.data_dir().join("az-a/audit/audit.jsonl"))?;
+        let mut lines: Vec<Value> = log.lines().flat_map(serde_json::from_str).collect();
+        lines.retain(|line| line["requestParameters"][parameter] == value);
+        ensure!(lines.len() == 1, "{log}");
+        assert_eq!(lines[0]["userIdentity"]["type"], "IAMUser");
+        Ok(lines.pop())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_log_has_the_real_outcome_of_a_put() -> anyhow::Result<()> {
+    let cluster = start(&["--secure", "--no-worker", "--stream=s:1"]).await?;
+    let user = Session::of(&cluster, "kinesis:PutRecord").await?;
+
+    // Only the leader accepts a put.
+    for node in ZONES {
+        assert_eq!(user.probe(node, 1, None).await?, 200);
+        let line = audited(&cluster, "node", node).await?;
+        let account = user.get(&format!("family?stream=s&shard=0&node={node}")).await?;
+        let is_acknowledged = account["logs"]["0"]["puts"][0]["outcome"] == "acknowledged";
+        assert_eq!(line["errorCode"].as_str(), (!is_acknowledged).then_some("PutRefused"));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_and_a_merge_need_their_rights_and_are_audited() -> anyhow::Result<()> {
+    let cluster = start(&["--secure", "--no-worker", "--stream=s:4", "--stream=t:2"]).await?;
+    let splitter = Session::of(&cluster, "kinesis:SplitShard").await?;
+    let merger = Session::of(&cluster, "kinesis:MergeShards").await?;
+    let denied = splitter.get("denied?stream=s").await?;
+    assert_eq!(denied["denied"], json!(["kinesis:PutRecord", "kinesis:MergeShards"]));
+
+    let split = |shard| json!({"do": "split", "stream": "t", "shard": shard}).to_string();
+    let merge =
+        |shard| json!({"do": "merge", "stream": "s", "shard": shard, "adjacent": 3}).to_string();
+    assert_eq!(merger.send("POST", "change", &split(0)).await?.status, 403);
+    assert_eq!(splitter.send("POST", "change", &merge(2)).await?.status, 403);
+
+    for (user, order, parameter, shard, error_code) in [
+        (&splitter, split(9), "shardToSplit", 9, Some("Not Found")),
+        (&splitter, split(0), "shardToSplit", 0, None),
+        (&merger, merge(0), "shardToMerge", 0, Some("Bad Request")),
+        (&merger, merge(2), "shardToMerge", 2, None),
+    ] {
+        user.send("POST", "change", &order).await?;
+        let line = audited(&cluster, parameter, &format!("shardId-{shard:012}")).await?;
+        assert_eq!(line["errorCode"].as_str(), error_code, "{order}");
     }
     Ok(())
 }

@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = files![
     "main.js",
     "api.js",
     "session.js",
+    "token.js",
     "model.js",
     "words.js",
     "dom.js",
@@ -54,6 +55,13 @@ const FILES: &[(&str, &str)] = files![
     "logs/watch.js",
     "logs/picture.js",
     "logs/controls.js",
+    "logs/family.js",
+    "logs/reshard.js",
+    "logs/elections.js",
+    "logs/headline.js",
+    "logs/producer.js",
+    "logs/experiments.js",
+    "logs/panels.js",
 ];
 
 /// The content security policy, which allows these files and the page's one inline script.

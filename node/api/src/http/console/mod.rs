@@ -187,7 +187,7 @@ impl Site {
         let call = head.admit(attempt, (Some(body), TOKENS), OBSERVE).await?;
         let change: Change = parsed(body).map_err(|why| invalid(&call, &why))?;
         let (action, stream) = change.permission();
-        let parameters = json!({"action": action, "streamName": stream});
+        let parameters = change.parameters();
         call.permit(&[Need::of_stream(action, stream)]).await.map_err(|it| refused(&it))?;
         let change = async |console: &Arc<Console>| {
             Ok(told(StatusCode::OK, &json!({ "number": console.change(change).await? })))

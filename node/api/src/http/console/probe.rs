@@ -34,15 +34,19 @@ impl Site {
             (true, Some(control)) => fault_right(head, &control.admit(head, NAME, body).await?),
             (true, None) => return Err(error(StatusCode::FORBIDDEN, OFF)),
         };
-        let parameters = json!({ "streamName": probe.stream(), "cutsOff": probe.cuts_off() });
         let token = head.parts.headers.get(TOKEN_HEADER).map_or(&[][..], HeaderValue::as_bytes);
         let begin = async |console: &Arc<Console>| {
-            console.probe(probe, right, (TOKEN_HEADER, token)).await?;
+            console.probe(probe.clone(), right, (TOKEN_HEADER, token)).await?;
             Ok(told(StatusCode::OK, &json!({})))
         };
-        let running = call.begin(|| parameters.clone());
+        let running = call.begin(|| probe.parameters());
         let response = self.work(begin).await;
-        running.finish(error_code(&response));
+
+        match (error_code(&response), self.console.get()) {
+            // The puts have only begun, so the call has no outcome yet.
+            (None, Some(console)) => console.audit_probe(probe.clone(), running.postpone()),
+            (error_code, _) => running.finish(error_code),
+        }
         Ok(response)
     }
 }

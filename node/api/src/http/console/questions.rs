@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use serde_json::Value;
-use tristream_console::{Error, Search};
+use tristream_console::{Error, Family, Search};
 use tristream_proto::domain::{GroupId, ShardId, Timestamp};
 use tristream_router::access::Call;
 use tristream_router::consumer_groups::lag::Lag;
@@ -35,6 +35,11 @@ pub(super) async fn answer(
         "report" => observer.report(number("since")?).await,
         "map" => observer.map(&stream()?)?,
         "log" => observer.log(GroupId(query.required("group")?), query.optional("node")?).await?,
+        "family" => {
+            let family = Family::new(stream()?, query.all("shard")?, query.all("index")?)?;
+            observer.family(family, query.optional("node")?).await?
+        }
+        "denied" => observer.denied(&stream()?),
         "keys" => {
             let shard = query.required::<u32>("shard")?.into();
             observer.reading(stream()?, |reader| reader.keys(shard)).await?
@@ -77,6 +82,12 @@ impl Query<'_> {
     fn optional<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Error> {
         let found = form_urlencoded::parse(self.0.as_bytes()).find(|(key, _)| key == name);
         let parsed = found.map(|(_, value)| value.parse()).transpose();
+        parsed.map_err(|why| Error::Invalid(format!("{name}: {why}")))
+    }
+
+    fn all<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Vec<T>, Error> {
+        let found = form_urlencoded::parse(self.0.as_bytes()).filter(|(key, _)| key == name);
+        let parsed: Result<Vec<T>, T::Err> = found.map(|(_, value)| value.parse()).collect();
         parsed.map_err(|why| Error::Invalid(format!("{name}: {why}")))
     }
 

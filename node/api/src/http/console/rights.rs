@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use serde::Serialize;
-use tristream_console::{Console, Error, Search};
+use serde_json::json;
+use tristream_console::{Console, Error, Family, Search};
 use tristream_proto::domain::{GroupId, SequenceNumber, ShardId, StreamName};
 use tristream_router::access::{Call, Need};
 
@@ -64,6 +65,21 @@ impl<'a> Observer<'a> {
 
     pub(super) async fn log(&self, group: GroupId, node: Option<String>) -> Result<Answer, Error> {
         Ok(ok(&self.console.log_tail(group, node).await?))
+    }
+
+    pub(super) async fn family(
+        &self,
+        family: Family,
+        node: Option<String>,
+    ) -> Result<Answer, Error> {
+        Ok(ok(&self.console.family(family, node).await?))
+    }
+
+    /// Which of the actions of the Logs view the caller may not do to a stream.
+    pub(super) fn denied(&self, stream: &StreamName) -> Answer {
+        let mut actions = vec!["kinesis:PutRecord", "kinesis:SplitShard", "kinesis:MergeShards"];
+        actions.retain(|action| !self.call.allows(&Need::of_stream(*action, stream)));
+        ok(&json!({ "denied": actions }))
     }
 
     pub(super) async fn queues(&self) -> Answer {

@@ -7,12 +7,19 @@ use tristream_proto::domain::{GroupId, RecordPosition, SequenceNumber};
 use tristream_proto::wire;
 
 use super::Handle;
+use crate::shard::machine::Closed;
 
 /// One replica of a shard, as far as it has applied its log.
 #[derive(Clone, Debug, Default)]
 pub struct Summary(pub wire::ReplicaSummary);
 
 impl Handle {
+    /// Whether this is a child that accepts no records yet, as far as this replica knows.
+    #[doc(hidden)]
+    pub fn awaits_parents(&self) -> bool {
+        self.inner.group.inspect(|machine| matches!(machine.closed(), Some(Closed::Waiting)))
+    }
+
     /// This replica's summary, without its size and without `is_expired`.
     pub fn summary(&self) -> Summary {
         let kept_from = self.kept_from();

@@ -13,11 +13,14 @@ async function send(path, options, limit, silence) {
   });
   if (answer.ok) return answer.json();
   const { error = `HTTP status ${answer.status}` } = await answer.json().catch(() => ({}));
-  throw Object.assign(new Error(answer.headers.has('www-authenticate') ? ADVICE : error), { status: answer.status });
+  throw Object.assign(new Error(answer.headers.has('www-authenticate') ? ADVICE : error), { status: answer.status, time: Date.now() });
 }
 
-/** A query without the values that are absent. */
-export const query = (values) => String(new URLSearchParams(Object.entries(values).filter(([, value]) => value != null)));
+/** A query without the values that are absent. An array repeats its name. */
+export function query(values) {
+  const pairs = Object.entries(values).flatMap(([name, value]) => [value ?? []].flat().map((one) => [name, one]));
+  return String(new URLSearchParams(pairs));
+}
 
 export function ask(question, values) {
   return send(values ? `${question}?${query(values)}` : question, {}, QUESTION_MS, 'the node does not respond');

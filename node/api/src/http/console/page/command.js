@@ -1,7 +1,7 @@
 // Buttons that change something: the command that does the same, and what came of a click.
 
 import { fill, make, theirs } from './dom.js';
-import { cluster, refresh } from './model.js';
+import { cluster, isOutdated, refresh } from './model.js';
 
 const DEFAULT_PEER = /^127\.0\.0\.1:556[789]$/;
 
@@ -10,14 +10,17 @@ export const quoted = (word) => (/^[\w.,:/=%@+-]+$/.test(word) ? String(word) : 
 /** A flag with its value, which may begin with a dash. */
 export const flag = (name, value) => `--${name}${String(value).startsWith('-') ? '=' : ' '}${quoted(value)}`;
 
+/** Under Compose, only a container reaches every node and has the secrets. */
+export const program = () => (cluster.compose ? `${cluster.compose} run --rm -T shell tristream` : 'tristream');
+
 /** The flag by which a command finds this cluster, unless it does so by default. */
-export const endpoint = () => (DEFAULT_PEER.test(cluster.me.peer) ? [] : [flag('endpoint', cluster.me.peer)]);
+export const endpoint = () => (cluster.compose || DEFAULT_PEER.test(cluster.me.peer) ? [] : [flag('endpoint', cluster.me.peer)]);
 
 /** The parts of a command line for this cluster. */
 export function tristream(command, values, ...flags) {
   const [words, options] = [values.map(quoted), [...flags, ...endpoint()]];
   const looksLikeFlag = values.some((value) => /^-./.test(value));
-  return [`tristream ${command}`, ...(looksLikeFlag ? [...options, '--', ...words] : [...words, ...options])];
+  return [`${program()} ${command}`, ...(looksLikeFlag ? [...options, '--', ...words] : [...words, ...options])];
 }
 
 /** Shows a command line at the end of an element. Lines break between its parts. */
@@ -39,17 +42,23 @@ export function showCommand(parent, parts) {
   };
 }
 
-/** Runs `action` when a form is sent, one at a time, and says below the form why it failed. */
+/**
+ * Runs `action` when a form is sent, one at a time, and says below the form why it failed. Returns a function that removes
+ * that message if it is outdated.
+ */
 export function onSend(form, action) {
   const outcome = make('output.trouble');
+  let failure = null;
   addEventListener('hashchange', () => fill(outcome));
   form.onsubmit = async (event) => {
     event.preventDefault();
     if (form.ariaBusy) return;
     form.ariaBusy = 'true';
     fill(form.appendChild(outcome));
-    await action(form.elements).catch((error) => fill(outcome, theirs(error.message)));
+    failure = await action(form.elements).then(() => null, (error) => error);
+    if (failure) fill(outcome, theirs(failure.message));
     form.ariaBusy = null;
     refresh();
   };
+  return () => { if (isOutdated(failure)) fill(outcome); };
 }

@@ -1,12 +1,13 @@
 // The view of faults: choose a zone or a link, do something to it, and see what the leaders do.
 
 import { order } from './api.js';
-import { endpoint, flag, onSend, quoted, showCommand } from './command.js';
+import { endpoint, flag, onSend, program, quoted, showCommand } from './command.js';
 import { condition, troubles } from './condition.js';
 import { $, fill, make, offer, theirs } from './dom.js';
 import { drawLanes } from './lanes.js';
 import { HALTS, drawLinks, target, titleOf } from './links.js';
 import { cluster } from './model.js';
+import { faultToken } from './token.js';
 import { SECOND, lasting } from './words.js';
 
 const { kind, disk, calls, stream, delay, loss, seconds, go } = $('impose').elements;
@@ -36,7 +37,7 @@ function plan() {
   const wanted = Object.assign({ fault, for_ms: fault === 'wipe' ? 1 : 10 * SECOND }, ...needed.map(({ member }) => member));
   const node = ['wipe', 'flip_bit'].includes(fault) ? quoted(az) : flag('az', az);
   const where = isOfCalls ? [] : [node, ...(other ? [flag('from', other.az)] : [])];
-  const command = [`tristream fault ${fault.replace('_', '-')}`, ...where, ...needed.map(({ words }) => words)];
+  const command = [`${program()} fault ${fault.replace('_', '-')}`, ...where, ...needed.map(({ words }) => words)];
   if (cluster.folder && fault === 'wipe') return { body: { do: 'wipe', az }, command: [...command, ...endpoint(), ...folder()] };
   if (cluster.folder && HALTS[fault]) return { body: { do: 'halt', az, how: fault, for_ms: wanted.for_ms }, command: [...command, ...folder()] };
   if (fault === 'power_loss') wanted.after_ms = SECOND / 2;
@@ -84,18 +85,22 @@ export function draw() {
   fill('imposed-title', imposed.length ? 'Active faults' : 'No active faults');
   fill('imposed', ...imposed);
   offer(healed, [['everything', ''], ...cluster.zones.map(({ name, id }) => [name, id])]);
-  showCommand($('heal'), ['tristream fault heal', ...(healed.value ? [flag('az', healed.value)] : []), ...endpoint(), ...folder()]);
+  showCommand($('heal'), [`${program()} fault heal`, ...(healed.value ? [flag('az', healed.value)] : []), ...endpoint(), ...folder()]);
+  showCommand($('faults-off'), cluster.compose ? ['TRISTREAM_ENABLE_FAULTS=1', `${cluster.compose} up -d`] : ['tristream up', '--enable-faults']);
+  fill('token-command', `${program()} fault token`);
+  for (const removeOutdatedError of forms) removeOutdatedError();
 }
 
 async function send(body, expectsSilence) {
   try {
-    await order('fault', body, $('token').value);
+    await order('fault', body, faultToken());
   } catch (error) {
     if (error.status === 401) $('token-field').hidden = false;
     if (error.status || !expectsSilence) throw error;
   }
 }
 
-showCommand($('faults-off'), ['tristream up', '--enable-faults']);
-onSend($('impose'), () => send(plan().body, haltsThisNode()));
-onSend($('heal'), () => send({ do: 'heal', az: healed.value || null }));
+const forms = [
+  onSend($('impose'), () => send(plan().body, haltsThisNode())),
+  onSend($('heal'), () => send({ do: 'heal', az: healed.value || null })),
+];

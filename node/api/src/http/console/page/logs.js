@@ -1,9 +1,13 @@
 // The view of a shard's three logs, live or at an earlier frame. It asks only while it can be seen.
 
 import { $, fill, make, offer, theirs } from './dom.js';
-import { drawControls, press, stopSeries } from './logs/controls.js';
-import { drawLogs, drawPuts } from './logs/picture.js';
-import { headline, isLost, lossOf } from './logs/story.js';
+import { complain, drawControls, press } from './logs/controls.js';
+import { headline } from './logs/headline.js';
+import { showSameShards } from './logs/history.js';
+import { drawPanels } from './logs/panels.js';
+import { drawLogs } from './logs/picture.js';
+import { Producer } from './logs/producer.js';
+import { isLost, lossOf } from './logs/story.js';
 import { Watch, sleep } from './logs/watch.js';
 import { address, cluster, place } from './model.js';
 import { clamp } from './sheet.js';
@@ -12,10 +16,13 @@ import { stamp, visible } from './words.js';
 /** @import { Frame } from './logs/history.js' */
 
 const SAMPLE_MS = 150;
-const EVENTS_MAX = 100;
+const EVENTS_MAX = 200;
 
 /** @type {?Watch} */
 let watch = null;
+/** @type {?Producer} */
+let producer = null;
+let watchedAddress = '';
 let isSampling = false;
 /**
  * While paused: the frames up to then, which newer ones must not push out, and the one that is shown.
@@ -28,54 +35,85 @@ const frames = () => paused?.frames ?? watch?.history.frames ?? [];
 /** @type {() => number} */
 const position = () => paused?.at ?? frames().length - 1;
 
+/** @type {() => boolean} */
+const isDeleted = () => watch?.now?.shards[0].state === 'deleted';
+/**
+ * The view stays with its shard until the address changes, even if the shard expires or its stream is deleted.
+ * @type {() => boolean}
+ */
+export const isWatching = () => Boolean(watch?.now) && !watch.isObsolete && location.hash === watchedAddress;
+
+/** Ends the series and the experiment that may be running. */
+function replaceProducer() {
+  if (producer) producer.isStopped = true;
+  producer = new Producer(watch, complain);
+}
+
 async function sample() {
   isSampling = true;
-  while (watch && !document.hidden && !$('logs-view').hidden) {
-    const holders = cluster.holders[watch.group.id];
-    const nodes = cluster.lanes.filter(({ index }) => holders?.includes(index) ?? true).map(({ id }) => id);
-    await Promise.all([watch.sample(nodes).then(drawFrame).catch(reportError), sleep(SAMPLE_MS)]);
+  while (!isDeleted() && !document.hidden && !$('logs-view').hidden) {
+    await Promise.all([watch.sample(cluster.lanes.map(({ id }) => id)).then(drawFrame).catch(reportError), sleep(SAMPLE_MS)]);
   }
-  stopSeries();
+  replaceProducer();
   isSampling = false;
 }
 
 /** @param {Frame} shown */
 function drawEvents(shown) {
   const events = frames().flatMap((frame) => frame.events.map((event) => ({ ...event, frame })));
-  fill('log-events', ...events.slice(-EVENTS_MAX).reverse().map(({ text, isBad, frame }) => {
+  fill('log-events', ...events.slice(-EVENTS_MAX).reverse().map(({ text, isBad, isStep, frame }) => {
     const button = Object.assign(make('button.quiet', stamp(frame.time).slice(0, -2)), { value: frame.serial, title: 'Show this moment' });
     const tag = frame.serial > shown.serial ? 'li.soft' : paused && frame === shown ? 'li.chosen' : 'li';
-    return make(tag, button, make(isBad ? 'span.trouble' : 'span', theirs(text)));
+    return make(tag, button, make(isBad ? 'span.trouble' : isStep ? 'b' : 'span', theirs(text)));
   }));
 }
 
 function drawFrame() {
   const [frame, last] = [frames()[position()], frames().length - 1];
+  const shards = cluster.streams.find(({ name }) => name === watch.stream)?.shards.keys() ?? [];
+  drawChoice($('log-shard'), [...shards], frame?.shards.find(({ hasKey }) => hasKey)?.id ?? watch.family.base, 'shard ');
   $('log-body').hidden = !frame;
+  $('log-leave').hidden = !isDeleted();
   if (!frame) return fill('log-words', 'Waiting for the replicas.');
   const lost = frame.puts.filter(isLost);
   fill('log-words', visible(headline(frame)), ' ', make('span.trouble', lost.length ? `P${lossOf(lost).slice(1)}.` : ''));
-  drawLogs(frame, paused ? frame.time : Date.now());
-  drawPuts(frame);
+  watch.unlabeled = drawLogs(frame, watch.history, paused ? frame.time : Date.now());
+  drawPanels(frame, frames());
   drawEvents(frame);
-  if (watch.history.frames.length) drawControls(watch);
+  drawControls(producer);
   Object.assign($('log-time'), { max: last, value: position() });
   [$('log-back').disabled, $('log-forward').disabled] = [position() === 0, position() === last];
   fill('log-pause', paused ? 'Go live' : 'Pause');
   return fill('log-moment', paused ? make('b.trouble', `Paused at ${stamp(frame.time).slice(0, -2)}`) : 'Live');
 }
 
-export function draw() {
+/** Begins to watch what the address names. Coming back from another view keeps the history. */
+function choose() {
   const { stream, shard } = place();
-  // The newest shard is always open. A split must not take away the one that is being watched.
-  const groups = [...stream.shards.values()];
-  const group = stream.shards.get(shard) ?? groups.find(({ id }) => id === watch?.group.id) ?? groups.at(-1);
-  if (group?.id !== watch?.group.id || group?.name !== watch?.group.name) {
-    [watch, paused] = [group ? new Watch(group) : null, null];
-    stopSeries();
+  const isSameShard = watch?.stream === stream.name && (shard ?? watch.family.base) === watch.family.base;
+  if (!isSameShard || watch.isObsolete || isDeleted()) {
+    // The newest shard is always open.
+    watch = new Watch(stream.name, shard ?? [...stream.shards.keys()].at(-1));
+    paused = null;
+    replaceProducer();
+    complain(null);
   }
-  offer($('log-shard'), groups.map((one) => [`shard ${one.shard}`, one.shard]));
-  if ($('log-shard').value !== String(group?.shard)) $('log-shard').value = group?.shard;
+  watch.checkRights();
+}
+
+/** @type {(select: HTMLSelectElement, values: unknown[], chosen: unknown, prefix: string) => void} */
+function drawChoice(select, values, chosen, prefix) {
+  offer(select, [...new Set([...values, chosen])].map((value) => [`${prefix}${value}`, value]));
+  if (select.value !== String(chosen)) select.value = chosen;
+}
+
+export function draw() {
+  if (!isWatching()) choose();
+  const { stream, family: { base: shard } } = watch;
+  watchedAddress = address('logs', { stream, shard });
+  if (location.hash !== watchedAddress) history.replaceState(null, '', watchedAddress);
+
+  drawChoice($('log-stream'), cluster.streams.map(({ name }) => name), stream, '');
   drawFrame();
   if (!isSampling) sample();
 }
@@ -86,11 +124,17 @@ function show(at) {
   drawFrame();
 }
 
+$('log-stream').oninput = ({ target }) => { location.hash = address('logs', { stream: target.value }); };
 $('log-shard').oninput = ({ target }) => { location.hash = address('logs', { shard: target.value }); };
 $('log-pause').onclick = () => show(paused ? null : position());
 $('log-back').onclick = () => show(position() - 1);
 $('log-forward').onclick = () => show(position() + 1);
 $('log-time').oninput = ({ target }) => show(target.valueAsNumber);
+$('log-steps').onclick = ({ target }) => {
+  // The last moment of a step has all its consequences, such as the put that waits.
+  const shown = frames()[position()];
+  if (target.value) show(frames().findLastIndex((frame) => frame.step === Number(target.value) && showSameShards(frame, shown)));
+};
 $('log-events').onclick = ({ target }) => {
   const serial = target.closest('li')?.firstChild.value;
   if (serial) show(serial - frames()[0].serial);
@@ -98,5 +142,5 @@ $('log-events').onclick = ({ target }) => {
 $('log-body').onclick = ({ target }) => {
   if (!target.dataset.action) return;
   show(null);
-  press(watch, target);
+  press(producer, target);
 };

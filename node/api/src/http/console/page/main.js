@@ -24,7 +24,8 @@ let failure = null;
 function shown() {
   const tab = Object.hasOwn(VIEWS, place().view) ? place().view : 'cluster';
   const isOfStream = ['stream', 'records', 'logs'].includes(tab);
-  return isOfStream && !place().stream ? { tab, name: 'empty', view: empty } : { tab, name: tab, view: VIEWS[tab], isOfStream };
+  const isEmpty = isOfStream && !place().stream && !logs.isWatching();
+  return isEmpty ? { tab, name: 'empty', view: empty } : { tab, name: tab, view: VIEWS[tab], isOfStream };
 }
 
 function drawLost() {

@@ -16,6 +16,12 @@ export const hour = { edition: 0, now: 0, points: [], reshards: [] };
 export const redraw = () => dispatchEvent(new Event('redraw'));
 export const refresh = () => dispatchEvent(new Event('refresh'));
 
+/** Whether an error was about a node that did not respond, and all nodes respond by now. */
+export function isOutdated(error) {
+  const wasSilence = error?.status === 502 && error.message.includes('does not respond');
+  return wasSilence && Date.now() - error.time > STEP && cluster.zones.every(({ health }) => health);
+}
+
 export async function fetchCluster() {
   const told = await ask('cluster');
   const zones = zonesOf(told);

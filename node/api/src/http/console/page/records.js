@@ -83,7 +83,7 @@ export function draw() {
   const { stream, words, command, values, found, next, isLive, isHeld } = current();
   fill('flow', `receives ${count(place().stream.rate)} records/s.`);
   fill('meaning', ...words, ' ', found ? outcome(found) : 'Searching…', isLive && isHeld ? ' The list is paused.' : '');
-  const unpacks = command[0] === 'tristream tail' && found?.records.some(({ aggregate }) => aggregate);
+  const unpacks = command[0].endsWith('tristream tail') && found?.records.some(({ aggregate }) => aggregate);
   showCommand($('search'), unpacks ? command.toSpliced(1, 0, '--unpack') : command);
   drawRows(found?.records ?? []);
   fill('hold', isHeld ? 'Follow' : 'Pause');

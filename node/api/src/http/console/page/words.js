@@ -11,6 +11,7 @@ const list = new Intl.ListFormat('en-GB');
 export const count = (value) => (value < 10 ? String(Number(value.toFixed(1))) : whole.format(value));
 export const several = (value, one, many = `${one}s`) => `${count(value)} ${value === 1 ? one : many}`;
 export const listed = (words) => list.format(words.map(String));
+export const capital = (text) => text[0].toUpperCase() + text.slice(1);
 export const percent = (value) => `${whole.format(value)}\u00a0%`;
 export const millis = (value) => (value === null ? '–' : `${count(value)}\u00a0ms`);
 export const clock = (time) => new Date(time).toTimeString().slice(0, 8);

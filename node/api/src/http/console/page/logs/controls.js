@@ -1,111 +1,55 @@
-// The buttons of the experiment: puts, and the faults of a node.
+// The buttons of the view: what each does, when it can be pressed, and what went wrong.
 
-import { order } from '../api.js';
+import { program } from '../command.js';
 import { $, all, fill, theirs } from '../dom.js';
-import { cluster, refresh } from '../model.js';
-import { MINUTE, SECOND } from '../words.js';
+import { cluster, isOutdated, refresh } from '../model.js';
+import { listed } from '../words.js';
+import { cut, electUnequally, heal, kill, reshard, slow } from './experiments.js';
 import { isCutOff, leaderOf } from './replica.js';
-import { sleep } from './watch.js';
 
-/** @import { Watch } from './watch.js' */
+/** @import { Producer } from './producer.js' */
 
-const FAULT_MS = 5 * MINUTE;
-/** Short, because no node is left to heal the others if all three are killed. */
-const KILL_MS = MINUTE;
-/** Long enough to see, and too short to count as a stalled disk. */
-const SYNC_MS = 800;
-const ATTEMPTS = 4;
+const PUT = 'kinesis:PutRecord';
+const RIGHTS = { put: [PUT], series: [PUT], isolate: [PUT], elect: [PUT], split: [PUT, 'kinesis:SplitShard'], merge: [PUT, 'kinesis:MergeShards'] };
+const FAULTS = ['isolate', 'elect', 'cut', 'slow', 'kill', 'heal'];
+/** Only one of these runs at a time. */
+const EXPERIMENTS = ['split', 'merge', 'elect'];
 
-/** @type {?number} */
-let series = null;
-/** Puts are sent one at a time, which keeps their numbers apart. */
-let lastPut = Promise.resolve();
+/** @type {?Error} */
+let shownError = null;
 
-/**
- * For an order that is safe to repeat. A load balancer closes the connections of a node that is cut off.
- * @type {(path: string, body: object, token?: string) => Promise<unknown>}
- */
-async function insist(path, body, token) {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await order(path, body, token);
-    } catch (error) {
-      if (error.status || attempt === ATTEMPTS) throw error;
-      await sleep(SECOND / 4);
-    }
-  }
-}
-
-/** @type {(watch: Watch, cutsOff: boolean) => Promise<void>} */
-async function sendPut({ history, group: { stream, shard } }, cutsOff) {
-  const { replicas } = history.frames.at(-1);
-  const target = leaderOf(replicas) ?? (cutsOff ? null : replicas.find(({ absent }) => !absent));
-  if (!target) throw new Error('The shard has no leader. Wait for the election, or heal the nodes.');
-  const put = { id: crypto.getRandomValues(new Uint32Array(1))[0], number: history.nextNumber(), node: target.node };
-  const body = { ...put, stream, shard, cut_off_ms: cutsOff ? FAULT_MS : null };
-  const error = await insist('probe', body, cutsOff ? $('token').value : '').then(() => null, (failure) => failure);
-  const mayBeSent = !error?.status || error.status >= 500;
-  if (mayBeSent) for (const later of cutsOff ? [0, 1] : [0]) history.expect({ ...put, number: put.number + later, seen: Date.now() });
-  if (error) throw error;
-}
-
-/** @type {(watch: Watch, cutsOff: boolean) => Promise<void>} */
-function put(watch, cutsOff) {
-  lastPut = lastPut.catch(() => {}).then(() => sendPut(watch, cutsOff));
-  return lastPut;
-}
-
-/** @type {(body: object) => Promise<unknown>} */
-const fault = (body) => order('fault', body, $('token').value);
-/** @type {(node: string) => string[]} */
-const otherZones = (node) => cluster.firsts.map(({ az }) => az).filter((az) => az !== cluster.zones.find(({ id }) => id === node).az);
-
-export function stopSeries() {
-  clearTimeout(series);
-  series = null;
-}
-
-/** @type {(watch: Watch, delay: number) => void} */
-function continueSeries(watch, delay) {
-  const own = setTimeout(async () => {
-    await put(watch, false).catch((error) => {
-      // Any other failure shows as the outcome of its put.
-      if (error.status < 500) {
-        stopSeries();
-        complain(error);
-      }
-    });
-    if (series === own) continueSeries(watch, SECOND);
-  }, delay);
-  series = own;
-}
-
-/** @type {Record<string, (watch: Watch, node?: string) => unknown>} */
+/** @type {Record<string, (producer: Producer, node?: string) => unknown>} */
 const ACTIONS = {
-  put: (watch) => put(watch, false),
-  series: (watch) => (series ? stopSeries() : continueSeries(watch, 0)),
-  isolate: (watch) => put(watch, true),
-  cut: (_, az) => fault({ do: 'impose', az, order: { fault: 'partition', az: otherZones(az), for_ms: FAULT_MS } }),
-  slow: (_, az) => fault({ do: 'inject', az, order: { fault: 'slow_disk', delay_ms: SYNC_MS, for_ms: FAULT_MS } }),
-  kill: (_, az) => fault(cluster.folder ? { do: 'halt', az, how: 'kill', for_ms: KILL_MS } : { do: 'inject', az, order: { fault: 'kill', for_ms: KILL_MS } })
-    // The node that takes the order may be the one that dies.
-    .catch((error) => { if (error.status) throw error; }),
-  heal: (_, az) => insist('fault', { do: 'heal', az }, $('token').value),
+  put: (producer) => { producer.put().catch(complain); },
+  series: (producer) => {
+    if (producer.hasSeries) producer.stopSeries();
+    else producer.startSeries();
+  },
+  isolate: (producer) => producer.putAtIsolatedLeader(),
+  elect: electUnequally,
+  split: (producer) => reshard(producer, { do: 'split' }, $('log-slow').checked),
+  merge: (producer) => reshard(producer, { do: 'merge', adjacent: producer.watch.family.siblingOf(producer.shard).id }, $('log-slow').checked),
+  cut: (_, node) => cut(node),
+  slow: (_, node) => slow(node),
+  kill: (_, node) => kill(node),
+  heal: (_, node) => heal(node),
 };
 
-/** @param {Error & {status?: number}} error */
-function complain(error) {
-  const needsToken = error.status === 401 && error.message.includes('token');
-  if (needsToken) $('log-token-field').hidden = false;
-  fill('log-error', theirs(needsToken && error.message.includes('FAULT_TOKEN') ? 'Faults need the token. Paste it below, and press the button again.' : error.message));
+/** @param {?(Error & {status?: number})} error `null` removes the complaint. */
+export function complain(error) {
+  shownError = error;
+  const needsToken = error?.status === 401 && error.message.includes('token');
+  const text = needsToken && error.message.includes('FAULT_TOKEN') ? 'Faults need the token. Paste it below, and press the button again.' : error?.message;
+  $('log-token-field').hidden = !needsToken;
+  fill('log-error', text ? theirs(text) : '');
 }
 
-/** @type {(watch: Watch, button: HTMLButtonElement) => Promise<void>} */
-export async function press(watch, button) {
-  fill('log-error');
+/** @type {(producer: Producer, button: HTMLButtonElement) => Promise<void>} */
+export async function press(producer, button) {
+  complain(null);
   button.ariaBusy = button.disabled = true;
   try {
-    await ACTIONS[button.dataset.action](watch, button.closest('[data-node]')?.dataset.node);
+    await ACTIONS[button.dataset.action](producer, button.closest('[data-node]')?.dataset.node);
   } catch (error) {
     complain(error);
   }
@@ -113,24 +57,43 @@ export async function press(watch, button) {
   refresh();
 }
 
-/** @param {Watch} watch */
-export function drawControls({ history }) {
-  const { replicas } = history.frames.at(-1);
-  const [allowsFaults, leader] = [cluster.me.health.faults !== null, leaderOf(replicas)];
-  for (const button of all('#logs-view [data-action]')) {
-    const { action } = button.dataset;
-    const { log, absent } = replicas.find(({ node }) => node === button.closest('[data-node]')?.dataset.node) ?? {};
-    const isPointless = {
-      isolate: !leader?.log.has_lease || isCutOff(leader.log),
-      cut: absent || isCutOff(log),
-      slow: absent || log?.faults?.some((one) => one.fault === 'slow_disk'),
-      kill: absent,
-    }[action];
-    button.disabled = Boolean(button.ariaBusy || isPointless) || !(allowsFaults || ['put', 'series'].includes(action));
-  }
-  $('log-faults-off').hidden = allowsFaults;
-  fill('log-series', series ? 'Stop the series' : 'Put one per second');
+/** @type {(producer: Producer, action: string, node?: string) => boolean} */
+function isPossible({ watch, shard, hasSeries }, action, node) {
+  const { shards } = watch.now;
+  const log = shards.flatMap(({ replicas }) => replicas).find((one) => one.node === node && one.log && !one.absent)?.log;
+  const leader = leaderOf(shard?.replicas ?? []);
+  const hasLeader = leader?.log.has_lease && !isCutOff(leader.log);
+  const isBusy = EXPERIMENTS.some((name) => document.querySelector(`[data-action=${name}]`).ariaBusy);
+  const isSettled = shard && !isBusy && shards.every(({ state }) => state !== 'planned');
+  return Boolean({
+    put: shard,
+    series: shard || hasSeries,
+    isolate: hasLeader,
+    elect: isSettled && hasLeader && shard.replicas.every(({ isAway, absent }) => !isAway && !absent),
+    split: isSettled,
+    merge: isSettled && watch.family.siblingOf(shard),
+    cut: log && !isCutOff(log),
+    slow: log && !log.faults?.some(({ fault }) => fault === 'slow_disk'),
+    kill: log,
+    heal: true,
+  }[action]);
 }
 
-// The view of faults has a field for the same token.
-$('log-token').oninput = () => { $('token').value = $('log-token').value.trim(); };
+/** @param {Producer} producer */
+export function drawControls(producer) {
+  const { denied } = producer.watch;
+  const allowsFaults = cluster.me.health.faults !== null;
+  for (const button of all('#logs-view [data-action]')) {
+    const { action } = button.dataset;
+    const isAllowed = (allowsFaults || !FAULTS.includes(action)) && !RIGHTS[action]?.some((right) => denied.includes(right));
+    button.disabled = Boolean(button.ariaBusy) || !isAllowed || !isPossible(producer, action, button.closest('[data-node]')?.dataset.node);
+  }
+
+  $('log-faults-off').hidden = allowsFaults;
+  $('log-slow').disabled = !allowsFaults;
+  $('log-slow').checked &&= allowsFaults;
+  fill('log-denied', denied.length ? `Some buttons are disabled, because you lack ${listed(denied)} on this stream.` : '');
+  fill('log-series', producer.hasSeries ? 'Stop the series' : 'Put one per second');
+  fill('log-token-command', `${program()} fault token`);
+  if (isOutdated(shownError)) complain(null);
+}

@@ -8,8 +8,13 @@
  * @property {?string} [leader] That leader's name.
  * @property {boolean} [opensTerm] Whether it is the empty entry with which a leader begins.
  *
- * @typedef {object} Put
+ * @typedef {{kind: string, count?: number}} Label See `labels.rs`.
+ *
+ * @typedef {object} Put One attempt. The attempt at a child has the same number and the next ID.
  * @property {number} id
+ * @property {number} shard
+ * @property {boolean} [met_seal] Whether it was refused because the shard is sealed.
+ * @property {number} [disks] How many disks have its entry.
  * @property {number} number
  * @property {string} node
  * @property {number} seen When its node last knew of it.
@@ -18,7 +23,7 @@
  * @property {string} [reason]
  * @property {?('committed' | 'replaced')} [fate] What became of its entry.
  *
- * @typedef {object} Log A response of `log_tail.rs`.
+ * @typedef {object} Log See `log_tail.rs`. Older nodes lack the optional parts, which `family.rs` adds.
  * @property {string} cluster
  * @property {number} term
  * @property {boolean} leads
@@ -31,6 +36,13 @@
  * @property {string} durability
  * @property {?{fault: string, az?: string[], direction?: string, words: string}[]} faults
  * @property {Put[]} puts
+ * @property {?number} [sealed] The index of the committed seal.
+ * @property {boolean} [awaits_parents]
+ * @property {boolean} [is_dormant]
+ * @property {boolean} [is_learner]
+ * @property {Record<string, ?number>} [confirmed] How far the leader knows each node's log to be on disk.
+ * @property {[Entry, Label][]} [labels]
+ * @property {import('./elections.js').Ballot[]} [ballots]
  *
  * @typedef {object} Replica
  * @property {string} node
@@ -38,6 +50,7 @@
  * @property {number} seen When the page asked for that account.
  * @property {?string} absent Why there is no newer one.
  * @property {(Entry & {time: number})[]} [discarded] The entries that it discarded last.
+ * @property {boolean} [awaitsMap] Whether its node has yet to learn that this child is in the shard map.
  * @property {boolean} [isAway] Whether it was absent or cut off, and has not caught up since.
  */
 
@@ -98,14 +111,48 @@ export function dropped(before, after) {
 }
 
 /**
- * At most `count` indexes that show the end of every log, however far apart these are.
- * @type {(replicas: Replica[], count: number, time: number) => number[]}
+ * At most `count` indexes that show the end of every log, however far apart these are, and the `pinned` ones.
+ * @type {(replicas: Replica[], count: number, time: number, pinned?: number[]) => number[]}
  */
-export function columns(replicas, count, time) {
+export function columns(replicas, count, time, pinned = []) {
   const ends = replicas.filter(({ log }) => log).flatMap(({ log, discarded = [] }) => {
     const recent = discarded.slice(-1).filter((entry) => time - entry.time < DISCARD_SHOWN_MS);
     return [lastIndex(log), ...recent.map(({ index }) => index)];
   });
   const nearestFirst = Array.from({ length: count }, (_, back) => ends.map((end) => end - back)).flat();
-  return [...new Set(nearestFirst)].filter((index) => index > 0).slice(0, count).sort((one, other) => one - other);
+  return [...new Set([Math.max(...ends), ...pinned, ...nearestFirst])].filter((index) => index > 0).slice(0, count).sort((one, other) => one - other);
 }
+
+/** @type {(entry: Entry, replicas: Replica[]) => Replica[]} */
+export const disksWith = (entry, replicas) => replicas.filter(({ log }) => hasOnDisk(log, entry));
+
+/**
+ * For a put that two disks have but that is not committed: the followers whose confirmation its leader lacks. Only those
+ * behind a cut or absent count, because any other confirmation arrives in a moment.
+ * @type {(put: Put, replicas: Replica[]) => string[]}
+ */
+export function unheardOf({ entry, fate, node }, replicas) {
+  if (!entry || fate) return [];
+  const holders = disksWith(entry, replicas);
+  const leader = holders.find((one) => one.node === node && one.log.leads && one.log.confirmed && !one.absent);
+  if (!leader) return [];
+
+  const followers = holders.filter((one) => one !== leader);
+  const isUnheard = (one) => (leader.log.confirmed[one.node] ?? -1) < entry.index && (one.isAway || leader.isAway);
+  return followers.every(isUnheard) ? followers.map((one) => one.node) : [];
+}
+
+/**
+ * A to Z, then AA, so that a put is not mistaken for the entry of that number.
+ * @type {(put: {number: number}) => string}
+ */
+export function letterOf({ number }) {
+  const letter = String.fromCharCode('A'.charCodeAt() + ((number - 1) % 26));
+  return number > 26 ? letterOf({ number: Math.floor((number - 1) / 26) }) + letter : letter;
+}
+
+/** @type {(put: Put, puts: Put[]) => Put | undefined} */
+export const retryOf = (put, puts) => (put.met_seal ? puts.find(({ id, number }) => id === put.id + 1 && number === put.number) : undefined);
+
+/** @type {(put: Put, puts: Put[]) => boolean} */
+export const hasWaited = (put, puts) => puts.some((earlier) => retryOf(earlier, [put]));

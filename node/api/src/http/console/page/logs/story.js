@@ -1,11 +1,13 @@
 // One sentence for each change between two frames. It says only what the replicas have reported, or what Raft implies.
 
 import { listed } from '../words.js';
-import { hasOnDisk, isCutOff, isSame, lastIndex, leaderOf } from './replica.js';
+import { isOfNewShard, ofBallot } from './elections.js';
+import { stateOf } from './family.js';
+import { hasWaited, isCutOff, isSame, letterOf, unheardOf } from './replica.js';
 
 /** @import { Entry, Log, Put, Replica } from './replica.js' */
-/** @import { Frame } from './history.js' */
-/** @typedef {{text: string, isBad?: boolean, routine?: string}} Sentence Those of the same `routine` are not repeated. */
+/** @import { Frame, SeenShard } from './history.js' */
+/** @typedef {{text: string, isBad?: boolean, isStep?: boolean, routine?: string}} Sentence Those of the same `routine` are not repeated. */
 
 /** @type {(from: number, to: number) => string} */
 const span = (from, to) => (from === to ? `entry ${from}` : `entries ${from} ${to === from + 1 ? 'and' : 'to'} ${to}`);
@@ -15,8 +17,8 @@ const named = (entries) => span(entries[0].index, entries.at(-1).index);
 export const isLost = ({ outcome, fate }) => outcome === 'acknowledged' && fate === 'replaced';
 /** @type {(puts: Put[]) => string} */
 export const lossOf = (puts) => (puts.length === 1
-  ? `put ${puts[0].number} was acknowledged and is lost`
-  : `puts ${listed(puts.map(({ number }) => number))} were acknowledged and are lost`);
+  ? `put ${letterOf(puts[0])} was acknowledged and is lost`
+  : `puts ${listed(puts.map(letterOf))} were acknowledged and are lost`);
 
 /** @type {(node: string, before: Log, entries: Entry[], puts: Put[]) => Sentence} */
 export function ofDiscard(node, before, entries, puts) {
@@ -29,14 +31,14 @@ export function ofDiscard(node, before, entries, puts) {
   return { text: `${start}; ${entries.length === 1 ? 'it was not' : 'none was'} acknowledged.` };
 }
 
-/** @type {(node: string, entries: Entry[]) => Sentence} */
-export const ofForgetting = (node, entries) => ({ text: `${node} no longer has ${named(entries)}, but another node does.` });
+/** @type {(node: string, entries: Entry[], isKept: boolean) => Sentence} */
+export const ofForgetting = (node, entries, isKept) => ({ text: `${node} no longer has ${named(entries)}${isKept ? ', but another node does' : ''}.` });
 
 /** @type {(before: Replica, now: Replica) => Generator<string>} */
 function* ofFaults(before, { node, log, absent }) {
-  if (absent && !before.absent) yield `${node} ${absent}.`;
-  if (!absent && before.absent) yield `${node} responds again, and its log ends at entry ${lastIndex(log)}.`;
   if (!log || !before.log) return;
+  if (absent && !before.absent) yield `${node} ${absent}.`;
+  if (!absent && before.absent) yield `${node} responds again.`;
   const [old, faults] = [before.log.faults ?? [], log.faults ?? []];
   if (isCutOff(log) && !isCutOff(before.log)) yield `${node} is cut off from the other two zones.`;
   else yield* faults.filter(({ words }) => !old.some((one) => one.words === words)).map(({ words }) => `${node} has a fault: ${words}.`);
@@ -44,12 +46,11 @@ function* ofFaults(before, { node, log, absent }) {
 }
 
 /** @type {(before: Replica, now: Replica) => Generator<string>} */
-function* ofRole({ log: old, isAway, seen: earlier }, { node, log, seen }) {
-  if (!log || !old) return;
+function* ofRole({ log: old }, { node, log }) {
+  if (!log || !old || log.is_dormant) return;
   if (log.leads && (!old.leads || log.term > old.term)) yield `${node} was elected leader of term ${log.term} by a majority, so it has every committed entry.`;
-  else if (old.leads && !log.leads && old.has_lease && !isAway && !old.faults?.length && seen - earlier < 1000) yield `${node} no longer leads; a healthy leader hands over when the cluster spreads its leaders evenly.`;
-  else if (old.leads && !log.leads) yield `${node} no longer leads${log.term > old.term ? `, because term ${log.term} has begun` : ''}.`;
-  else if (log.leads && old.has_lease && !log.has_lease) yield `${node} no longer hears from a majority, so it refuses puts.`;
+  else if (old.leads && !log.leads) yield `${node} no longer leads${log.term > old.term ? `, and is now in term ${log.term}` : ''}.`;
+  else if (log.leads && old.has_lease && !log.has_lease) yield `${node} no longer hears from a majority, so it can commit nothing.`;
 }
 
 /** @type {(before: Replica, now: Replica) => Generator<string>} */
@@ -57,43 +58,69 @@ function* ofCatchingUp(before, { node, log, isAway }) {
   if (before.isAway && !isAway && !log.leads) yield `${node} has caught up, and has the committed entries up to ${log.committed ?? 0}.`;
 }
 
-/** @type {(put: Put, replicas: Replica[]) => ?(Sentence & {stage: string})} */
-function stageOf(put, replicas) {
-  const { number, node, entry, outcome, fate, reason } = put;
-  if (outcome === 'refused') return { stage: outcome, routine: outcome, text: `${node} refused put ${number}: ${reason}.` };
-  if (!entry) return outcome === 'unknown' ? { stage: outcome, text: `The outcome of put ${number} is unknown: ${reason}.` } : null;
-  if (isLost(put)) return { stage: 'lost', isBad: true, text: `Put ${number} was acknowledged and is lost: the majority went on without its entry ${entry.index}.` };
-  if (fate === 'replaced') return { stage: fate, text: `The majority went on without put ${number}, whose producer has no acknowledgment and can send it again.` };
-  if (fate) return { stage: fate, routine: fate, text: `Put ${number} is committed as entry ${entry.index}, because a majority has it on disk.` };
-  // Without a fault, an entry is uncommitted for only a few milliseconds.
-  const isCalm = replicas.every(({ log, absent }) => !absent && !log?.faults?.length);
-  if (isCalm || replicas.filter(({ log }) => hasOnDisk(log, entry)).length > 1) return null;
-  if (outcome === 'acknowledged') return { stage: 'early', text: `${node} acknowledged put ${number} before a majority had its entry ${entry.index} on disk.` };
-  return { stage: 'waiting', text: `${node} appended put ${number} as entry ${entry.index}, and cannot commit it until two disks have it.` };
+/** @type {(put: Put, replicas: Replica[]) => string} */
+export const ofUnheard = (put, replicas) => `Put ${letterOf(put)} is on ${put.disks} disks but not committed, because the leader ${put.node} has no confirmation from `
+  + `${listed(unheardOf(put, replicas))}. This page sees every disk, but a leader knows only what reaches it.`;
+
+/** @type {(put: Put, replicas: Replica[], frame: Frame) => ?(Sentence & {stage: string})} */
+function stageOf(put, replicas, { puts }) {
+  const { node, entry, outcome, fate, reason } = put;
+  const letter = letterOf(put);
+  if (put.met_seal) return { stage: 'sealed', text: `Put ${letter} came after the seal and was not stored, so it has to wait for a child.` };
+  if (outcome === 'refused') return { stage: outcome, routine: outcome, text: `${node} refused put ${letter}: ${reason}.` };
+  if (!entry) return outcome === 'unknown' ? { stage: outcome, text: `The outcome of put ${letter} is unknown: ${reason}.` } : null;
+  if (isLost(put)) return { stage: 'lost', isBad: true, text: `Put ${letter} was acknowledged and is lost: the majority went on without its entry ${entry.index}.` };
+  if (fate === 'replaced') return { stage: fate, text: `The majority went on without put ${letter}, whose producer has no acknowledgment and can send it again.` };
+  if (fate && hasWaited(put, puts)) return { stage: fate, text: `Put ${letter}, which waited, is committed as entry ${entry.index}.` };
+  if (fate) return { stage: fate, routine: fate, text: `Put ${letter} is committed as entry ${entry.index}, because the leader knows that a majority has it on disk.` };
+  if (unheardOf(put, replicas).length) return { stage: 'unheard', text: ofUnheard(put, replicas) };
+
+  // Without a fault, an entry is uncommitted for only a moment. The slow motion of a reshard does not count.
+  const matters = ({ fault }) => fault !== 'delay';
+  const isCalm = replicas.every(({ log, absent }) => !absent && !log?.faults?.some(matters));
+  if (isCalm || put.disks > 1) return null;
+  if (outcome === 'acknowledged') return { stage: 'early', text: `${node} acknowledged put ${letter} before a majority had its entry ${entry.index} on disk.` };
+  return { stage: 'waiting', text: `${node} appended put ${letter} as entry ${entry.index}, and cannot commit it until it knows that two disks have it.` };
 }
 
-/** @type {(before: Frame, now: Frame, discards: Sentence[]) => Sentence[]} */
-export function story(before, now, discards) {
-  const pairs = now.replicas.map((one) => [before.replicas.find(({ node }) => node === one.node) ?? one, one]);
-  const ofNodes = (tell) => pairs.flatMap((pair) => [...tell(...pair)]).map((text) => ({ text }));
-  const ofPuts = now.puts.flatMap((put) => {
-    const old = before.puts.find(({ id, number }) => id === put.id && number === put.number);
-    const sentence = stageOf(put, now.replicas);
-    return sentence && sentence.stage !== (old && stageOf(old, before.replicas)?.stage) ? [sentence] : [];
-  });
-  return [...ofNodes(ofFaults), ...ofNodes(ofRole), ...ofPuts, ...discards, ...ofNodes(ofCatchingUp)];
-}
+/** @type {(before: {replicas: Replica[]}, now: {replicas: Replica[]}, tell: (before: Replica, now: Replica) => Generator<string>) => string[]} */
+const ofReplicas = (before, now, tell) => now.replicas.flatMap((one) => [...tell(before.replicas.find(({ node }) => node === one.node) ?? one, one)]);
 
 /**
- * The state of the shard, for the top of the view.
- * @type {(frame: Frame) => string}
+ * The newest account of each node. A node that restarts opens its logs one by one, but returns only once.
+ * @type {(frame: Frame) => {replicas: Replica[]}}
  */
-export function headline({ replicas }) {
-  const leader = leaderOf(replicas);
-  if (!leader) return 'No replica reports that it leads. An election needs two of three votes.';
-  const former = replicas.find((one) => one !== leader && one.log?.leads && !one.absent);
-  const leads = `${leader.node} leads in term ${leader.log.term}`;
-  if (former) return `${leads}. ${former.node} still believes that it leads, but it can commit nothing alone.`;
-  if (!leader.log.has_lease || isCutOff(leader.log)) return `${leads}, but it reaches no majority and can commit nothing.`;
-  return `${leads}, and has committed the entries up to ${leader.log.committed ?? 0}.`;
+function nodesOf({ shards }) {
+  const oldestFirst = shards.flatMap(({ replicas }) => replicas).sort((one, other) => one.seen - other.seen);
+  return { replicas: [...new Map(oldestFirst.map((replica) => [replica.node, replica])).values()] };
+}
+
+/** @type {(before: SeenShard, now: SeenShard) => string[]} */
+function ofEnd(before, now) {
+  const text = {
+    'closed and dormant': `Shard ${now.id} is dormant: its replicas have stopped Raft, and serve its records without a leader.`,
+    expired: `Shard ${now.id} has expired after the retention period, and has left the shard map.`,
+    deleted: 'The stream was deleted.',
+  }[stateOf(now)];
+  return text && stateOf(before) !== stateOf(now) ? [text] : [];
+}
+
+/** @type {(before: Frame, now: Frame, losses: Map<number, Sentence[]>) => Sentence[]} */
+export function story(before, now, losses) {
+  const plain = (text) => ({ text });
+  const pairs = now.shards.map((shard) => [before.shards.find(({ id }) => id === shard.id) ?? shard, shard]);
+  const general = new Set([...ofReplicas(nodesOf(before), nodesOf(now), ofFaults), ...pairs.flatMap((pair) => ofEnd(...pair))]);
+
+  const ofShards = pairs.flatMap(([old, shard]) => {
+    const ballots = shard.ballots.filter((ballot) => !isOfNewShard(ballot) && !old.ballots.includes(ballot));
+    const ofElections = [...ballots.flatMap(ofBallot), ...ofReplicas(old, shard, ofRole)];
+    const ofPuts = now.puts.filter((put) => put.shard === shard.id).flatMap((put) => {
+      const earlier = before.puts.find(({ id, number }) => id === put.id && number === put.number);
+      const sentence = stageOf(put, shard.replicas, now);
+      return sentence && sentence.stage !== (earlier && stageOf(earlier, old.replicas, before)?.stage) ? [sentence] : [];
+    });
+    const sentences = [...ofElections.map(plain), ...ofPuts, ...losses.get(shard.id), ...ofReplicas(old, shard, ofCatchingUp).map(plain)];
+    return now.shards.length > 1 ? sentences.map((one) => ({ ...one, text: `Shard ${shard.id}: ${one.text}` })) : sentences;
+  });
+  return [...[...general].map(plain), ...ofShards];
 }

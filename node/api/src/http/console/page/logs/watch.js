@@ -1,52 +1,109 @@
-// Asks each replica of a shard for its own account. A node that hangs does not hold up the others.
+// Asks each node for its own account of the shown shards. A node that hangs does not hold up the others.
 
 import { ask } from '../api.js';
+import { Family, isGone } from './family.js';
 import { History } from './history.js';
+import { STEP } from './reshard.js';
 
+/** @import { Frame } from './history.js' */
 /** @import { Replica } from './replica.js' */
 
 /** How long a frame waits for all accounts. The first one waits longer, so that old puts are not told as news. */
 const PATIENCE_MS = 150;
 const FIRST_PATIENCE_MS = 1_500;
+/** After so long without a response, a node's last account no longer counts as the present. */
+const SILENCE_MS = 2_000;
+const UNLABELED_MAX = 64;
 
 /** @type {(time: number) => Promise<void>} */
 export const sleep = (time) => new Promise((resolve) => { setTimeout(resolve, time); });
 
 export class Watch {
   history = new History();
-  /** @type {Map<string, Replica>} */
+  /** @type {number[]} The entries in sight whose labels the page lacks. */
+  unlabeled = [];
+  /** @type {string[]} The actions that the user may not do to the stream. */
+  denied = [];
+  /** Whether another cluster has taken over the address. */
+  isObsolete = false;
+  /** @type {string | undefined} */
+  #cluster;
+  /** @type {Map<string, Replica>} By shard and node. */
   #replicas = new Map();
   /** @type {Set<string>} */
   #asked = new Set();
+  /** @type {Map<string, number>} Since when each node owes a response. */
+  #owing = new Map();
 
-  /** @param {{id: number, stream: string, shard: number}} group */
-  constructor(group) {
-    this.group = group;
+  /**
+   * @param {string} stream
+   * @param {number} shard
+   */
+  constructor(stream, shard) {
+    this.stream = stream;
+    this.family = new Family(shard);
   }
 
-  /** @param {string[]} nodes */
-  async sample(nodes) {
-    const responses = nodes.filter((node) => !this.#asked.has(node)).map((node) => this.#ask(node));
-    await Promise.race([Promise.all(responses), sleep(this.history.frames.length ? PATIENCE_MS : FIRST_PATIENCE_MS)]);
-    this.history.add(nodes.map((node) => this.#replica(node)), Date.now());
+  /** @returns {Frame | undefined} */
+  get now() {
+    return this.history.frames.at(-1);
   }
 
-  /** @type {(node: string) => Replica} */
-  #replica(node) {
-    return this.#replicas.get(node) ?? { node, log: null, seen: 0, absent: null };
+  async checkRights() {
+    // The node checks each order anyway.
+    this.denied = (await ask('denied', { stream: this.stream }).catch(() => this)).denied;
+  }
+
+  /** @param {string[]} members The nodes of the cluster, in the order of their rows. */
+  async sample(members) {
+    if (this.now?.step === STEP.read) this.family.advance();
+    const asked = String(this.family.ids());
+    await this.#askAll(members);
+    const hasNewShards = String(this.family.ids()) !== asked;
+    if (hasNewShards) await this.#askAll(members);
+
+    const shards = this.family.shown().map((shard) => {
+      const holders = members.filter((node) => shard.nodes.includes(node) && !isGone(shard));
+      return { ...shard, replicas: holders.map((node) => this.#replica(shard.id, node)) };
+    });
+    if (shards.length) this.history.add(shards, Date.now());
+  }
+
+  /** @param {string[]} members */
+  async #askAll(members) {
+    const holders = members.filter((node) => this.family.shown().some(({ nodes }) => nodes.includes(node)));
+    const responses = (holders.length ? holders : members).filter((node) => !this.#asked.has(node)).map((node) => this.#ask(node));
+    await Promise.race([Promise.all(responses), sleep(this.now ? PATIENCE_MS : FIRST_PATIENCE_MS)]);
+  }
+
+  /** @type {(shard: number, node: string) => Replica} */
+  #replica(shard, node) {
+    const replica = this.#replicas.get(`${shard}/${node}`) ?? { node, log: null, seen: 0, absent: null };
+    // A failure of the page's own connection says nothing about that node.
+    const isOverdue = Date.now() - this.#owing.get(node) > SILENCE_MS;
+    return isOverdue ? { ...replica, absent: replica.absent ?? 'cannot be reached from this page' } : replica;
   }
 
   /** @param {string} node */
   async #ask(node) {
     const seen = Date.now();
+    const ids = this.family.ids();
     this.#asked.add(node);
-    // A failure of the page's own connection says nothing about that node, whose account only grows older.
-    const log = await ask('log', { group: this.group.id, node }).catch(() => null);
+    if (!this.#owing.has(node)) this.#owing.set(node, seen);
+    const account = await ask('family', { stream: this.stream, node, shard: ids, index: this.unlabeled.slice(0, UNLABELED_MAX) }).catch(() => null);
     this.#asked.delete(node);
-    if (!log) return;
-    const old = this.#replica(node);
-    // A new cluster at the same address uses the same group IDs.
-    if (old.log && !log.absent && old.log.cluster !== log.cluster) [this.history, this.#replicas] = [new History(), new Map()];
-    this.#replicas.set(node, log.absent ? { ...old, absent: log.absent } : { node, log, seen, absent: null });
+    if (!account) return;
+
+    this.#owing.delete(node);
+    this.#cluster ??= account.cluster;
+    this.isObsolete ||= !account.absent && account.cluster !== this.#cluster;
+    if (this.isObsolete) return;
+
+    if (account.map) this.family.learn(account.map, ids);
+    for (const id of ids) {
+      const log = account.absent ? account : account.logs[id] ?? { absent: 'has not opened this log' };
+      const awaitsMap = account.map?.stream?.shards.some((shard) => shard.id === id && shard.state === 'planned');
+      this.#replicas.set(`${id}/${node}`, log.absent ? { ...this.#replica(id, node), absent: log.absent } : { node, log, seen, absent: null, awaitsMap });
+    }
   }
 }
