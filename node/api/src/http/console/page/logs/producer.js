@@ -114,8 +114,11 @@ export class Producer {
 
   /** @returns {boolean} */
   #hasLeader() {
-    const leader = leaderOf(this.shard?.replicas ?? []);
-    return Boolean(leader?.log.has_lease) && !leader.awaitsMap;
+    const replicas = this.shard?.replicas ?? [];
+    const leader = leaderOf(replicas);
+    // A voter may report a new term before its winner does.
+    const isDeposed = replicas.some(({ log }) => log?.term > leader?.log.term);
+    return Boolean(leader?.log.has_lease) && !isDeposed && !leader.awaitsMap;
   }
 
   /** @returns {Promise<Put | undefined>} */
