@@ -11,6 +11,8 @@ mod commands;
 mod diary;
 #[path = "manual/figures.rs"]
 mod figures;
+#[path = "manual/generated.rs"]
+mod generated;
 #[path = "manual/guarantees.rs"]
 mod guarantees;
 #[path = "manual/lessons.rs"]

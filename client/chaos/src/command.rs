@@ -3,6 +3,7 @@
 //! Invariant: the flags, the script, the permission and the files are checked before the cluster is
 //! changed.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
@@ -10,18 +11,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tristream_cli::endpoints::{Endpoints, explain};
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{FaultToken, screen, text_file, when};
 use tristream_client::StreamStatus;
 use tristream_client::domain::StreamName;
+use tristream_faults::Kind;
 
 use crate::cluster::{Cluster, RECOVERY_LIMIT, within};
 use crate::output::junit;
-use crate::plan::power_loss;
-use crate::plan::scenarios::{SCENARIOS, Scenario};
+use crate::plan::scenarios::SCENARIOS;
 use crate::plan::schedule::Plan;
 use crate::plan::script::Script;
 use crate::port::Port;
@@ -48,6 +49,7 @@ Examples:
   tristream chaos
   tristream chaos --scenario list
   tristream chaos --scenario leader-crash
+  tristream chaos --faults slow-disk,clock-jump
   tristream chaos --load-only
   tristream chaos --faults-only --watch orders --minutes 10";
 
@@ -80,6 +82,10 @@ pub struct Arguments {
     /// Run a named scenario or a script instead of random faults. `list` describes the scenarios.
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
+    /// Draw only these kinds of `tristream fault`, one at a time, such as kill,slow-disk. A random
+    /// run has wipe and flip-bit only if they are named here.
+    #[arg(long, value_name = "KIND", value_delimiter = ',', conflicts_with_all = ["scenario", "load_only"])]
+    faults: Vec<Kind>,
     /// Only inject faults, to test your own application. No stream is created.
     #[arg(long, conflicts_with_all = ["report", "recover_within"])]
     faults_only: bool,
@@ -165,7 +171,8 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let (plan, usual) = match script.clone() {
         Some(script) => (Plan::Script(script), 0.0),
         None if arguments.load_only => (Plan::LoadOnly, 3.0),
-        None => (Plan::Random, 1.0),
+        None if arguments.faults.is_empty() => (Plan::Random, 1.0),
+        None => (Plan::Chosen(arguments.faults.clone()), 1.0),
     };
     let minutes = arguments.minutes.unwrap_or(usual);
     ensure!(
@@ -183,7 +190,7 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let accepts = if arguments.load_only { "" } else { " and accepts faults" };
     screen::say(format!("checking that the cluster is healthy{accepts}"));
     let cluster = tokio::select! {
-        cluster = connect(arguments, script.as_ref()) => cluster.context(UNCHANGED)?,
+        cluster = connect(arguments, &plan) => cluster.context(UNCHANGED)?,
         () = signals.next() => return Ok(INTERRUPTED.into()),
     };
 
@@ -207,6 +214,7 @@ async fn test(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let mut run = Run::new(&cluster, plan, seed, length, &|line| screen::say(line));
     run.recover_within = load.as_ref().map(|_| arguments.recover_within.unwrap_or(RECOVER_WITHIN));
     run.progress = progress;
+    run.watched.clone_from(&arguments.watch);
     run.allows_deaths = arguments.allow_deaths || arguments.load_only;
     if matches!(run.plan, Plan::Random) && load.is_some() {
         run.announce_power_loss().await.context(UNCHANGED)?;
@@ -286,13 +294,12 @@ async fn mention_leftovers(cluster: &Cluster) {
 }
 
 fn list(as_json: bool) -> anyhow::Result<()> {
-    for Scenario { name, shows, script, expect } in SCENARIOS {
-        let events: Value = serde_json::from_str(script)?;
-        let expect: Value = serde_json::from_str(expect)?;
+    for scenario in SCENARIOS {
+        let listed = scenario.listed()?;
         screen::line(if as_json {
-            json!({"name": name, "shows": shows, "events": events, "expect": expect}).to_string()
+            listed.to_string()
         } else {
-            format!("{name:<23}{shows}")
+            format!("{:<23}{}", scenario.name, listed["shows"].as_str().unwrap_or_default())
         })?;
     }
     Ok(())
@@ -300,7 +307,7 @@ fn list(as_json: bool) -> anyhow::Result<()> {
 
 fn script(name: &str) -> anyhow::Result<Script> {
     let text = match SCENARIOS.iter().find(|scenario| scenario.name == name) {
-        Some(scenario) => scenario.text(),
+        Some(scenario) => scenario.text.to_owned(),
         None => text_file::read(Path::new(name)).with_context(|| {
             format!("{name:?} is neither a scenario (see --scenario list) nor a readable file")
         })?,
@@ -308,7 +315,7 @@ fn script(name: &str) -> anyhow::Result<Script> {
     Script::parse(&text).with_context(|| format!("cannot use the script {name}"))
 }
 
-async fn connect(arguments: &Arguments, script: Option<&Script>) -> anyhow::Result<Cluster> {
+async fn connect(arguments: &Arguments, plan: &Plan) -> anyhow::Result<Cluster> {
     let Arguments { endpoints, token, faults_only, .. } = arguments;
     // A cluster that is starting may not have written its secrets and its token yet.
     let until = Instant::now() + RECOVERY_LIMIT;
@@ -323,19 +330,41 @@ async fn connect(arguments: &Arguments, script: Option<&Script>) -> anyhow::Resu
         sleep(Duration::from_secs(1)).await;
     };
     let mut cluster = Cluster::connect_for(client, token.read()?, !arguments.load_only).await?;
-    script.iter().try_for_each(|script| script.check(&cluster.nodes, !faults_only))?;
-    ensure!(
-        cluster.has_archive || !script.is_some_and(Script::needs_archive),
-        "the scenario needs an archive: start the cluster with --archive"
-    );
-    ensure!(
-        cluster.version >= power_loss::VERSION || !script.is_some_and(Script::needs_power_loss),
-        "to lose their unsynced writes, all nodes need version 0.9.0 or later"
-    );
+    check_plan(arguments, plan, &cluster).await?;
     if !faults_only {
         find_endpoint(arguments, &mut cluster).await?;
     }
     Ok(cluster)
+}
+
+/// Fails unless this cluster can carry out the whole plan, and prints the plan's warnings.
+async fn check_plan(arguments: &Arguments, plan: &Plan, cluster: &Cluster) -> anyhow::Result<()> {
+    let has_stream = !arguments.faults_only;
+    let mut warnings = BTreeSet::new();
+    if let Plan::Script(script) = plan {
+        script.check(&cluster.nodes, has_stream)?;
+        warnings.extend(script.warnings.iter().map(String::as_str));
+    }
+
+    for kind in plan.named_kinds() {
+        ensure!(
+            has_stream || kind != Kind::FlipBit,
+            "chaos corrupts only its own stream: run {kind} without --faults-only"
+        );
+        ensure!(
+            has_stream || arguments.watch.is_some() || !kind.needs_stream(),
+            "{kind} needs a stream: name yours with --watch"
+        );
+        ensure!(
+            cluster.has_archive || kind != Kind::ArchiveOutage,
+            "{kind} needs an archive: start the cluster with --archive"
+        );
+        cluster.ensure_known(kind).await?;
+        warnings.extend(kind.warning());
+    }
+
+    warnings.iter().for_each(|warning| screen::say(format!("warning: {warning}")));
+    Ok(())
 }
 
 async fn find_endpoint(arguments: &Arguments, cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -391,6 +420,7 @@ fn load(
     command.extend(arguments.scenario.iter().map(|name| format!(" --scenario {name}")));
     command
         .extend(arguments.recover_within.map(|it| format!(" --recover-within {}s", it.as_secs())));
+    command.extend(arguments.faults.iter().map(|kind| format!(" --faults {kind}")));
     command.extend(arguments.allow_deaths.then_some(" --allow-deaths"));
     command.extend(arguments.load_only.then_some(" --load-only"));
 

@@ -2,7 +2,6 @@
 //!
 //! Pure. Must not know a run.
 
-pub(crate) mod expect;
 pub(crate) mod fault;
 pub(crate) mod power_loss;
 pub(crate) mod promises;

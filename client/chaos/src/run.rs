@@ -97,6 +97,8 @@ pub struct Run<'a> {
     /// Ends the faults early. The rest of the run still follows.
     pub(crate) stop: CancellationToken,
     pub(crate) stream: Option<StreamName>,
+    /// The user's stream, which gets the faults of calls in a run without its own.
+    pub(crate) watched: Option<StreamName>,
     pub(crate) history: Shared,
     pub(crate) leaders: Sender<Leaders>,
     pub(crate) notes: RefCell<Vec<FaultNote>>,
@@ -136,6 +138,7 @@ impl<'a> Run<'a> {
             progress: Progress::new(),
             stop: Default::default(),
             stream: Default::default(),
+            watched: None,
             history: Default::default(),
             leaders: Default::default(),
             notes: Default::default(),

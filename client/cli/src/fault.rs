@@ -5,6 +5,7 @@
 //! Invariant: the command reports only what has happened.
 
 mod admin;
+mod injection;
 pub mod own_halt;
 mod process;
 mod processes;
@@ -17,18 +18,18 @@ mod wipe;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use clap::{Subcommand, ValueEnum};
-use serde::Serialize;
+use clap::Subcommand;
 use serde_json::{Value, json};
+use tristream_faults::{Fault, Kind, Scope};
 
 use super::endpoints::Endpoints;
-use super::{screen, when};
+use super::screen;
 use admin::Admin;
 pub use admin::are_faults_disabled;
 pub(super) use admin::{Node, active, listed};
+use injection::{Injection, millis};
 use process::UpDirectory;
 pub use process::{heal_command, record_removed};
 pub use siblings::{Halt, Siblings};
@@ -69,68 +70,18 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Block the messages between these nodes and the other zones.
-    #[command(after_help = "Example:\n  tristream fault partition --az az-b --for 30s")]
-    Partition(Between),
-    /// Delay the messages between these nodes and the other zones.
-    #[command(after_help = "Example:\n  tristream fault delay --az az-b --by 100ms --jitter 50ms")]
-    Delay {
-        #[command(flatten)]
-        between: Between,
-        /// Delay of each message, such as 100ms or 2s.
-        #[arg(long, value_name = "TIME", value_parser = millis)]
-        by: u64,
-        /// Maximum random delay to add to each message.
-        #[arg(long, value_name = "TIME", value_parser = millis, default_value = "0ms")]
-        jitter: u64,
-    },
-    /// Drop some of the messages between these nodes and the other zones. Each drop breaks the
-    /// connection.
-    #[command(after_help = "Example:\n  tristream fault loss --az az-b --share 5%")]
-    Loss {
-        #[command(flatten)]
-        between: Between,
-        /// Percentage of messages to drop, such as 5%.
-        #[arg(long, value_name = "SHARE", value_parser = share)]
-        share: f64,
-    },
-    /// Limit the bandwidth between these nodes and the other zones.
-    #[command(after_help = "Example:\n  tristream fault narrow-link --az az-b --kbits 2000")]
-    NarrowLink {
-        #[command(flatten)]
-        between: Between,
-        /// Kilobits per second in each direction, which all connections to one zone share.
-        #[arg(long, value_name = "RATE")]
-        kbits: u64,
-    },
-    /// Pass only small messages between these nodes and the other zones, as a wrong MTU does. A
-    /// connection hangs at its first large message.
-    #[command(after_help = "Example:\n  tristream fault gray-link --az az-b --from az-a")]
-    GrayLink {
-        #[command(flatten)]
-        between: Between,
-        /// Size of the largest message that passes. At most 16000.
-        #[arg(long, value_name = "BYTES", default_value_t = 1_400)]
-        bytes_max: u64,
-    },
-    /// Pause the processes of these nodes (SIGSTOP). Their connections stay open.
+    #[command(flatten)]
+    Inject(Injection),
+    #[command(about = Kind::Pause.spec().summary)]
     #[command(after_help = "Example:\n  tristream fault pause --az az-b --for 5s")]
     Pause(Nodes),
     /// Resume paused processes (SIGCONT).
     #[command(after_help = "Example:\n  tristream fault resume --az az-b")]
     Resume(Nodes),
-    /// Kill the processes of these nodes (SIGKILL).
+    #[command(about = Kind::Kill.spec().summary)]
     #[command(after_help = "Example:\n  tristream fault kill --az az-b")]
     Kill(Nodes),
-    /// Kill these nodes and discard the writes that they have not synced. Their disks complete no
-    /// sync in the last half second.
-    #[command(after_help = "Example:\n  tristream fault power-loss --az az-a,az-b,az-c --for 5s")]
-    PowerLoss(Timed),
-    /// Stop these nodes gracefully, and keep them down.
-    #[command(after_help = "Example:\n  tristream fault stop --az az-b --for 30s")]
-    Stop(Timed),
-    /// Delete a node's data and kill it, as if its disk had failed. A new node then replaces it.
-    /// Requires --enable-faults, and that the other two zones have caught up.
+    #[command(about = Kind::Wipe.spec().summary)]
     #[command(after_help = "Example:\n  tristream fault wipe az-b && tristream moves --wait")]
     Wipe {
         /// Name or id of the node.
@@ -144,62 +95,6 @@ enum Action {
         )]
         data_dir: PathBuf,
     },
-    /// Delay each disk sync of these nodes.
-    #[command(after_help = "Example:\n  tristream fault slow-disk --az az-b --by 50ms")]
-    SlowDisk {
-        #[command(flatten)]
-        nodes: Timed,
-        /// Delay of each sync, such as 50ms. At most 1m.
-        #[arg(long, value_name = "TIME", value_parser = millis)]
-        by: u64,
-    },
-    /// Keep the disks of these nodes from completing any write.
-    #[command(after_help = "Example:\n  tristream fault stalled-disk --az az-b --for 30s")]
-    StalledDisk(Timed),
-    /// Make the disks of these nodes report no free space.
-    #[command(after_help = "Example:\n  tristream fault full-disk --az az-b --for 30s")]
-    FullDisk(Timed),
-    /// Make the archive unreachable.
-    #[command(after_help = "Example:\n  tristream fault archive-outage --for 5m")]
-    ArchiveOutage {
-        /// Affect only these nodes. By default, all nodes.
-        #[arg(long, visible_alias = "node", value_name = "NAME", value_delimiter = ',')]
-        az: Vec<String>,
-        /// End the fault after this time, such as 30s or 2m. At most 10m.
-        #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
-        last: u64,
-    },
-    /// Corrupt one record on a node's disk. Requires that the other two zones have caught up.
-    #[command(after_help = "Example:\n  tristream fault flip-bit az-b --stream orders")]
-    FlipBit {
-        /// Name of the node.
-        node: String,
-        /// The stream that has the record.
-        #[arg(long)]
-        stream: String,
-    },
-    /// Throttle Kinesis API calls to a stream.
-    #[command(after_help = "Example:\n  tristream fault throttle --stream orders --share 20%")]
-    Throttle(Calls),
-    /// Fail Kinesis API calls to a stream with InternalFailure (500).
-    #[command(
-        after_help = "Example:\n  tristream fault internal-error --stream orders --share 20%"
-    )]
-    InternalError(Calls),
-    /// Fail Kinesis API calls to a stream with ServiceUnavailable (503).
-    #[command(after_help = "Example:\n  tristream fault unavailable --stream orders --share 20%")]
-    Unavailable(Calls),
-    /// Fail GetRecords calls with ExpiredIteratorException.
-    #[command(
-        after_help = "Example:\n  tristream fault expired-iterator --stream orders --share 20%"
-    )]
-    ExpiredIterator(Calls),
-    /// Refuse every second record of PutRecords calls.
-    #[command(after_help = "Example:\n  tristream fault partial-put --stream orders --share 20%")]
-    PartialPut(Calls),
-    /// Store the records of puts, and close the connection without a response.
-    #[command(after_help = "Example:\n  tristream fault lost-response --stream orders --share 20%")]
-    LostResponse(Calls),
     /// End all faults, and bring back paused, killed and stopped nodes.
     #[command(after_help = "Example:\n  tristream fault heal")]
     Heal {
@@ -227,20 +122,10 @@ enum Action {
 }
 
 impl Action {
-    /// The nodes and the body for the fault API, unless the command has more to do than to send
-    /// that.
-    fn order(&self, endpoints: &[String]) -> Option<(&[String], Value)> {
-        fn timed<'a>(fault: &str, az: &'a [String], last: u64) -> (&'a [String], Value) {
-            (az, json!({ "fault": fault, "for_ms": last }))
-        }
-
-        fn calls<'a>(fault: &str, calls: &'a Calls) -> (&'a [String], Value) {
-            let Calls { stream, share, az, last } = calls;
-            (az, json!({ "fault": fault, "stream": stream, "share": share, "for_ms": last }))
-        }
-
-        let one = std::slice::from_ref;
-        Some(match self {
+    /// The nodes and the request of a pause, kill or wipe, unless this command itself must signal
+    /// the processes.
+    fn remote_halt(&self, endpoints: &[String]) -> Option<(&[String], Fault)> {
+        let (kind, nodes, for_ms) = match self {
             Action::Pause(Nodes { data_dir, .. })
             | Action::Kill(Nodes { data_dir, .. })
             | Action::Wipe { data_dir, .. }
@@ -254,96 +139,16 @@ impl Action {
             {
                 return None;
             }
-            Action::Pause(it) => timed("pause", &it.az, it.last.unwrap_or(60_000)),
-            Action::Kill(it) => timed("kill", &it.az, it.last.unwrap_or(60_000)),
-            Action::Wipe { node, .. } => timed("wipe", one(node), 1),
-            Action::PowerLoss(it) => {
-                (&it.az, json!({ "fault": "power_loss", "after_ms": 500, "for_ms": it.last }))
-            }
-            Action::Stop(it) => timed("stop", &it.az, it.last),
-            Action::StalledDisk(it) => timed("stalled_disk", &it.az, it.last),
-            Action::FullDisk(it) => timed("full_disk", &it.az, it.last),
-            Action::ArchiveOutage { az, last } => timed("archive_outage", az, *last),
-            Action::SlowDisk { nodes, by } => {
-                (&nodes.az, json!({ "fault": "slow_disk", "delay_ms": by, "for_ms": nodes.last }))
-            }
-            Action::FlipBit { node, stream } => {
-                (one(node), json!({ "fault": "flip_bit", "stream": stream, "for_ms": 10_000 }))
-            }
-            Action::Throttle(it) => calls("throttle", it),
-            Action::InternalError(it) => calls("internal_error", it),
-            Action::Unavailable(it) => calls("unavailable", it),
-            Action::ExpiredIterator(it) => calls("expired_iterator", it),
-            Action::PartialPut(it) => calls("partial_put", it),
-            Action::LostResponse(it) => calls("lost_response", it),
+            Action::Pause(nodes) => (Kind::Pause, &nodes.az[..], nodes.last),
+            Action::Kill(nodes) => (Kind::Kill, &nodes.az[..], nodes.last),
+            Action::Wipe { node, .. } => (Kind::Wipe, std::slice::from_ref(node), Some(1)),
             _ => return None,
-        })
+        };
+
+        let mut fault = Fault::new(kind);
+        fault.for_ms = for_ms;
+        Some((nodes, fault))
     }
-}
-
-/// The nodes that get a fault, and for how long.
-#[derive(Debug, clap::Args)]
-struct Timed {
-    /// The names of the nodes.
-    #[arg(
-        long,
-        visible_alias = "node",
-        value_name = "NAME",
-        value_delimiter = ',',
-        required = true
-    )]
-    az: Vec<String>,
-    /// End the fault after this time, such as 30s or 2m. At most 10m.
-    #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
-    last: u64,
-}
-
-/// The calls that a fault affects.
-#[derive(Debug, clap::Args)]
-struct Calls {
-    /// The stream whose calls are affected.
-    #[arg(long)]
-    stream: String,
-    /// Percentage of the calls, such as 20%.
-    #[arg(long, value_name = "SHARE", value_parser = share, default_value = "100%")]
-    share: f64,
-    /// Affect only the calls to these nodes. By default, all nodes.
-    #[arg(long, visible_alias = "node", value_name = "NAME", value_delimiter = ',')]
-    az: Vec<String>,
-    /// End the fault after this time, such as 30s or 2m. At most 10m.
-    #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
-    last: u64,
-}
-
-/// The nodes that get a fault, and the messages that it affects.
-#[derive(Debug, clap::Args)]
-struct Between {
-    /// The names of the nodes that get the fault.
-    #[arg(
-        long,
-        visible_alias = "node",
-        value_name = "NAME",
-        value_delimiter = ',',
-        required = true
-    )]
-    az: Vec<String>,
-    /// Affect only messages between --az and these zones. By default, all other zones.
-    #[arg(long, value_name = "ZONE", value_delimiter = ',')]
-    from: Vec<String>,
-    /// Affect only messages that the nodes in --az send (to) or receive (from).
-    #[arg(long, value_enum, default_value_t = Direction::Both)]
-    direction: Direction,
-    /// End the fault after this time, such as 30s or 2m. At most 10m.
-    #[arg(long = "for", value_name = "TIME", value_parser = millis, default_value = "60s")]
-    last: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Direction {
-    Both,
-    To,
-    From,
 }
 
 /// Nodes whose processes get a fault.
@@ -392,20 +197,17 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
     let token = token.read()?;
     let admin = Admin::new(&endpoints, token.clone());
-    if let Some((names, order)) = what.order(&endpoints.endpoints) {
-        return Box::pin(remote::inject(&admin, names, order, json)).await;
+    if let Some((names, order)) = what.remote_halt(&endpoints.endpoints) {
+        return Box::pin(remote::inject(&admin, names, &order, json)).await;
     }
 
     let done = match what {
-        Action::Partition(between) => transport::partition(&admin, between).await?,
-        Action::Delay { between, by, jitter } => {
-            transport::delay(&admin, between, by, jitter).await?
+        Action::Inject(Injection { nodes, fault }) if fault.fault.spec().scope == Scope::Links => {
+            transport::impose(&admin, &nodes, &fault).await?
         }
-        Action::NarrowLink { between, kbits } => transport::narrow(&admin, between, kbits).await?,
-        Action::GrayLink { between, bytes_max } => {
-            transport::gray(&admin, between, bytes_max).await?
+        Action::Inject(Injection { nodes, fault }) => {
+            return Box::pin(remote::inject(&admin, &nodes, &fault, json)).await;
         }
-        Action::Loss { between, share } => transport::loss(&admin, between, share).await?,
         Action::Pause(nodes) => return process::pause(nodes, json).await,
         Action::Resume(nodes) if !UpDirectory::is_meant(&nodes.data_dir, &endpoints.endpoints) => {
             let pause = Some(tristream_proto::processes::Halt::Pause);
@@ -436,7 +238,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             )?;
             vec![Done { json: json!({ "token": words }), words }]
         }
-        _ => unreachable!("`Action::order` covers the other commands"),
+        Action::HoldParent => unreachable!("it has returned above"),
     };
 
     done.iter().try_for_each(|done| done.print(json))?;
@@ -479,51 +281,5 @@ fn unknown_node(name: &str, known: &[String], are_zones: bool) -> anyhow::Error 
         anyhow!("no node is in {name:?}: the zones are {}", known.join(", "))
     } else {
         anyhow!("there is no node {name:?}: name one of {}", known.join(", "))
-    }
-}
-
-/// Reads a time such as `100ms`, `30s` or `2m`, in milliseconds.
-fn millis(text: &str) -> Result<u64, String> {
-    let digits = text.strip_suffix("ms");
-    let time = match digits {
-        Some(digits) if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) => {
-            digits.parse().ok().map(Duration::from_millis)
-        }
-        Some(_) => None,
-        None => when::duration(text),
-    };
-    let time = time.and_then(|time| u64::try_from(time.as_millis()).ok());
-    time.ok_or_else(|| "expected a number with ms, s or m, such as 100ms".to_owned())
-}
-
-/// Reads `5%`, or a number up to 1.
-fn share(text: &str) -> Result<f64, String> {
-    let number = |text: &str| text.parse::<f64>().ok();
-    let share = match text.strip_suffix('%') {
-        Some(percent) => number(percent).map(|percent| percent / 100.0),
-        None => number(text),
-    };
-    share
-        .filter(|share| *share > 0.0 && *share <= 1.0)
-        .ok_or_else(|| "expected a percentage such as 5%: more than 0%, at most 100%".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_and_shares_are_read() {
-        assert_eq!(millis("100ms"), Ok(100));
-        assert_eq!(millis("2s"), Ok(2_000));
-        assert_eq!(millis("0ms"), Ok(0));
-        for bad in ["ms", "1.5ms", "100", "-1ms", ""] {
-            assert!(millis(bad).is_err(), "{bad}");
-        }
-        assert_eq!(share("5%"), Ok(0.05));
-        assert_eq!(share("1"), Ok(1.0));
-        for bad in ["0%", "101%", "2", "", "%", "NaN", "-1%"] {
-            assert!(share(bad).is_err(), "{bad}");
-        }
     }
 }

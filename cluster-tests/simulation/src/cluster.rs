@@ -325,6 +325,7 @@ impl Cluster {
         }
         self.follow_reshards(board);
         self.spring_traps();
+        (0..self.places.len()).for_each(|node| self.heed_halt(node));
         (0..self.places.len()).for_each(|node| self.heed_end(node));
         while let Some(entry) = self.undo.first_entry().filter(|entry| entry.key().0 <= self.now) {
             let undo = entry.remove();

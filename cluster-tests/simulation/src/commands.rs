@@ -151,6 +151,7 @@ fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
         seed: arguments.seed,
         storm_ms: arguments.run.seconds()? * 1000,
         script: arguments.run.faults(arguments.seed)?,
+        expect: arguments.run.script()?.unwrap_or_default().expect,
         nodes: arguments.run.nodes()?.unwrap_or(3),
         scripted_shards: arguments.run.script()?.and_then(|script| script.shards),
         retention_seconds: arguments.run.retention_seconds(arguments.seed)?,
@@ -179,6 +180,7 @@ fn sweep(arguments: &Arguments) -> anyhow::Result<bool> {
 
 fn run_seeds(arguments: &Arguments) -> anyhow::Result<bool> {
     let script = arguments.run.script()?.unwrap_or_default();
+    crate::scenario::events(&script.events, arguments.run.nodes()?.unwrap_or(3))?;
     let from = arguments.from.or(script.seed).unwrap_or(1);
     let seeds = arguments.seeds.or(script.seeds).unwrap_or(1);
 

@@ -166,6 +166,8 @@ pub enum Fault {
     LostNode { node: usize },
     /// Not a fault: all later events are postponed until the changes of nodes have come this far.
     Wait { until: Milestone },
+    /// An event of a script of version 2, as it was written.
+    Scenario { event: serde_json::Value },
 }
 
 /// The failpoints of a move.
@@ -310,6 +312,7 @@ impl Fault {
             Fault::LostMajority { .. } => "lost_majority",
             Fault::Bucket { .. } => "bucket",
             Fault::Wait { .. } => "wait",
+            Fault::Scenario { .. } => "scenario",
         }
     }
 
@@ -360,6 +363,7 @@ impl Fault {
             | Fault::LostNode { .. }
             | Fault::LostMajority { .. }
             | Fault::Bucket { .. }
+            | Fault::Scenario { .. }
             | Fault::Wait { .. } => Vec::new(),
         }
     }

@@ -231,7 +231,7 @@ impl Cluster {
         self.after(back_after, Undo::Start(node));
     }
 
-    fn stop(&mut self, node: usize, back_after: u64) -> bool {
+    pub(super) fn stop(&mut self, node: usize, back_after: u64) -> bool {
         let runs = self.runs(node);
         if runs {
             let life = {

@@ -14,6 +14,7 @@
 //! | what a run reports | `report.rs` |
 //! | faults, drawn from a seed | `fault.rs` |
 //! | faults, read from a script | `script.rs` |
+//! | runs a script of version 2, which real clusters run too | `scenario.rs` |
 //! | carries out each fault | `inject.rs` |
 //! | narrow, gray and long links: drawn from a seed, kept, obeyed | `link_faults.rs`, `links.rs`, `socket.rs` |
 //! | a node that returns with a backlog | `backlog.rs` |
@@ -92,6 +93,7 @@ mod resharder;
 mod reshards;
 mod rot;
 mod run;
+mod scenario;
 mod script;
 mod sdk_call;
 mod sdk_producers;

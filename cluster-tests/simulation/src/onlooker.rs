@@ -228,6 +228,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         | Fault::LostMajority { .. }
         | Fault::Backlog { .. }
         | Fault::Bucket { .. }
+        | Fault::Scenario { .. }
         | Fault::Wait { .. } => return None,
         Fault::Isolate { node, clients: true, lasts } => {
             on(Cut, node, lasts, "is cut off from nodes and clients")

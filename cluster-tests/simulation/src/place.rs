@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tristream_base::disk::{Damage, Disk, SimulatedDisk};
+use tristream_base::faults::{Faults, Host, LocalKind};
 use tristream_base::identity::Identity;
 use tristream_base::metrics::Metrics;
 use tristream_base::world::World;
@@ -22,6 +23,7 @@ use tristream_state::metadata::cluster_version;
 use super::archive::Setting;
 use super::encryption::SECRET_FILE;
 use super::names::{AZS, KINESIS_PORT, PEER_PORT, first_in, kinesis_address, name, peer_address};
+use super::scenario::host::Process;
 use super::traps::Traps;
 use super::watched::WatchedDisk;
 use super::world::{SeededEntropy, SimulatedClock, SimulatedNet};
@@ -73,6 +75,8 @@ pub(super) struct Place {
     begins_older: OnceLock<()>,
     /// The default, unless it is set before the first start.
     pub(super) durability: OnceLock<Durability>,
+    /// Set if the node runs with faults enabled.
+    pub(super) has_faults: OnceLock<()>,
     /// The disk with the secret file, if the node has that setting.
     pub(super) secrets: OnceLock<SimulatedDisk>,
     /// The archive, and whether the node's first process lacks that setting.
@@ -108,6 +112,7 @@ pub(super) struct State {
     pub(super) running: bool,
     /// Shows what the process knows.
     pub(super) window: Window,
+    pub(super) process: Process,
     /// The process ended with the power.
     pub(super) lost_power: bool,
     pub(super) ended: Option<Ended>,
@@ -138,6 +143,7 @@ impl Place {
             disks,
             begins_older: Default::default(),
             durability: OnceLock::new(),
+            has_faults: OnceLock::new(),
             secrets: OnceLock::new(),
             archive: OnceLock::new(),
             clock,
@@ -274,11 +280,18 @@ impl Place {
         self.metrics.lock().push(node.metrics());
         self.state.lock().window = node.window();
 
+        let process = self.state.lock().process.clone();
         let failure = tokio::select! {
             biased;
             reason = node.failure() => Some(reason),
             () = self.stop.notified() => None,
+            () = process.serve(node.faults()) => None,
         };
+        process.close();
+
+        if let Some(last) = node.faults().and_then(Faults::downtime_after_failed_sync) {
+            let _ = process.halt(LocalKind::Kill, last).await;
+        }
         match failure {
             Some(reason) => Ended::Failed(reason),
             None => {
@@ -348,7 +361,7 @@ impl Place {
             durability: self.durability.get().copied().unwrap_or_default(),
             retention_override_seconds: self.retention_seconds,
             on_demand_window_seconds: ON_DEMAND_WINDOW_SECONDS,
-            enable_faults: false,
+            enable_faults: self.has_faults.get().is_some(),
             fault_token: None,
             secure: false,
             secret_file: self.secrets.get().map(|_| SECRET_FILE.into()),

@@ -100,13 +100,23 @@ impl Cluster {
     /// The node that leads a shard in the newest term. Without one it is the first running replica,
     /// since a new shard prefers that one as its leader.
     pub(super) fn leader_of(&self, shard: &Shard) -> Option<usize> {
+        let mut holders = shard.replicas.iter().filter_map(|id| node_of(&self.reshards.view, *id));
+        self.elected(shard).or_else(|| holders.find(|node| self.runs(*node)))
+    }
+
+    /// The open shards of the main stream, each with the node that leads it.
+    pub(super) fn leaders(&self, board: &Board) -> Vec<(Shard, Option<usize>)> {
+        let Some(stream) = self.reshards.view.stream(&board.stream) else { return Vec::new() };
+        stream.map.open().map(|shard| (shard.clone(), self.elected(shard))).collect()
+    }
+
+    fn elected(&self, shard: &Shard) -> Option<usize> {
         let leaders = (0..self.places.len()).filter(|node| self.runs(*node)).filter_map(|node| {
             let replicas = self.places[node].window().replicas();
             let (_, status) = replicas.iter().find(|(group, _)| *group == shard.group)?;
             (!status.matched.is_empty()).then_some((status.term, node))
         });
-        let mut holders = shard.replicas.iter().filter_map(|id| node_of(&self.reshards.view, *id));
-        leaders.max().map(|(_, node)| node).or_else(|| holders.find(|node| self.runs(*node)))
+        leaders.max().map(|(_, node)| node)
     }
 }
 

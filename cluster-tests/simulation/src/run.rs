@@ -25,6 +25,7 @@ use tristream_checker::promises::{self, About, Verdict, three_copies_again};
 use tristream_checker::recording::{self, FaultNote};
 use tristream_client::domain::Durability;
 use tristream_client::recording::Note;
+use tristream_faults::script::Expect;
 use tristream_state::metadata::{View, cluster_version};
 
 use super::blocks::Copy;
@@ -37,6 +38,7 @@ use super::plant::Plant;
 use super::probes::{self, Probes};
 use super::recoverer::Stage;
 use super::report::Report;
+use super::scenario::{self, expectations};
 use super::script::Workload;
 use super::trace::Trace;
 use super::workloads::all_clients;
@@ -83,6 +85,8 @@ pub struct Settings {
     pub storm_ms: u64,
     /// The faults.
     pub script: Vec<Event>,
+    /// What a script of version 2 expects.
+    pub expect: Expect,
     /// How many nodes the cluster has when the faults begin.
     pub nodes: usize,
     /// The shards of the main stream: see [`Script::shards`](super::Script::shards).
@@ -110,6 +114,10 @@ pub struct Settings {
 impl Settings {
     pub(super) fn has_queue(&self) -> bool {
         self.workloads.contains(&Workload::Queue) && self.older.is_empty() && !self.recovers()
+    }
+
+    fn is_scenario(&self) -> bool {
+        self.script.iter().any(|event| matches!(event.fault, Fault::Scenario { .. }))
     }
 
     pub(super) fn recovers(&self) -> bool {
@@ -224,6 +232,9 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let level = settings.durability.unwrap_or_default();
     for place in &cluster.places {
         place.durability.get_or_init(|| level);
+        if settings.is_scenario() {
+            place.has_faults.get_or_init(|| ());
+        }
     }
     if settings.workloads.contains(&Workload::Encryption) {
         let mount = SimulatedDisk::new();
@@ -240,10 +251,20 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
 
     let mut violations = Vec::new();
     let mut fault_notes = Vec::new();
-    if let Err(error) = phases(settings, &mut cluster, &board, probes.as_deref(), &mut fault_notes)
-    {
+    let mut outcomes = Vec::new();
+    let events = scenario::events(&settings.script, settings.nodes)?;
+    let faults = |cluster: &mut Cluster| {
+        if settings.is_scenario() {
+            scenario::run(events, cluster, &board, |cluster| step(cluster, &board), &mut outcomes)
+        } else {
+            storm(settings, cluster, &board, &mut fault_notes)
+        }
+    };
+    if let Err(error) = phases(settings, &mut cluster, &board, probes.as_deref(), faults) {
         violations.push(error);
     }
+    fault_notes.extend(outcomes.iter().map(expectations::Outcome::note));
+    fault_notes.sort_by_key(|note| note.at);
 
     // Without an audit, the checks would know no shard's range or parents.
     if board.phase() < Phase::Audit {
@@ -271,6 +292,9 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
         Some(_) => promises::after_recovery::verdicts(history, verdicts),
         None => losses::verdicts(history, level, verdicts),
     });
+    violations.extend(board.with_history(|history| {
+        expectations::unmet(&settings.expect, &outcomes, history, &verdicts)
+    }));
     board.count("records_lost_with_a_majority", board.with_history(History::lost_acks) as u64);
     let losses = settings.durability.map(|level| board.with_history(|it| Losses::of(it, level)));
     losses.iter().flat_map(Losses::notes).for_each(|note| board.aside(note));
@@ -323,7 +347,7 @@ fn phases(
     cluster: &mut Cluster,
     board: &Arc<Board>,
     probes: Option<&Probes>,
-    fault_notes: &mut Vec<FaultNote>,
+    faults: impl FnOnce(&mut Cluster) -> Result<(), String>,
 ) -> Result<(), String> {
     let formed = |_: &Cluster| board.phase() == Phase::Storm;
     if !until(cluster, FORMING_MAX_MS, board, formed)? {
@@ -368,37 +392,7 @@ fn phases(
     until(cluster, FORMING_MAX_MS, board, |it| !it.is_beginning_archive())?;
     cluster.turn_archive_on();
 
-    let mut begin = cluster.now();
-    let last = settings.script.last().map_or(0, |event| event.at);
-    let mut events = settings.script.iter().peekable();
-    while cluster.now() < begin + settings.storm_ms.max(last) {
-        while let Some(event) = events.next_if(|event| begin + event.at <= cluster.now()) {
-            if let Fault::Wait { until: milestone } = event.fault {
-                let paused = cluster.now();
-                let most_ms =
-                    if milestone == Milestone::Moving { MOVING_MAX_MS } else { REPLACED_MAX_MS };
-                until(cluster, most_ms, board, |it| it.awaits(milestone).is_none())?;
-                begin += cluster.now() - paused;
-                continue;
-            }
-
-            let fault = cluster.aim(event.fault.clone());
-            let after = board.with_history(|history| history.events().len());
-            let at = Duration::from_millis(cluster.now());
-            let what = format!("{fault:?}");
-            fault_notes.push(FaultNote { after, at, what });
-            if let Fault::ClockJumpEverywhere { .. } = event.fault {
-                board.clocks_are_set();
-            }
-
-            let hit = cluster.inflict(&fault, board);
-            cluster.look_at(&fault, hit, board);
-            let paused = cluster.now();
-            backlog::build(cluster, &fault, board, |cluster| step(cluster, board))?;
-            begin += cluster.now() - paused;
-        }
-        step(cluster, board)?;
-    }
+    faults(cluster)?;
 
     if settings.plant.is_some()
         && let Some(archive) = &cluster.archive
@@ -446,6 +440,48 @@ fn phases(
         |it: &Cluster| it.census().iter().all(|group| three_copies_again::flaw(group).is_none());
     until(cluster, CENSUS_MAX_MS, board, is_whole)?;
     board.change_history(|history| history.replicas.census = cluster.census());
+    Ok(())
+}
+
+/// Inflicts the faults of a seed, or of a script without a version.
+fn storm(
+    settings: &Settings,
+    cluster: &mut Cluster,
+    board: &Arc<Board>,
+    fault_notes: &mut Vec<FaultNote>,
+) -> Result<(), String> {
+    let mut begin = cluster.now();
+    let last = settings.script.last().map_or(0, |event| event.at);
+    let mut events = settings.script.iter().peekable();
+    while cluster.now() < begin + settings.storm_ms.max(last) {
+        while let Some(event) = events.next_if(|event| begin + event.at <= cluster.now()) {
+            if let Fault::Wait { until: milestone } = event.fault {
+                let paused = cluster.now();
+                let most_ms =
+                    if milestone == Milestone::Moving { MOVING_MAX_MS } else { REPLACED_MAX_MS };
+                until(cluster, most_ms, board, |it| it.awaits(milestone).is_none())?;
+                begin += cluster.now() - paused;
+                continue;
+            }
+
+            let fault = cluster.aim(event.fault.clone());
+            let after = board.with_history(|history| history.events().len());
+            let at = Duration::from_millis(cluster.now());
+            let what = format!("{fault:?}");
+            fault_notes.push(FaultNote { after, at, what });
+            if let Fault::ClockJumpEverywhere { .. } = event.fault {
+                board.clocks_are_set();
+            }
+
+            let hit = cluster.inflict(&fault, board);
+            cluster.look_at(&fault, hit, board);
+            let paused = cluster.now();
+            backlog::build(cluster, &fault, board, |cluster| step(cluster, board))?;
+            begin += cluster.now() - paused;
+        }
+        step(cluster, board)?;
+    }
+
     Ok(())
 }
 

@@ -15,9 +15,16 @@
 use std::fmt::Write;
 use std::num::NonZeroU32;
 
+use serde::de::Error;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tristream_faults::Kind;
+use tristream_faults::script::{self, Expect};
 
-use super::fault::Event;
+use super::fault::{Event, Fault};
+
+/// The shards of the stream in `tristream chaos`.
+const SCENARIO_SHARDS: u32 = 4;
 
 /// A script.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +64,9 @@ pub struct Script {
     /// The counterexample from which the script was made. Only `model --replay` uses it.
     #[serde(default)]
     pub model: Option<ModelRun>,
+    /// What a script of version 2 expects.
+    #[serde(default)]
+    pub expect: Expect,
     /// The faults, by rising time.
     pub events: Vec<Event>,
 }
@@ -104,14 +114,49 @@ impl Script {
     /// # Errors
     /// The text is neither.
     pub fn parse(text: &str) -> Result<Script, serde_json::Error> {
+        let json = serde_json::from_str(text)?;
+        if !script::is_version_1(&json) {
+            return Script::of_version_2(&json).map_err(|why| Error::custom(format!("{why:#}")));
+        }
+
         let mut script = match serde_json::from_str::<Vec<Event>>(text) {
             Ok(events) => Script { events, ..Script::default() },
             // An error in a list is reported as one of a list.
             Err(error) if text.trim_start().starts_with('[') => return Err(error),
             Err(_) => serde_json::from_str(text)?,
         };
+
+        let is_scenario = script.events.iter().all(|it| matches!(it.fault, Fault::Scenario { .. }));
+        if !is_scenario && script.expect != Expect::default() {
+            return Err(Error::custom("\"expect\" needs a script of version 2"));
+        }
         script.events.sort_by_key(|event| event.at);
         Ok(script)
+    }
+
+    /// Gives a script the stream and the clients that it has in `tristream chaos`.
+    fn of_version_2(json: &Value) -> anyhow::Result<Script> {
+        tristream_chaos::Script::parse(&json.to_string())?;
+        let parsed = script::Script::parse(json)?;
+
+        let mut workloads = vec![Workload::Table, Workload::Group];
+        if parsed.events.iter().any(|event| event.kind() == Some(Kind::ArchiveOutage)) {
+            workloads.push(Workload::Archive);
+        }
+
+        let written = json.get("events").unwrap_or(json);
+        let events = parsed.events.iter().enumerate().map(|(index, event)| Event {
+            at: event.at.as_millis() as u64,
+            fault: Fault::Scenario { event: written[index].clone() },
+        });
+        Ok(Script {
+            seed: parsed.seed,
+            shards: NonZeroU32::new(SCENARIO_SHARDS),
+            workloads,
+            events: events.collect(),
+            expect: parsed.expect,
+            ..Script::default()
+        })
     }
 
     /// As [`Script::parse`] reads it, an event a line.
@@ -145,6 +190,9 @@ impl Script {
         if !self.workloads.is_empty() {
             let _ = writeln!(text, "  \"workloads\": {},", serde_json::to_string(&self.workloads)?);
         }
+        if self.expect != Expect::default() {
+            let _ = writeln!(text, "  \"expect\": {},", serde_json::to_string(&self.expect)?);
+        }
         if let Some(model) = &self.model {
             let model = serde_json::to_string_pretty(model)?.replace('\n', "\n  ");
             let _ = writeln!(text, "  \"model\": {model},");
@@ -163,7 +211,7 @@ impl Script {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fault::{Fault, Storm, schedule};
+    use super::super::fault::{Storm, schedule};
     use super::*;
 
     #[test]
@@ -180,6 +228,7 @@ mod tests {
             older: vec![0, 2],
             workloads: vec![Workload::Table, Workload::Group],
             model: None,
+            expect: Expect::default(),
             events: schedule(3, 10_000, Storm::Mixed),
         };
         let text = script.print().unwrap();

@@ -42,11 +42,9 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         all.push(sdk_producers::producer(number, seed, board.clone()).boxed_local());
     }
 
-    if settings
-        .script
-        .iter()
-        .any(|it| matches!(it.fault, Fault::Split { .. } | Fault::Merge { .. }))
-    {
+    if settings.script.iter().any(|it| {
+        matches!(it.fault, Fault::Split { .. } | Fault::Merge { .. } | Fault::Scenario { .. })
+    }) {
         all.push(reshards::requester(board.clone()).boxed_local());
     }
     if settings.script.iter().any(|it| matches!(it.fault, Fault::Backlog { .. })) {

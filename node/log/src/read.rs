@@ -4,6 +4,7 @@
 //! checksums. Otherwise the read fails and the index marks the entry as faulty. Must not change
 //! which entries there are.
 
+mod again;
 pub(super) mod ahead;
 mod flip;
 pub(super) mod watched;

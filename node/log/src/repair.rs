@@ -275,7 +275,7 @@ async fn is_intact(file: &dyn File, header: &Header, trailer: Trailer) -> io::Re
 }
 
 /// Whether the index says that this entry lies at `place`.
-fn lies_at(state: &State, group: GroupId, id: EntryId, place: Place) -> bool {
+pub(super) fn lies_at(state: &State, group: GroupId, id: EntryId, place: Place) -> bool {
     let Some(known) = state.groups.get(&group) else { return false };
     if known.id(id.index) != Some(id) {
         return false;

@@ -69,7 +69,7 @@ impl Repair {
     }
 
     /// Asks the peers in turn for these entries of `group`, until all are repaired or all peers
-    /// were asked.
+    /// were asked. If none has any, it tries this node's own disk again.
     #[boxed]
     pub(super) async fn fetch(&self, group: GroupId, mut indexes: Vec<u64>) -> Outcome {
         indexes.truncate(ENTRIES_MAX);
@@ -84,7 +84,15 @@ impl Repair {
                 break;
             }
         }
-        let repaired = asked - indexes.len();
+        let mut repaired = asked - indexes.len();
+
+        // If reads have failed on every replica for a while, each takes its copy for damaged.
+        if repaired == 0 {
+            for index in indexes {
+                repaired += usize::from(self.log.group(group).read_again(index).await);
+            }
+        }
+
         // A response has a limited size: a peer that sent some entries may hold the others, too.
         let purged = if repaired == 0 { purged.into_iter().collect() } else { Vec::new() };
         Outcome { repaired, purged }

@@ -405,7 +405,7 @@ impl DataDirectory {
     }
 }
 
-/// If the settings enable fault injection, wraps the disk and the network of `world` in it.
+/// If the settings enable fault injection, wraps the clock, disk and network of `world` in it.
 fn enable_faults(
     config: &Config,
     world: &mut World,
@@ -423,6 +423,7 @@ fn enable_faults(
         .with_zone_delay(zone_delay);
     tracing::warn!("fault injection is enabled on this node: POST /admin/v1/faults");
 
+    world.clock = faults.on_clock(world.clock.clone());
     world.disk = faults.on_disk(world.disk.clone());
     world.net = Arc::new(FaultyNet::new(world.net.clone(), faults.clone()));
     Some(faults)

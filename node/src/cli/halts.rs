@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
-use tristream_base::faults::{Declined, Halt, Host, LocalKind};
+use tristream_base::faults::{Declined, Faults, Halt, Host, LocalKind};
 use tristream_cli::own_halt::{self, Life, OwnProcess};
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{FaultToken, Siblings, pid_file};
@@ -70,6 +70,16 @@ impl Halts {
         self.stop.notified()
     }
 
+    /// If a fault has failed a sync of the node, keeps the node down until that fault ends, and
+    /// returns true.
+    pub(super) fn hold_after_failed_sync(&self, node: &Node) -> bool {
+        let Some(last) = node.faults().and_then(Faults::downtime_after_failed_sync) else {
+            return false;
+        };
+        Life::count_halt();
+        self.process().mark_down(last).is_ok()
+    }
+
     /// Ends the process after such a stop.
     pub(super) fn end_stopped(&self, signals: &mut StopSignals) -> ExitCode {
         if !self.is_under_up() && signals.next().now_or_never().is_none() {
@@ -112,7 +122,9 @@ impl Host for Halts {
             Life::count_halt();
             let process = self.process();
             let is_marked = || match kind {
-                LocalKind::Kill | LocalKind::PowerLoss => process.mark_down(last).is_ok(),
+                LocalKind::Kill | LocalKind::PowerLoss | LocalKind::TornWrite => {
+                    process.mark_down(last).is_ok()
+                }
                 LocalKind::Wipe => process.mark_wiped(last).is_ok(),
                 _ => false,
             };
@@ -122,7 +134,9 @@ impl Host for Halts {
             match kind {
                 LocalKind::Kill => process.kill(last),
                 // Its disk is off, so the node must end even if it cannot be kept down.
-                LocalKind::PowerLoss => process.kill(last).or_else(|_| std::process::exit(137)),
+                LocalKind::PowerLoss | LocalKind::TornWrite => {
+                    process.kill(last).or_else(|_| std::process::exit(137))
+                }
                 LocalKind::Pause => process.pause(last).await,
                 LocalKind::Wipe => process.wipe(last).await,
                 _ => {

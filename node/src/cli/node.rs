@@ -215,7 +215,10 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     }
 
     let failure = tokio::select! {
-        reason = node.failure() => Some(reason),
+        reason = node.failure() => {
+            is_fault = halts.hold_after_failed_sync(&node);
+            if is_fault { None } else { Some(reason) }
+        }
         () = stopped_by_fault => {
             is_fault = true;
             None

@@ -34,10 +34,11 @@ const PRODUCERS: usize = 8;
 const PACE: Pace = Pace { batch_max: 4, pause: Duration::from_millis(20), again: false };
 
 /// One zone returns late, so that a record on only its disk is lost too.
-const POWER_LOSS: &str = r#"[{"at": 1000, "fault": "power_loss_everywhere", "drop_unsynced": true,
-    "back_after": [4000, 1000, 1000]}]"#;
+const POWER_LOSS: &str =
+    r#"[{"at_ms": 1000, "fault": "power-loss", "node": "all", "for_ms": [4000, 1000, 1000]}]"#;
 /// The leader still hears the others, as in the scenario `isolated-leader`.
-const ISOLATION: &str = r#"[{"at": 500, "fault": "one_way", "from": "leader", "lasts": 4000}]"#;
+const ISOLATION: &str = r#"[
+    {"at_ms": 500, "fault": "partition", "node": "leader", "direction": "to", "for_ms": 4000}]"#;
 
 pub(super) async fn row(
     peers: &[String],

@@ -1,17 +1,14 @@
-//! A fault as a schedule or a script describes it: the nodes that it means, its request, and its
-//! description. Pure.
+//! An event of a run, with the name under which the results count it. Pure.
 
-use std::time::Duration;
-
-use anyhow::{Context, ensure};
 use serde::Serialize;
-use serde_json::{Value, json};
-use tristream_client::recording::FaultKind;
+pub(crate) use tristream_faults::script::names;
+use tristream_faults::script::{Event, Member};
+use tristream_faults::{self as faults, Direction};
 
-use crate::cluster::{Node, zones};
-use crate::plan::expect::Expect;
+use crate::cluster::Node;
 
-/// A kind of fault.
+/// The name of a fault in the results. Some released names are finer than those of
+/// `tristream fault`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -54,199 +51,77 @@ pub enum Kind {
     NarrowLink,
     /// Links pass only small messages.
     GrayLink,
+    /// Any other fault, under its own name.
+    #[serde(untagged)]
+    Other(faults::Kind),
 }
 
 impl Kind {
-    pub(crate) fn effect(self) -> FaultKind {
+    fn of(event: &Event) -> Kind {
+        let Some(fault) = event.fault() else { return Kind::Split };
+        let is_one_way = fault.direction.unwrap_or_default() != Direction::Both;
+        match fault.fault {
+            faults::Kind::Partition if is_one_way => Kind::OneWay,
+            faults::Kind::Partition if event.peer.is_some() => Kind::Bridge,
+            faults::Kind::Partition => Kind::Isolate,
+            faults::Kind::Stop => Kind::Terminate,
+            faults::Kind::Kill => Kind::Kill,
+            faults::Kind::Pause => Kind::Pause,
+            faults::Kind::Delay => Kind::Delay,
+            faults::Kind::Loss => Kind::Loss,
+            faults::Kind::Wipe => Kind::Wipe,
+            faults::Kind::SlowDisk => Kind::SlowDisk,
+            faults::Kind::StalledDisk => Kind::StalledDisk,
+            faults::Kind::FullDisk => Kind::FullDisk,
+            faults::Kind::FlipBit => Kind::FlipBit,
+            faults::Kind::ArchiveOutage => Kind::ArchiveOutage,
+            faults::Kind::PowerLoss => Kind::PowerLoss,
+            faults::Kind::NarrowLink => Kind::NarrowLink,
+            faults::Kind::GrayLink => Kind::GrayLink,
+            other => Kind::Other(other),
+        }
+    }
+
+    pub(crate) fn cuts_power(self) -> bool {
         match self {
-            Kind::Kill | Kind::KillTwo | Kind::Terminate | Kind::Wipe | Kind::PowerLoss => {
-                FaultKind::Down
-            }
-            Kind::Pause => FaultKind::Paused,
-            Kind::Isolate | Kind::OneWay | Kind::Bridge => FaultKind::Cut,
-            Kind::Delay | Kind::NarrowLink => FaultKind::Slow,
-            Kind::Loss | Kind::GrayLink => FaultKind::Lossy,
-            Kind::SlowDisk | Kind::StalledDisk => FaultKind::SlowDisk,
-            Kind::FullDisk | Kind::FlipBit => FaultKind::BadDisk,
-            Kind::Split | Kind::ArchiveOutage => FaultKind::Other,
+            Kind::Other(kind) => kind.cuts_power(),
+            kind => kind == Kind::PowerLoss,
         }
     }
 }
 
-/// One or more nodes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Target {
-    /// As in the simulation, node `n` is in zone `n % 3`.
-    Number(usize),
-    Name(String),
-    Zone(usize),
-    /// The node that leads the most shards when the fault begins.
-    Leader,
-    LeaderZone,
-}
-
-impl Target {
-    fn find<'a>(&self, nodes: &'a [Node], leader: &str) -> anyhow::Result<&'a [Node]> {
-        let zones = zones(nodes);
-        let one = std::slice::from_ref;
-        let named = |name: &str| nodes.iter().find(|node| node.name == name).map(one);
-        let (found, wanted) = match self {
-            Target::Number(number) => {
-                (zones[number % 3].get(number / 3).map(one), number.to_string())
-            }
-            Target::Name(name) => (named(name), format!("{name:?}")),
-            Target::Zone(zone) => return Ok(zones[*zone]),
-            Target::Leader => (named(leader), leader.to_owned()),
-            Target::LeaderZone => {
-                let has_leader = |zone: &&[Node]| zone.iter().any(|node| node.name == leader);
-                (zones.into_iter().find(has_leader), leader.to_owned())
-            }
-        };
-        found.with_context(|| format!("there is no node {wanted}: the nodes are {}", names(nodes)))
-    }
-}
-
-/// A fault whose nodes have yet to be found.
+/// An event whose time counts from the start of its step.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Fault {
+pub(crate) struct Planned {
     pub(crate) kind: Kind,
-    /// When it begins, from the start of its step.
-    pub(crate) at: Duration,
-    /// Whom it hits, and for how long.
-    pub(crate) targets: Vec<(Target, Duration)>,
-    /// The other end of the link; by default both other zones.
-    pub(crate) peer: Option<Target>,
-    /// Whether a one-way cut blocks what the node receives, instead of what it sends.
-    pub(crate) is_inbound: bool,
-    /// The shortest and the longest delay.
-    pub(crate) delay_ms: (u64, u64),
-    /// How many of a thousand messages are lost.
-    pub(crate) permille: u64,
-    /// The kilobits per second of a narrow link, or the bytes of the largest message on a gray one.
-    pub(crate) limit: u64,
-    pub(crate) expect: Expect,
+    pub(crate) event: Event,
+}
+
+impl From<Event> for Planned {
+    fn from(event: Event) -> Planned {
+        Planned { kind: Kind::of(&event), event }
+    }
 }
 
 /// Faults that may overlap. The next step begins when all of them are over.
-pub(crate) type Step = Vec<Fault>;
+pub(crate) type Step = Vec<Planned>;
 
-/// The part of a fault at one node.
-#[derive(Debug)]
-pub(crate) struct Part<'a> {
-    pub(crate) node: &'a Node,
-    pub(crate) lasts: Duration,
-    /// The zones at the other end of the affected links.
-    peers: Vec<&'a str>,
-}
+pub(crate) type Part<'a> = faults::script::Part<'a, Node>;
 
-impl Fault {
-    pub(crate) fn new(kind: Kind, targets: Vec<(Target, Duration)>) -> Fault {
-        Fault {
-            kind,
-            at: Duration::ZERO,
-            targets,
-            peer: None,
-            is_inbound: false,
-            delay_ms: (0, 0),
-            permille: 0,
-            limit: 0,
-            expect: Expect::default(),
-        }
+impl Member for Node {
+    fn name(&self) -> &str {
+        &self.name
     }
 
-    pub(crate) fn archive_outage(lasts: Duration) -> Fault {
-        Fault::new(Kind::ArchiveOutage, (0..3).map(|zone| (Target::Zone(zone), lasts)).collect())
+    fn zone(&self) -> &str {
+        &self.zone
     }
-
-    pub(crate) fn needs_leader(&self) -> bool {
-        let mut all = self.targets.iter().map(|(target, _)| target).chain(&self.peer);
-        all.any(|target| matches!(target, Target::Leader | Target::LeaderZone))
-    }
-
-    /// Finds its nodes, each once.
-    pub(crate) fn parts<'a>(
-        &self,
-        nodes: &'a [Node],
-        leader: &str,
-    ) -> anyhow::Result<Vec<Part<'a>>> {
-        let others = self.peer.as_ref().map_or(Ok(nodes), |peer| peer.find(nodes, leader))?;
-        let mut parts = Vec::<Part<'a>>::new();
-        for (target, lasts) in &self.targets {
-            for node in target.find(nodes, leader)? {
-                let peers = zones(others).into_iter().map(|zone| zone[0].zone.as_str());
-                let peers: Vec<&str> = peers.filter(|zone| *zone != node.zone).collect();
-                ensure!(!peers.is_empty(), "a link within {} cannot be cut", node.zone);
-                if parts.iter().all(|part| part.node.name != node.name) {
-                    parts.push(Part { node, lasts: *lasts, peers });
-                }
-            }
-        }
-        Ok(parts)
-    }
-
-    /// The request to the fault API, without its times.
-    pub(crate) fn order(&self, Part { peers, .. }: &Part<'_>, stream: Option<String>) -> Value {
-        let (least, most) = self.delay_ms;
-        match self.kind {
-            Kind::KillTwo => json!({"fault": "kill"}),
-            Kind::Terminate => json!({"fault": "stop"}),
-            Kind::Isolate | Kind::Bridge => json!({"fault": "partition", "az": peers}),
-            Kind::OneWay => {
-                let direction = if self.is_inbound { "from" } else { "to" };
-                json!({"fault": "partition", "az": peers, "direction": direction})
-            }
-            Kind::Delay => {
-                json!({"fault": "delay", "az": peers, "delay_ms": least, "random_ms": most - least})
-            }
-            Kind::Loss => {
-                json!({"fault": "loss", "az": peers, "share": self.permille as f64 / 1000.0})
-            }
-            Kind::NarrowLink => json!({"fault": "narrow_link", "az": peers, "kbits": self.limit}),
-            Kind::GrayLink => json!({"fault": "gray_link", "az": peers, "bytes_max": self.limit}),
-            Kind::SlowDisk => json!({"fault": "slow_disk", "delay_ms": most}),
-            Kind::FlipBit => json!({"fault": "flip_bit", "stream": stream}),
-            kind => json!({"fault": kind}),
-        }
-    }
-
-    pub(crate) fn describe(&self, parts: &[Part<'_>]) -> String {
-        let who = names(parts.iter().map(|part| part.node));
-        let peers = parts[0].peers.join(" and ");
-        let (least, most) = self.delay_ms;
-        match self.kind {
-            Kind::Kill | Kind::KillTwo => format!("{who} killed"),
-            Kind::PowerLoss => format!("power loss at {who}"),
-            Kind::Terminate => format!("{who} stopped gracefully"),
-            Kind::Pause => format!("{who} paused"),
-            Kind::Isolate | Kind::Bridge => format!("{who} cut off from {peers}"),
-            Kind::OneWay if self.is_inbound => format!("messages from {peers} to {who} blocked"),
-            Kind::OneWay => format!("messages from {who} to {peers} blocked"),
-            Kind::Delay if least == most => format!("messages of {who} delayed by {most} ms"),
-            Kind::Delay => format!("messages of {who} delayed by {least} to {most} ms"),
-            Kind::Loss => {
-                format!("{}% of the messages of {who} dropped", self.permille as f64 / 10.0)
-            }
-            Kind::NarrowLink => {
-                format!("link of {who} to {peers} limited to {} kbit/s", self.limit)
-            }
-            Kind::GrayLink => format!("link of {who} to {peers} gray above {} bytes", self.limit),
-            Kind::Wipe => format!("disk of {who} wiped"),
-            Kind::SlowDisk => format!("disk of {who} slowed by {most} ms"),
-            Kind::StalledDisk => format!("disk of {who} stalled"),
-            Kind::FullDisk => format!("disk of {who} full"),
-            Kind::FlipBit => format!("record corrupted on the disk of {who}"),
-            Kind::Split => format!("split of a shard that {who} leads"),
-            Kind::ArchiveOutage => "archive unreachable".to_owned(),
-        }
-    }
-}
-
-pub(crate) fn names<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
-    nodes.into_iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use tristream_faults::script::Target;
+
     use super::*;
 
     /// Zones of unequal size.
@@ -261,7 +136,11 @@ pub(crate) mod tests {
 
     #[test]
     fn targets_are_numbered_as_in_the_simulation() {
-        let find = |target: Target| target.find(&nodes(), "az-b-2").map(names).unwrap_or_default();
+        let find = |target: Target| {
+            let kill = faults::Fault::new(faults::Kind::Kill);
+            let event = Event::inject(kill, vec![(target, Default::default())]);
+            names(event.parts(&nodes(), "az-b-2").unwrap_or_default().iter().map(|part| part.node))
+        };
         let numbered = [0, 1, 2, 3, 4].map(Target::Number).map(find);
         assert_eq!(numbered, ["az-a", "az-b", "az-c", "", "az-b-2"]);
         assert_eq!([Target::Leader, Target::LeaderZone].map(find), ["az-b-2", "az-b, az-b-2"]);

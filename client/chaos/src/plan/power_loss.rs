@@ -7,17 +7,20 @@ use std::time::Duration;
 
 use tristream_client::domain::Durability;
 use tristream_client::wire::ClusterStatusResponse as Status;
+use tristream_faults::script::{Event, Target};
+use tristream_faults::{Fault, Kind};
 
-use crate::plan::fault::{Fault, Kind, Target};
+use crate::plan::fault::Planned;
 
 /// The cluster version of the first release with the fault `power_loss`.
-pub(crate) const VERSION: u32 = 9;
+const VERSION: u32 = 9;
 
 /// One zone returns late, so that a record on only its disk is lost too.
-pub(crate) fn fault(seed: u64) -> Fault {
+pub(crate) fn fault(seed: u64) -> Planned {
     let lasts = |zone| Duration::from_secs(if seed % 3 == zone as u64 { 5 } else { 1 });
     let targets = (0..3).map(|zone| (Target::Zone(zone), lasts(zone))).collect();
-    Fault { at: Duration::from_secs(2), ..Fault::new(Kind::PowerLoss, targets) }
+    Event { at: Duration::from_secs(2), ..Event::inject(Fault::new(Kind::PowerLoss), targets) }
+        .into()
 }
 
 /// Why this cluster gets none.

@@ -4,14 +4,18 @@
 //! Pure. Invariants: each round of a seed has every kind once, and no data is destroyed unless the
 //! plan says so.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
+use serde_json::json;
+use tristream_faults::script::{Event, Target};
+use tristream_faults::{self as faults, Direction, Fault};
 
 use crate::cluster::Node;
-use crate::plan::fault::{Fault, Kind, Step, Target};
+use crate::plan::fault::{Kind, Planned, Step};
 use crate::plan::script::Script;
 
 const OF_MESSAGES: [Kind; 5] = [Kind::OneWay, Kind::Isolate, Kind::Bridge, Kind::Delay, Kind::Loss];
@@ -37,13 +41,33 @@ pub enum Plan {
     /// The user causes them, and the run only observes.
     #[doc(hidden)]
     LoadOnly,
+    /// The seed draws faults of these kinds, one at a time.
+    #[doc(hidden)]
+    Chosen(Vec<faults::Kind>),
 }
 
 impl Plan {
+    /// The kinds that the user has asked for.
+    pub(crate) fn named_kinds(&self) -> BTreeSet<faults::Kind> {
+        match self {
+            Plan::Script(script) => script.events().filter_map(Event::kind).collect(),
+            Plan::Chosen(kinds) => kinds.iter().copied().collect(),
+            Plan::Random | Plan::RandomWithWipes | Plan::LoadOnly => BTreeSet::new(),
+        }
+    }
+
+    /// Whether it has a fault that small records would not notice.
+    pub(crate) fn needs_large_records(&self) -> bool {
+        let kinds = self.named_kinds();
+        kinds.contains(&faults::Kind::NarrowLink) || kinds.contains(&faults::Kind::GrayLink)
+    }
+
     /// The step that ends a round in a cluster with an archive.
     pub(crate) fn archive_outage(&self) -> Option<Step> {
         let is_random = matches!(self, Plan::Random | Plan::RandomWithWipes);
-        is_random.then(|| vec![Fault::archive_outage(Duration::from_secs(3))])
+        let targets = Target::all_zones([Duration::from_secs(3); 3]);
+        let outage = Event::inject(Fault::new(faults::Kind::ArchiveOutage), targets);
+        is_random.then(|| vec![outage.into()])
     }
 
     /// The step of the first round that shows whether clients are served within `limit` while a
@@ -51,10 +75,9 @@ impl Plan {
     pub(crate) fn lasting(&self, seed: u64, nodes: &[Node], limit: Duration) -> Option<Step> {
         let rng = &mut SmallRng::seed_from_u64(seed ^ 0x1a57);
         let kind = LASTING[rng.random_range(0..LASTING.len())];
-        let mut fault =
-            Fault { at: Duration::from_secs(1), ..draw(rng, nodes, kind, limit + MARGIN) };
+        let mut fault = draw(rng, nodes, kind, Duration::from_secs(1), limit + MARGIN);
         if AIMED.contains(&kind) {
-            fault.targets[0].0 = Target::Leader;
+            fault.event.targets[0].0 = Target::Leader;
         }
         matches!(self, Plan::Random | Plan::RandomWithWipes).then(|| vec![fault])
     }
@@ -65,6 +88,11 @@ impl Plan {
             Plan::Script(script) => return script.steps.clone(),
             Plan::RandomWithWipes => kinds.push(Kind::Wipe),
             Plan::LoadOnly => return Vec::new(),
+            Plan::Chosen(_) => {
+                let mut kinds = Vec::from_iter(self.named_kinds());
+                kinds.shuffle(rng);
+                return kinds.into_iter().map(|kind| chosen(rng, nodes, kind)).collect();
+            }
             Plan::Random => {}
         }
         // A run begins with both cuts of a leader, before other faults slow the puts. They show
@@ -83,10 +111,52 @@ impl Plan {
 
 fn aimed(rng: &mut SmallRng, kind: Kind) -> Step {
     let lasts = Duration::from_millis(rng.random_range(2_500..3_500));
-    vec![Fault {
-        at: Duration::from_millis(800),
-        ..Fault::new(kind, vec![(Target::Leader, lasts)])
-    }]
+    let event = Event::inject(plain_fault(kind), vec![(Target::Leader, lasts)]);
+    vec![Event { at: Duration::from_millis(800), ..event }.into()]
+}
+
+/// The fault behind a kind of the default run, without the parameters that are drawn.
+fn plain_fault(kind: Kind) -> Fault {
+    let mut fault = Fault::new(match kind {
+        Kind::OneWay | Kind::Isolate | Kind::Bridge => faults::Kind::Partition,
+        Kind::Delay => faults::Kind::Delay,
+        Kind::Loss => faults::Kind::Loss,
+        Kind::Kill | Kind::KillTwo => faults::Kind::Kill,
+        Kind::Pause => faults::Kind::Pause,
+        Kind::Terminate => faults::Kind::Stop,
+        Kind::Wipe => faults::Kind::Wipe,
+        _ => unreachable!("the default run has no {kind:?}"),
+    });
+    if kind == Kind::OneWay {
+        fault.direction = Some(Direction::To);
+    }
+    fault
+}
+
+/// A fault of a kind that the user has chosen, with usual parameters. The calm before it and the
+/// fault itself are long enough to be measured.
+fn chosen(rng: &mut SmallRng, nodes: &[Node], kind: faults::Kind) -> Step {
+    let mut members = json!({ "fault": kind });
+    for parameter in kind.spec().parameters {
+        let drawn = rng.random_range(parameter.usual.clone());
+        members[parameter.member] = parameter.unit.json(if drawn == 0 { 1 } else { drawn });
+    }
+    let fault = serde_json::from_value(members).expect("the catalog names members of `Fault`");
+
+    let at = Duration::from_millis(rng.random_range(2_000..3_000));
+    let lasts = Duration::from_millis(rng.random_range(3_000..6_000));
+    let any_node = Target::Name(nodes[rng.random_range(0..nodes.len())].name.clone());
+
+    // Only a leader is certain to have the stream's records, and to read them.
+    let needs_records = matches!(kind, faults::Kind::FlipBit | faults::Kind::FailedReads);
+    let targets = if kind.hits_all_by_default() {
+        Target::all_zones([lasts; 3])
+    } else if needs_records || rng.random() {
+        vec![(Target::Leader, lasts)]
+    } else {
+        vec![(any_node, lasts)]
+    };
+    vec![Event { at, ..Event::inject(fault, targets) }.into()]
 }
 
 /// A fault, and sometimes a fault of messages at another node.
@@ -96,32 +166,41 @@ fn step(rng: &mut SmallRng, nodes: &[Node], kind: Kind) -> Step {
     let at = Duration::from_millis(rng.random_range(200..1_200));
     let lasts = Duration::from_millis(rng.random_range(shortest..3_000));
     let second = OF_MESSAGES[rng.random_range(0..OF_MESSAGES.len())];
-    let [first, second] = [kind, second].map(|kind| Fault { at, ..draw(rng, nodes, kind, lasts) });
+    let [first, second] = [kind, second].map(|kind| draw(rng, nodes, kind, at, lasts));
     let may_overlap =
-        !matches!(kind, Kind::Wipe | Kind::KillTwo) && first.targets != second.targets;
+        !matches!(kind, Kind::Wipe | Kind::KillTwo) && first.event.targets != second.event.targets;
     if rng.random_bool(0.25) && may_overlap { vec![first, second] } else { vec![first] }
 }
 
-fn draw(rng: &mut SmallRng, nodes: &[Node], kind: Kind, lasts: Duration) -> Fault {
+fn draw(rng: &mut SmallRng, nodes: &[Node], kind: Kind, at: Duration, lasts: Duration) -> Planned {
     let node = &nodes[rng.random_range(0..nodes.len())];
     let others: Vec<&Node> = nodes.iter().filter(|other| other.zone != node.zone).collect();
     let other = Target::Name(others[rng.random_range(0..others.len())].name.clone());
     let mut targets = vec![(Target::Name(node.name.clone()), lasts)];
     targets.extend((kind == Kind::KillTwo).then(|| (other.clone(), lasts * 2 / 3)));
-    let delay_ms = rng.random_range(10..400);
-    Fault {
-        peer: (kind == Kind::Bridge).then_some(other),
-        is_inbound: rng.random_bool(0.5),
-        delay_ms: (delay_ms, 2 * delay_ms),
-        permille: 10 * rng.random_range(10..50),
-        ..Fault::new(kind, targets)
+
+    // Every kind draws all of these, and released seeds depend on that.
+    let delay_ms: u64 = rng.random_range(10..400);
+    let is_inbound = rng.random_bool(0.5);
+    let percent: u64 = rng.random_range(10..50);
+
+    let mut fault = plain_fault(kind);
+    match kind {
+        Kind::OneWay if is_inbound => fault.direction = Some(Direction::From),
+        Kind::Delay => {
+            fault.delay_ms = Some(delay_ms);
+            fault.random_ms = Some(delay_ms);
+        }
+        Kind::Loss => fault.share = Some(percent as f64 / 100.0),
+        _ => {}
     }
+
+    let peer = (kind == Kind::Bridge).then_some(other);
+    Planned { kind, event: Event { at, peer, ..Event::inject(fault, targets) } }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::plan::fault::tests::nodes;
 
@@ -136,14 +215,34 @@ mod tests {
     }
 
     #[test]
+    fn a_round_has_exactly_the_chosen_kinds_and_nodes_accept_them() {
+        let nodes = nodes();
+        let stream = "s".parse().unwrap();
+        let zones = ["az-a", "az-b", "az-c"].map(str::to_owned);
+        for (seed, kinds) in (0..500).zip(faults::Kind::ALL.windows(3).cycle()) {
+            let plan = Plan::Chosen(kinds.to_vec());
+            let round = plan.round(&mut SmallRng::seed_from_u64(seed), &nodes, true).concat();
+            let drawn: BTreeSet<_> = round.iter().filter_map(|it| it.event.kind()).collect();
+            assert_eq!(drawn, kinds.iter().copied().collect());
+
+            for Planned { event, .. } in round {
+                let part = &event.parts(&nodes, "az-a").unwrap()[0];
+                event.order(part, Some(&stream)).unwrap().check_at(&zones).unwrap();
+            }
+        }
+    }
+
+    #[test]
     fn a_round_has_every_kind_that_destroys_nothing() {
         for round in (0..100).map(round) {
             let kinds: BTreeSet<Kind> = round.iter().flatten().map(|fault| fault.kind).collect();
             assert_eq!(kinds.len(), 9);
             assert!(kinds.is_disjoint(&[Kind::Wipe, Kind::FlipBit].into()));
             for step in round {
-                assert!(step.iter().all(|fault| fault.parts(&nodes(), "az-a").is_ok()));
-                assert!(step[1..].iter().all(|second| second.targets != step[0].targets));
+                assert!(step.iter().all(|fault| fault.event.parts(&nodes(), "az-a").is_ok()));
+                assert!(
+                    step[1..].iter().all(|second| second.event.targets != step[0].event.targets)
+                );
             }
         }
     }

@@ -4,44 +4,45 @@
 //! are healed. A hit is observed: the port closed, the node was silent or was replaced, or it
 //! counted something that met the fault.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures::future::{join_all, try_join_all};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use tristream_checker::history::with;
+use serde_json::json;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tristream_checker::history::{Shared, with};
 use tristream_checker::recording::FaultNote;
-use tristream_client::domain::ShardId;
+use tristream_client::domain::{ShardId, StreamName};
 use tristream_client::recording::{FaultKind, Note};
+use tristream_faults as faults;
+use tristream_faults::script::GRACE;
 
-use crate::cluster::{RECOVERY_LIMIT, eventually, unstalled};
-use crate::plan::fault::{Fault, Kind, Part, names};
+use crate::cluster::{Node, RECOVERY_LIMIT, eventually, unstalled};
+use crate::load::reading;
+use crate::plan::fault::{Kind, Part, Planned, names};
 use crate::port::{Health, Response};
 use crate::run::Run;
-use crate::run::injected::{Injected, POWER_LOSS_AFTER};
+use crate::run::injected::Injected;
 use crate::run::leaders::{Leaders, led_by};
 use crate::run::observations::{Own, Trouble, troubled_zones};
 use crate::span::OPEN;
 
-/// A fault that has not hit yet stays for up to this much longer. Its node then ends it, if nobody
-/// else has.
-const GRACE: Duration = Duration::from_secs(15);
-/// A process halts this long after the request, so that all nodes of a fault have responded by
-/// then.
-const HALT_AFTER: Duration = Duration::from_millis(300);
 /// A fault that ends by more than this before its time gets a warning.
 const EARLY: Duration = Duration::from_secs(1);
+/// How long old records are read to provoke a fault, and the pause after that.
+const READ_TIME: Duration = Duration::from_millis(500);
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 impl Run<'_> {
     /// Waits for the time of the fault, and returns when it is over.
-    pub(crate) async fn inject(&self, fault: &Fault) -> anyhow::Result<()> {
+    pub(crate) async fn inject(&self, fault: &Planned) -> anyhow::Result<()> {
         let Some(parts) = self.stop.run_until_cancelled(self.prepare(fault)).await else {
             return Ok(());
         };
         let parts = parts?;
-        let what = fault.describe(&parts);
+        let what = fault.event.describe(&parts, self.affected_stream());
         let led = parts.iter().flat_map(|part| led_by(&self.leaders.borrow(), &part.node.name));
         let led: Vec<String> = led.collect();
         let done = match fault.kind {
@@ -51,16 +52,36 @@ impl Run<'_> {
         done.with_context(|| format!("\"{what}\" failed"))
     }
 
-    async fn prepare(&self, fault: &Fault) -> anyhow::Result<Vec<Part<'_>>> {
-        sleep(fault.at.saturating_sub(notice(fault.kind).unwrap_or_default())).await;
+    fn affected_stream(&self) -> Option<&StreamName> {
+        self.stream.as_ref().or(self.watched.as_ref())
+    }
+
+    /// Has a node do what the fault affects, if it may have no other reason to for minutes.
+    async fn provoke(&self, fault: &Planned, node: &Node) {
+        match (fault.event.kind(), self.affected_stream()) {
+            (Some(faults::Kind::ArchiveOutage), _) => {
+                let _ = self.cluster.write_point(node).await;
+            }
+            (Some(faults::Kind::FailedReads), Some(stream)) => {
+                let ignored = Shared::default();
+                let read = reading::read_all(&node.port, stream.as_str(), "this command", &ignored);
+                let _ = timeout(READ_TIME, Box::pin(read)).await;
+                sleep(READ_TIME).await;
+            }
+            _ => {}
+        }
+    }
+
+    async fn prepare(&self, fault: &Planned) -> anyhow::Result<Vec<Part<'_>>> {
+        sleep(fault.event.at.saturating_sub(fault.event.notice())).await;
         let nodes = &self.cluster.nodes;
         let leader = eventually(async || {
             let count = |name| led_by(&self.leaders.borrow(), name).len();
             let most = nodes.iter().map(|node| (count(&node.name), &node.name)).max();
-            let most = most.filter(|(count, _)| *count > 0 || !fault.needs_leader());
+            let most = most.filter(|(count, _)| *count > 0 || !fault.event.needs_leader());
             most.context("no shard has a leader")
         });
-        let parts = fault.parts(nodes, leader.await?.1)?;
+        let parts = fault.event.parts(nodes, leader.await?.1)?;
         if fault.kind != Kind::Split {
             try_join_all(parts.iter().map(|part| part.node.wait_serving())).await?;
         }
@@ -69,14 +90,14 @@ impl Run<'_> {
 
     async fn carry_out(
         &self,
-        fault: &Fault,
+        fault: &Planned,
         parts: &[Part<'_>],
         led: &[String],
         what: &str,
     ) -> anyhow::Result<()> {
         let kind = fault.kind;
-        let halts_before = self.count_halts(kind, parts).await;
-        let begins = Instant::now() + notice(kind).unwrap_or_default();
+        let halts_before = self.count_halts(fault, parts).await;
+        let begins = Instant::now() + fault.event.notice();
         let ids = join_all(parts.iter().map(|part| self.begin(fault, part))).await;
 
         // If only some nodes have accepted it, it still has to end at those.
@@ -93,19 +114,20 @@ impl Run<'_> {
         let what = what.to_owned();
         let id = self.notes.borrow().len().to_string();
         let zones: Vec<String> = parts.iter().map(|part| part.node.name.clone()).collect();
-        let effect = kind.effect();
+        let effect = fault.event.effect();
         let hurt = zones.clone();
         let begins = Note::FaultBegins { id: id.clone(), kind: effect, zones, what: what.clone() };
         self.note(format!("begins: {what}"), begins);
         self.say(&what);
 
+        let has_hit = Cell::new(false);
         let mut failover_ms = None;
         let failover = async {
             failover_ms = self.failover(led, &hurt, at_ms).await;
             std::future::pending().await
         };
         let hits = tokio::select! {
-            hits = join_all(accepted.iter().map(|(part, begun)| self.outlast(kind, part, *begun))) => hits,
+            hits = join_all(accepted.iter().map(|(part, begun)| self.outlast(fault, part, *begun, &has_hit))) => hits,
             never = failover => never,
         };
         self.note(format!("over: {what}"), Note::FaultEnds { id });
@@ -113,13 +135,13 @@ impl Run<'_> {
         let mut hit = hits.iter().all(|hit| !matches!(hit, Ok(false)));
         // On a busy machine, a short halt can pass between two probes.
         if !hit && let Some(before) = halts_before {
-            let after = self.count_halts(kind, parts).await;
+            let after = self.count_halts(fault, parts).await;
             hit =
                 after.is_some_and(|after| after.iter().zip(before).all(|(now, then)| *now > then));
         }
 
         let interrupted = self.stop.is_cancelled();
-        let expect = fault.expect.clone();
+        let expect = fault.event.expect.clone();
         let is_everywhere = accepted.len() == self.cluster.nodes.len();
         let event = Injected::new(kind, &what, at_ms..self.now_ms());
         self.events.borrow_mut().push(Injected {
@@ -145,15 +167,22 @@ impl Run<'_> {
     }
 
     /// How often each node has been halted, if this kind of fault does that.
-    async fn count_halts(&self, kind: Kind, parts: &[Part<'_>]) -> Option<Vec<u64>> {
-        let counts = halts(kind).then(|| parts.iter().map(|part| self.cluster.halts(part.node)))?;
+    async fn count_halts(&self, fault: &Planned, parts: &[Part<'_>]) -> Option<Vec<u64>> {
+        let counts = fault
+            .event
+            .stops_nodes()
+            .then(|| parts.iter().map(|part| self.cluster.halts(part.node)))?;
         join_all(counts).await.into_iter().collect()
     }
 
     /// Tells the monitor of a part, and requests it. Returns what [`Self::request`] does, with the
     /// part's place there.
-    async fn begin(&self, fault: &Fault, part: &Part<'_>) -> anyhow::Result<Option<(u64, usize)>> {
-        let zones = troubled_zones(part.node, &fault.order(part, None));
+    async fn begin(
+        &self,
+        fault: &Planned,
+        part: &Part<'_>,
+    ) -> anyhow::Result<Option<(u64, usize)>> {
+        let zones = troubled_zones(part.node, &json!(fault.event.order(part, None)));
         let node = part.node.name.clone();
         let trouble = Trouble { span: self.now_ms()..OPEN, zones };
         let place = self.monitor.borrow().own.len();
@@ -162,7 +191,7 @@ impl Run<'_> {
         let id = self.request(fault, part).await;
         let own = &mut self.monitor.borrow_mut().own[place];
         match id {
-            Ok(Some(id)) => own.id = (!halts(fault.kind)).then_some(id),
+            Ok(Some(id)) => own.id = (!fault.event.stops_nodes()).then_some(id),
             _ => own.trouble.span.end = self.now_ms(),
         }
         Ok(id?.map(|id| (id, place)))
@@ -171,18 +200,19 @@ impl Run<'_> {
     /// Observes a part, and tells the monitor of its end.
     async fn outlast(
         &self,
-        kind: Kind,
+        fault: &Planned,
         part: &Part<'_>,
         (id, place): (u64, usize),
+        has_hit: &Cell<bool>,
     ) -> anyhow::Result<bool> {
         let due = Instant::now() + part.lasts;
-        let hit = self.observe(kind, part, id).await?;
+        let hit = self.observe(fault, part, id, has_hit).await?;
         if Instant::now() + EARLY < due && !self.stop.is_cancelled() {
             self.say(&format!(
                 "  warning: a heal or a restart ended the fault at {} early",
                 part.node.name
             ));
-        } else if kind == Kind::PowerLoss {
+        } else if fault.kind.cuts_power() {
             self.say(&format!("  {} has power again", part.node.name));
         }
         self.monitor.borrow_mut().own[place].trouble.span.end = self.now_ms();
@@ -191,13 +221,8 @@ impl Run<'_> {
 
     /// Returns the id of the fault, or for a wipe that of the node; `None` if the run was stopped
     /// first.
-    async fn request(&self, fault: &Fault, part: &Part<'_>) -> anyhow::Result<Option<u64>> {
-        let mut order = fault.order(part, self.stream.as_ref().map(ToString::to_string));
-        let expires = if halts(fault.kind) { part.lasts } else { part.lasts + GRACE };
-        order["for_ms"] = (expires.as_millis() as u64).into();
-        if let Some(after) = notice(fault.kind) {
-            order["after_ms"] = (after.as_millis() as u64).into();
-        }
+    async fn request(&self, fault: &Planned, part: &Part<'_>) -> anyhow::Result<Option<u64>> {
+        let order = json!(fault.event.order(part, self.affected_stream()));
         let wiped = match fault.kind {
             Kind::Wipe => Some(eventually(async || self.cluster.id(part.node).await).await?),
             _ => None,
@@ -224,24 +249,30 @@ impl Run<'_> {
         Ok(None)
     }
 
-    /// Waits for the end of the fault at one node, and returns whether it hit.
-    async fn observe(&self, kind: Kind, part: &Part<'_>, id: u64) -> anyhow::Result<bool> {
+    /// Waits for the end of the fault at one node, and returns whether it hit. `has_hit` says
+    /// whether it has done so at any of its nodes.
+    async fn observe(
+        &self,
+        fault: &Planned,
+        part: &Part<'_>,
+        id: u64,
+        has_hit: &Cell<bool>,
+    ) -> anyhow::Result<bool> {
         let node = part.node;
         let end = Instant::now() + part.lasts;
         let mut hit = false;
 
-        let symptom = match kind.effect() {
+        let symptom = match fault.event.effect() {
             FaultKind::Down => Health::Gone,
             FaultKind::Paused => Health::Silent,
             _ => {
                 let lasting = async {
                     while !hit && Instant::now() < end + GRACE {
                         sleep(POLL_PAUSE).await;
-                        if kind == Kind::ArchiveOutage {
-                            // The node may have no other reason to call the archive for minutes.
-                            let _ = self.cluster.write_point(node).await;
-                        }
+                        self.provoke(fault, node).await;
                         hit = self.cluster.has_hit(node, id).await;
+                        has_hit.set(has_hit.get() || hit);
+                        hit |= fault.event.needs_one_hit() && has_hit.get();
                     }
 
                     // The fault also ends with the node's process, or when somebody else heals it.
@@ -289,7 +320,7 @@ impl Run<'_> {
         }
 
         node.wait_serving().await?;
-        if kind == Kind::Wipe {
+        if fault.kind == Kind::Wipe {
             eventually(async || {
                 ensure!(self.cluster.id(node).await? > id, "{} was not replaced", node.name);
                 Ok(())
@@ -314,7 +345,7 @@ impl Run<'_> {
         Some(took_ms)
     }
 
-    async fn split(&self, fault: &Fault, led: &[String], what: &str) -> anyhow::Result<()> {
+    async fn split(&self, fault: &Planned, led: &[String], what: &str) -> anyhow::Result<()> {
         let (stream, shard) = self.stream.as_ref().zip(led.first()).context("there is no shard")?;
         let client = &self.cluster.client;
         let shard = ShardId::parse_lenient(shard).context("it has no ID")?;
@@ -333,7 +364,7 @@ impl Run<'_> {
         .await?;
         self.say(&format!("  {shard} was split"));
         let event = Injected::new(Kind::Split, what, at_ms..self.now_ms());
-        self.events.borrow_mut().push(Injected { expect: fault.expect.clone(), ..event });
+        self.events.borrow_mut().push(Injected { expect: fault.event.expect.clone(), ..event });
         Ok(())
     }
 
@@ -345,17 +376,4 @@ impl Run<'_> {
             history.note(note);
         });
     }
-}
-
-/// How long a fault is requested before it begins.
-fn notice(kind: Kind) -> Option<Duration> {
-    match kind {
-        Kind::PowerLoss => Some(POWER_LOSS_AFTER),
-        Kind::Wipe => None,
-        _ => halts(kind).then_some(HALT_AFTER),
-    }
-}
-
-fn halts(kind: Kind) -> bool {
-    matches!(kind.effect(), FaultKind::Down | FaultKind::Paused)
 }

@@ -1,15 +1,10 @@
 //! A fault that was injected, and the time in which its effects are measured. Pure.
 
-use std::time::Duration;
-
 use serde::Serialize;
+use tristream_faults::script::Expect;
 
-use crate::plan::expect::Expect;
 use crate::plan::fault::Kind;
 use crate::span::{OPEN, Span};
-
-/// A disk completes no sync between the request of a power loss and the loss.
-pub(super) const POWER_LOSS_AFTER: Duration = Duration::from_millis(500);
 
 /// A fault that was injected. Times are from the start of the run.
 #[derive(Clone, Debug, Serialize)]
@@ -50,8 +45,10 @@ pub struct Injected {
 impl Injected {
     /// When clients could first notice it.
     pub(crate) fn onset_ms(&self) -> u64 {
-        let stall = if self.kind == Kind::PowerLoss { POWER_LOSS_AFTER } else { Duration::ZERO };
-        self.at_ms.saturating_sub(stall.as_millis() as u64)
+        // A disk completes no sync between the request of a power loss and the loss.
+        let stall =
+            if self.kind.cuts_power() { tristream_faults::Kind::PowerLoss.notice() } else { None };
+        self.at_ms.saturating_sub(stall.unwrap_or_default().as_millis() as u64)
     }
 
     /// A fault that hit, and whose effects have yet to be measured.

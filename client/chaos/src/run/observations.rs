@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
+use tristream_faults::Kind;
 
 use crate::cluster::Node;
 use crate::run::health_log::HealthLog;
@@ -131,9 +132,18 @@ impl Foreign {
 /// it is no trouble.
 pub(crate) fn troubled_zones(node: &Node, fault: &Value) -> Vec<String> {
     let delay_ms: u64 = ["delay_ms", "random_ms"].iter().filter_map(|it| fault[it].as_u64()).sum();
-    match fault["fault"].as_str().unwrap_or_default() {
-        "throttle" | "lost_response" | "archive_outage" | "flip_bit" => Vec::new(),
-        "delay" | "slow_disk" if delay_ms <= HARMLESS_DELAY_MS => Vec::new(),
+    match fault["fault"].as_str().unwrap_or_default().parse() {
+        Ok(
+            Kind::Throttle
+            | Kind::LostResponse
+            | Kind::ArchiveOutage
+            | Kind::FlipBit
+            | Kind::ClockJump
+            | Kind::ClockDrift,
+        ) => Vec::new(),
+        Ok(Kind::Delay | Kind::SlowDisk | Kind::SlowResponse) if delay_ms <= HARMLESS_DELAY_MS => {
+            Vec::new()
+        }
         _ => {
             let other_end = if fault["az"][1].is_null() { fault["az"][0].as_str() } else { None };
             other_end.into_iter().chain([&*node.zone]).map(str::to_owned).collect()

@@ -70,10 +70,7 @@ impl Run<'_> {
             added.with_context(|| format!("cannot read through {}", endpoint.url()))?;
         }
 
-        let padding = match &self.plan {
-            Plan::Script(script) if script.needs_large_records() => PADDING_LARGE,
-            _ => PADDING_SMALL,
-        };
+        let padding = if self.plan.needs_large_records() { PADDING_LARGE } else { PADDING_SMALL };
         let mut producers =
             Producers::start_padded(clients, &name, *seed, load.pace, padding, history);
         phases::warm_up(&mut producers).await?;
@@ -230,7 +227,8 @@ impl Run<'_> {
                 if self.stop.is_cancelled() || !is_first && Instant::now() >= until {
                     return Ok(());
                 }
-                if matches!(self.plan, Plan::Script(_)) && !self.events.borrow().is_empty() {
+                let recovers_first = matches!(self.plan, Plan::Script(_) | Plan::Chosen(_));
+                if recovers_first && !self.events.borrow().is_empty() {
                     self.wait_whole().await?;
                 }
                 // An error must not drop the other faults before they are healed.

@@ -1,6 +1,7 @@
 //! Whether the expectations of a scenario came true. Pure.
 
-use crate::plan::expect::Expect;
+use tristream_faults::script::Expect;
+
 use crate::plan::fault::Kind;
 use crate::run::injected::{Injected, windows};
 use crate::run::observations::{Death, Foreign};
@@ -32,20 +33,17 @@ impl Report {
         let killed = self.deaths.iter().filter(|it| it.allowed).map(Death::span);
         injected.map(Foreign::span).chain(killed).any(|span| overlap(&span, window) > 0)
     }
-}
 
-impl Expect {
     /// Checks these expectations of a script, and those of each of its events.
-    pub(crate) fn check(&self, report: &Report) -> Vec<Expectation> {
+    pub(crate) fn check_expectations(&self, script: &Expect) -> Vec<Expectation> {
         let mut all = Vec::new();
-        for ((event, window), number) in report.events.iter().zip(windows(&report.events)).zip(1..)
-        {
+        for ((event, window), number) in self.events.iter().zip(windows(&self.events)).zip(1..) {
             let Injected { expect, what, at_ms, failover_ms, stalled_ms, .. } = event;
             let mut of_event = Vec::new();
-            let mut note = noting(&mut of_event, report.is_disturbed(&window));
+            let mut note = noting(&mut of_event, self.is_disturbed(&window));
             let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
 
-            let of_script = if event.kind != Kind::Split { self.new_leader_within } else { None };
+            let of_script = if event.kind != Kind::Split { script.new_leader_within } else { None };
             if let Some(limit) = expect.new_leader_within.or(of_script) {
                 let (met, observed) = match failover_ms.map(|ms| ms.saturating_sub(*stalled_ms)) {
                     Some(ms) => (ms <= limit, format!("{ms} ms")),
@@ -56,7 +54,7 @@ impl Expect {
                 };
                 note(met, format!("new leaders within {limit} ms"), observed);
             }
-            expect.check_clients(event.wait_ms, event.failed_calls, note);
+            check_clients(expect, event.wait_ms, event.failed_calls, note);
 
             all.extend(of_event.into_iter().map(|it| Expectation {
                 name: format!("{} during fault {number}", it.name),
@@ -65,20 +63,20 @@ impl Expect {
             }));
         }
 
-        let is_disturbed = report.is_disturbed(&(0..OPEN));
-        self.check_clients(report.wait_ms, report.failed_calls, noting(&mut all, is_disturbed));
+        let is_disturbed = self.is_disturbed(&(0..OPEN));
+        check_clients(script, self.wait_ms, self.failed_calls, noting(&mut all, is_disturbed));
 
         let mut note = noting(&mut all, false);
-        if let Some(least) = self.reshards {
+        if let Some(least) = script.reshards {
             note(
-                report.reshards >= least,
+                self.reshards >= least,
                 format!("{least} or more reshards"),
-                report.reshards.to_string(),
+                self.reshards.to_string(),
             );
         }
 
-        for name in &self.holds {
-            let (met, observed) = match report.promises.iter().find(|it| it.promise == name) {
+        for name in &script.holds {
+            let (met, observed) = match self.promises.iter().find(|it| it.promise == name) {
                 Some(promise) if promise.holds => (true, "it does"),
                 Some(promise) if promise.checked > 0 => (false, "it is broken"),
                 _ => (false, "it was not tested"),
@@ -89,19 +87,19 @@ impl Expect {
         drop(note);
         all
     }
+}
 
-    fn check_clients(
-        &self,
-        wait_ms: Option<u64>,
-        failed_calls: Option<u64>,
-        mut note: impl FnMut(bool, String, String),
-    ) {
-        if let Some((limit, ms)) = self.longest_wait.zip(wait_ms) {
-            note(ms <= limit, format!("no wait above {limit} ms"), format!("{ms} ms"));
-        }
-        if let Some((most, calls)) = self.failed_calls.zip(failed_calls) {
-            note(calls <= most, format!("at most {most} failed calls"), calls.to_string());
-        }
+fn check_clients(
+    expect: &Expect,
+    wait_ms: Option<u64>,
+    failed_calls: Option<u64>,
+    mut note: impl FnMut(bool, String, String),
+) {
+    if let Some((limit, ms)) = expect.longest_wait.zip(wait_ms) {
+        note(ms <= limit, format!("no wait above {limit} ms"), format!("{ms} ms"));
+    }
+    if let Some((most, calls)) = expect.failed_calls.zip(failed_calls) {
+        note(calls <= most, format!("at most {most} failed calls"), calls.to_string());
     }
 }
 
@@ -113,7 +111,7 @@ mod tests {
     use crate::verdict::verdict;
 
     fn met(of_script: &Value, of_event: &Value, failover_ms: Option<u64>) -> Vec<bool> {
-        let expect = Expect::parse(of_event.clone(), true).unwrap();
+        let expect = serde_json::from_value(of_event.clone()).unwrap();
         let wait_ms = Some(700);
         let failed_calls = Some(1);
         let event = Injected {
@@ -130,9 +128,8 @@ mod tests {
         let verdicts =
             [verdict("ranges_tile", 1, vec![]), verdict("order_per_key", 1, vec!["no".into()])];
         report.promises = verdicts.map(Into::into).into();
-        Expect::parse(of_script.clone(), false)
-            .unwrap()
-            .check(&report)
+        report
+            .check_expectations(&serde_json::from_value(of_script.clone()).unwrap())
             .iter()
             .map(|it| it.met)
             .collect()

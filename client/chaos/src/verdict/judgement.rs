@@ -101,7 +101,7 @@ impl Report {
         if let Plan::Script(script) = &run.plan
             && !report.interrupted
         {
-            report.expectations = script.expect.check(&report);
+            report.expectations = report.check_expectations(&script.expect);
         }
         report
     }
@@ -142,7 +142,7 @@ impl Report {
             // A node that keeps its power may hide an early acknowledgment, so such a fault can
             // only show a violation.
             let [everywhere, anywhere] = [false, true].map(|takes_any| {
-                let losses = hits().filter(|it| it.kind == Kind::PowerLoss && is_read);
+                let losses = hits().filter(|it| it.kind.cuts_power() && is_read);
                 let times = losses.filter(|it| it.is_everywhere || takes_any).map(|it| it.at_ms);
                 durability(history, &verdicts[0], &Vec::from_iter(times))
             });

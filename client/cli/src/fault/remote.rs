@@ -10,6 +10,7 @@ use anyhow::Context;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
+use tristream_faults::{Fault, Kind};
 use tristream_proto::processes::Halt;
 
 use super::admin::{Admin, Node, NotNow};
@@ -28,12 +29,16 @@ const RESTART_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn inject(
     admin: &Admin<'_>,
     names: &[String],
-    order: Value,
+    order: &Fault,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let nodes = admin.named(names).await?;
+    if let Some(warning) = order.fault.warning() {
+        screen::say(format!("warning: {warning}"));
+    }
+
     let mut code = ExitCode::SUCCESS;
-    for done in join_all(nodes.iter().map(|node| inject_into(admin, node, &order))).await {
+    for done in join_all(nodes.iter().map(|node| inject_into(admin, node, order))).await {
         match done {
             Ok(done) => done.print(json)?,
             Err(error) => {
@@ -45,11 +50,11 @@ pub(super) async fn inject(
     Ok(code)
 }
 
-async fn inject_into(admin: &Admin<'_>, node: &Node, order: &Value) -> anyhow::Result<Done> {
+async fn inject_into(admin: &Admin<'_>, node: &Node, order: &Fault) -> anyhow::Result<Done> {
     let name = &node.name;
     let until = Instant::now() + WHOLE_MAX;
     let status = loop {
-        match admin.impose(node, order).await {
+        match admin.impose(node, &json!(order)).await {
             Err(error) if error.is::<NotNow>() && Instant::now() < until => {
                 screen::say(format!("waiting: {}", error.root_cause()));
                 // At random, so that two commands do not keep blocking each other.
@@ -59,20 +64,20 @@ async fn inject_into(admin: &Admin<'_>, node: &Node, order: &Value) -> anyhow::R
         }
     };
 
-    let last = Duration::from_millis(order["for_ms"].as_u64().unwrap_or_default());
+    let last = order.last();
     let lasting = format!(", for {last:?} (or until `tristream fault heal`)");
     let words = status["words"].as_str().unwrap_or_default();
-    let (done, words) = match order["fault"].as_str().unwrap_or_default() {
-        "kill" => ("killed", format!("killed{lasting}")),
-        "power_loss" => ("killed", format!("lost power{lasting}")),
-        "stop" => ("stopped", format!("stopped{lasting}")),
-        "pause" => ("paused", format!("paused{lasting}")),
-        "wipe" => ("wiped", super::wipe::WIPED.to_owned()),
-        "flip_bit" => ("imposed", format!("{words}; the node has detected it, and repairs it")),
+    let (done, words) = match order.fault {
+        Kind::Kill => ("killed", format!("killed{lasting}")),
+        kind if kind.cuts_power() => ("killed", format!("lost power{lasting}")),
+        Kind::Stop => ("stopped", format!("stopped{lasting}")),
+        Kind::Pause => ("paused", format!("paused{lasting}")),
+        Kind::Wipe => ("wiped", super::wipe::WIPED.to_owned()),
+        Kind::FlipBit => ("imposed", format!("{words}; the node has detected it, and repairs it")),
         _ => ("imposed", format!("{words}{lasting}")),
     };
 
-    if done != "imposed" && timeout(RESTART_MAX, halt(admin, node, &status)).await.is_err() {
+    if order.fault.halts() && timeout(RESTART_MAX, halt(admin, node, &status)).await.is_err() {
         screen::say(format!(
             "tristream: {name} has not confirmed the fault, so `tristream fault heal` may not reach it. If no \
              supervisor restarts its process, start it yourself"

@@ -1,74 +1,30 @@
 //! Faults of messages: sends them to the nodes, which impose them on themselves.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde_json::{Value, json};
+use tristream_faults::Fault;
 use tristream_proto::processes::Halt;
 
+use super::Done;
 use super::admin::{Admin, Node};
-use super::{Between, Done};
-
-pub(super) async fn partition(admin: &Admin<'_>, between: Between) -> anyhow::Result<Vec<Done>> {
-    impose(admin, between, json!({ "fault": "partition" })).await
-}
-
-pub(super) async fn delay(
-    admin: &Admin<'_>,
-    between: Between,
-    delay_ms: u64,
-    random_ms: u64,
-) -> anyhow::Result<Vec<Done>> {
-    let order = json!({ "fault": "delay", "delay_ms": delay_ms, "random_ms": random_ms });
-    impose(admin, between, order).await
-}
-
-pub(super) async fn loss(
-    admin: &Admin<'_>,
-    between: Between,
-    share: f64,
-) -> anyhow::Result<Vec<Done>> {
-    impose(admin, between, json!({ "fault": "loss", "share": share })).await
-}
-
-pub(super) async fn narrow(
-    admin: &Admin<'_>,
-    between: Between,
-    kbits: u64,
-) -> anyhow::Result<Vec<Done>> {
-    impose(admin, between, json!({ "fault": "narrow_link", "kbits": kbits })).await
-}
-
-pub(super) async fn gray(
-    admin: &Admin<'_>,
-    between: Between,
-    bytes_max: u64,
-) -> anyhow::Result<Vec<Done>> {
-    impose(admin, between, json!({ "fault": "gray_link", "bytes_max": bytes_max })).await
-}
 
 /// Imposes the fault on one node after the other. If a node refuses, the earlier ones keep theirs,
 /// which end by themselves.
-async fn impose(
+pub(super) async fn impose(
     admin: &Admin<'_>,
-    between: Between,
-    mut order: Value,
+    names: &[String],
+    fault: &Fault,
 ) -> anyhow::Result<Vec<Done>> {
-    let Between { az, from, direction, last } = between;
-    order["direction"] = json!(direction);
-    order["for_ms"] = json!(last);
     let all = admin.nodes().await?;
     let mut done = Vec::new();
-    for node in admin.named(&az).await? {
+    for node in admin.named(names).await? {
         let others = all.iter().map(|node| node.az.clone()).filter(|zone| *zone != node.az);
-        let others = if from.is_empty() {
-            Vec::from_iter(BTreeSet::from_iter(others))
-        } else {
-            from.clone()
-        };
-        order["az"] = json!(others);
-        let imposed = admin.impose(&node, &order).await?;
-        let last = Duration::from_millis(last);
+        let mut order = fault.clone();
+        order.az.get_or_insert_with(|| Vec::from_iter(BTreeSet::from_iter(others)));
+
+        let imposed = admin.impose(&node, &json!(order)).await?;
+        let last = order.last();
         let words = imposed["words"].as_str().unwrap_or_default();
         let words =
             format!("{}: {words}, for {last:?} (or until `tristream fault heal`)", node.name);

@@ -142,14 +142,10 @@ async fn faults(
 }
 
 fn begins(id: String, name: &str, fault: &Value) -> Note {
-    let kind = match fault["fault"].as_str() {
-        Some("kill" | "stop" | "wipe" | "power_loss") => FaultKind::Down,
-        Some("pause") => FaultKind::Paused,
-        Some("partition") => FaultKind::Cut,
-        Some("delay" | "narrow_link") => FaultKind::Slow,
-        Some("loss" | "gray_link") => FaultKind::Lossy,
-        _ => FaultKind::Other,
-    };
+    let name_of_kind = fault["fault"].as_str().unwrap_or_default();
+    let kind = name_of_kind
+        .parse()
+        .map_or(FaultKind::Other, |kind: tristream_faults::Kind| kind.spec().effect);
     let what = format!("{name}: {}", fault["words"].as_str().unwrap_or("a fault"));
     Note::FaultBegins { id, kind, zones: vec![name.to_owned()], what }
 }

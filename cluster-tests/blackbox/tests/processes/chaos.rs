@@ -7,6 +7,7 @@ mod command;
 mod costs;
 mod deaths;
 mod endpoint;
+mod kinds;
 mod load_only;
 mod statements;
 mod verdicts;

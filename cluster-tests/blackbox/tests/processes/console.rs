@@ -178,6 +178,7 @@ async fn the_fault_buttons_work_without_up() -> anyhow::Result<()> {
     for (choice, command, told) in [
         ("disk", "slow-disk --az az-b --for 600s --by 100ms", "az-b: disk syncs take 100 ms"),
         ("calls", "throttle --stream s --for 600s --share 5%", "az-c: 5 % of calls to s"),
+        ("more", "narrow-link --az az-b --for 600s --kbits 2000", "az-c is 2000 kbit/s"),
         ("pause", "pause --az az-b --for 600s", "az-b is paused"),
     ] {
         page.click(&format!("[value={choice}]")).await?;

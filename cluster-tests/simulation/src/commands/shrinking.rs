@@ -29,6 +29,7 @@ pub(super) fn tell(reports: &[Report], arguments: &Arguments) -> anyhow::Result<
         let events = run.faults(report.seed)?;
         let script = Script {
             model: None,
+            expect: run.script()?.unwrap_or_default().expect,
             plant: run.plant.clone(),
             breaks: Some(breaks.clone()),
             seed: Some(report.seed),

@@ -8,4 +8,5 @@ mod model;
 mod planted;
 mod planted_log;
 mod recovery;
+mod scenarios;
 mod simulation;

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, FORWARDED, HeaderMap, ORIGIN};
 use http::{Method, StatusCode};
 use hyper::body::Body;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
-use tristream_base::faults::{Declined, Faults, Refused};
+use tristream_base::faults::{Declined, Faults, LocalOrder, Refused};
 use tristream_base::trust::Stage;
 use tristream_router::access::{Attempt, Call, Class, FAULTS};
 
@@ -113,11 +113,27 @@ impl FaultControl {
     }
 }
 
-/// What the audit log shows of a request for a fault.
+/// What the audit log shows of a request for a fault, from the fault API or from the console.
 pub(super) fn parameters(body: &[u8]) -> Value {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
-    let text = |name| body.get(name).and_then(Value::as_str);
-    json!({"fault": text("fault").or(text("do")), "streamName": text("stream")})
+    let order = match body["do"].as_str() {
+        None => body.clone(),
+        Some("inject" | "impose") => body["order"].clone(),
+        Some("halt") => json!({"fault": body["how"], "for_ms": body["for_ms"]}),
+        Some(action) => json!({"fault": action}),
+    };
+
+    let mut shown = match LocalOrder::deserialize(&order) {
+        Ok(fault) => json!(fault),
+        Err(_) => json!({"fault": order["fault"].as_str()}),
+    };
+    shown["streamName"] = order["stream"].as_str().into();
+
+    // The console also passes faults on to other nodes.
+    if body["do"].is_string() {
+        shown["node"] = body["az"].as_str().unwrap_or("all").into();
+    }
+    shown
 }
 
 pub(super) fn hash(text: &str) -> [u8; 32] {

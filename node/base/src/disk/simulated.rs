@@ -95,6 +95,12 @@ impl SimulatedDisk {
         state.lose_power(seed);
     }
 
+    /// Lets the next power loss keep nothing of the writes that are unsynced now.
+    #[doc(hidden)]
+    pub fn doom_unsynced(&self) {
+        self.state().doom_unsynced();
+    }
+
     /// What all power losses so far did to unsynced writes.
     pub fn damage(&self) -> Damage {
         self.state().damage

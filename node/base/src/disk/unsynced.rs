@@ -21,6 +21,8 @@ pub(crate) struct Unsynced(Mutex<BTreeMap<(u64, u64), Undo>>);
 struct Undo {
     file: fs::File,
     synced_len: u64,
+    /// The offset and the length of the oldest write.
+    first: (u64, usize),
     /// Offsets and their former bytes, the oldest first.
     overwritten: Vec<(u64, Vec<u8>)>,
 }
@@ -45,7 +47,8 @@ impl Unsynced {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let file = file.try_clone()?;
-                new.insert(Undo { file, synced_len: stat.len(), overwritten: Vec::new() })
+                let first = (offset, len as usize);
+                new.insert(Undo { file, synced_len: stat.len(), first, overwritten: Vec::new() })
             }
         };
         let mut former = vec![0; undo.synced_len.saturating_sub(offset).min(len) as usize];
@@ -69,12 +72,30 @@ impl Unsynced {
 
     /// Returns every file to its content at its last sync.
     pub(crate) fn discard(&self) -> io::Result<()> {
-        for undo in std::mem::take(&mut *self.0.lock()).into_values() {
-            for (offset, former) in undo.overwritten.iter().rev() {
-                undo.file.write_all_at(former, *offset)?;
-            }
-            undo.file.set_len(undo.synced_len)?;
+        std::mem::take(&mut *self.0.lock()).values().try_for_each(Undo::discard)
+    }
+
+    /// The same, except that each file keeps the beginning of its oldest unsynced write.
+    pub(crate) fn tear(&self) -> io::Result<()> {
+        for undo in std::mem::take(&mut *self.0.lock()).values() {
+            let (offset, len) = undo.first;
+            let mut written = vec![0; len];
+            undo.file.read_exact_at(&mut written, offset)?;
+            undo.discard()?;
+
+            // A tear within the zeros that pad a write would leave its content whole.
+            let content_len = written.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
+            undo.file.write_all_at(&written[..content_len / 2], offset)?;
         }
         Ok(())
+    }
+}
+
+impl Undo {
+    fn discard(&self) -> io::Result<()> {
+        for (offset, former) in self.overwritten.iter().rev() {
+            self.file.write_all_at(former, *offset)?;
+        }
+        self.file.set_len(self.synced_len)
     }
 }

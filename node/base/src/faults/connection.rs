@@ -52,10 +52,17 @@ pub(super) fn behind_faults(faults: &Faults, outside: Stream, caller: Caller) ->
     let (inside, handle) = duplex(MESSAGE_BYTES_MAX);
     let work = faults.clone();
     let known = caller.clone();
+    // This node knows whom it connects to.
+    let is_inbound = caller.zone().is_none();
     faults.inner.tasks.spawn(Kind::Connection, async move {
         let over = CancellationToken::new();
-        let link =
-            Link { faults: work, caller: known, over: over.clone(), early: Mutex::default() };
+        let link = Link {
+            faults: work,
+            caller: known,
+            is_inbound,
+            over: over.clone(),
+            early: Mutex::default(),
+        };
         let (from_peer, to_peer) = split(outside);
         let (from_node, to_node) = split(handle);
         let both = async {
@@ -77,6 +84,8 @@ pub(super) fn behind_faults(faults: &Faults, outside: Stream, caller: Caller) ->
 struct Link {
     faults: Faults,
     caller: Caller,
+    /// Whether the peer has connected to this node's port.
+    is_inbound: bool,
     /// The connection has ended, or a message was lost.
     over: CancellationToken,
     /// What arrived before the caller was known, and has yet to meet a narrow or gray link.
@@ -177,6 +186,9 @@ impl Link {
 
     async fn wait_open(&self, flow: Flow) {
         if let Some(zone) = self.caller.zone() {
+            if self.is_inbound {
+                self.faults.wait_port_open(zone).await;
+            }
             self.faults.wait_open(zone, flow).await;
         }
     }

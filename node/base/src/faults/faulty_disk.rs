@@ -1,13 +1,12 @@
-//! A `Disk` that is slow, stalled or full while such a fault is active, and that can lose power.
+//! A `Disk` that is slow, stalled, full or failing while such a fault is active, and that can lose
+//! power.
 //!
-//! Invariant: until it loses power, it only delays calls and understates the free space. Afterwards
-//! it writes nothing.
+//! Invariants: it never changes a byte that was synced. After it has lost power, it writes nothing.
 
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -30,11 +29,16 @@ pub(super) struct Power {
 }
 
 impl Power {
-    /// Waits for the calls that have reached the disk, blocks all others for good, and discards the
-    /// unsynced writes.
-    pub(super) async fn cut(&self) {
+    /// Waits for the calls that have reached the disk, blocks all others for good, and discards or
+    /// tears the unsynced writes.
+    pub(super) async fn cut(&self, kind: LocalKind) {
         std::mem::forget(self.on.write().await);
-        if let Err(error) = self.unsynced.discard() {
+        let undone = if kind == LocalKind::TornWrite {
+            self.unsynced.tear()
+        } else {
+            self.unsynced.discard()
+        };
+        if let Err(error) = undone {
             tracing::error!(%error, "FAULT failed in part: some unsynced writes remain");
         }
     }
@@ -78,16 +82,43 @@ impl<T: ?Sized + Send + Sync> Faulty<T> {
     fn syncing<'a>(&'a self, call: impl FnOnce() -> Done<'a> + Send + 'a) -> Done<'a> {
         Box::pin(async move {
             if let Some(slow) = self.1.meet(LocalKind::SlowDisk, |_| true) {
-                let delay = Duration::from_millis(slow.order.delay_ms.unwrap_or_default());
-                slow.healed.run_until_cancelled(tokio::time::sleep(delay)).await;
+                slow.delay().await;
             }
             self.wait_out(LocalKind::PowerLoss).await;
+            self.wait_out(LocalKind::TornWrite).await;
+            if self.1.fails_sync() {
+                return Err(injected_error());
+            }
             self.writing(call).await
         })
     }
 }
 
+fn injected_error() -> io::Error {
+    io::Error::other("an injected I/O error")
+}
+
 impl Faulty<dyn File> {
+    fn fails_read(&self) -> bool {
+        self.1.meet(LocalKind::FailedReads, |_| true).is_some()
+    }
+
+    /// Runs a `call` that writes and syncs in one step. If the write is about to be torn, it
+    /// reaches the file first, because its sync will never begin.
+    fn writing_synced<'a>(
+        &'a self,
+        offset: u64,
+        parts: Vec<Bytes>,
+        call: impl FnOnce(Vec<Bytes>) -> Done<'a> + Send + 'a,
+    ) -> Done<'a> {
+        Box::pin(async move {
+            if self.1.meet(LocalKind::TornWrite, |_| true).is_some() {
+                self.write_at(offset, parts.clone()).await?;
+            }
+            self.syncing(|| self.keeping(call(parts))).await
+        })
+    }
+
     /// Once `call` has succeeded, the file's content survives a power loss.
     fn keeping<'a>(&'a self, call: Done<'a>) -> Done<'a> {
         Box::pin(async move { call.await.and_then(|()| self.unsynced().keep(&*self.0)) })
@@ -137,9 +168,15 @@ impl File for Faulty<dyn File> {
         self.0.len()
     }
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        if self.fails_read() {
+            return Box::pin(async { Err(injected_error()) });
+        }
         self.0.read_at(offset, len)
     }
     fn read_ranges(&self, ranges: Vec<Range<u64>>) -> BoxFuture<'_, Vec<io::Result<Bytes>>> {
+        if self.fails_read() {
+            return Box::pin(async move { ranges.iter().map(|_| Err(injected_error())).collect() });
+        }
         self.0.read_ranges(ranges)
     }
     fn read_ahead(&self, range: Range<u64>) -> BoxFuture<'_, ()> {
@@ -155,10 +192,10 @@ impl File for Faulty<dyn File> {
         self.syncing(|| self.keeping(self.0.sync()))
     }
     fn write_synced(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
-        self.syncing(move || self.keeping(self.0.write_synced(offset, parts)))
+        self.writing_synced(offset, parts, move |parts| self.0.write_synced(offset, parts))
     }
     fn write_direct(&self, offset: u64, parts: Vec<Bytes>) -> Done<'_> {
-        self.syncing(move || self.keeping(self.0.write_direct(offset, parts)))
+        self.writing_synced(offset, parts, move |parts| self.0.write_direct(offset, parts))
     }
     fn write_noted(
         &self,
@@ -167,11 +204,11 @@ impl File for Faulty<dyn File> {
         is_direct: bool,
         note: Option<Note>,
     ) -> Done<'_> {
-        self.syncing(move || {
+        self.writing_synced(offset, parts, move |parts| {
             if let Some(note) = &note {
                 self.unsynced().before_note(note);
             }
-            self.keeping(self.0.write_noted(offset, parts, is_direct, note))
+            self.0.write_noted(offset, parts, is_direct, note)
         })
     }
     fn as_std(&self) -> Option<&std::fs::File> {

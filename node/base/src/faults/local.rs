@@ -22,6 +22,9 @@ use super::width::Queues;
 use super::{FAULTS_MAX, Faults, Halt, Kind, LocalKind, LocalOrder, Order, Refused};
 use crate::tasks;
 
+/// The least time before a halt, in which the response reaches the caller.
+const RESPONSE_MS: u64 = 100;
+
 /// The process that runs the node and nothing else.
 pub trait Host: Send + Sync + 'static {
     /// Why this process cannot have such a fault now, if it cannot.
@@ -85,6 +88,8 @@ pub(super) struct Local {
     /// Weak, because the node's disk and network refer to the faults.
     data: OnceLock<Weak<dyn Data>>,
     has_archive: AtomicBool,
+    /// The end of the fault that has failed a sync, and so stops this node.
+    failed_sync_until: OnceLock<Instant>,
 }
 
 pub(super) struct Active {
@@ -128,11 +133,8 @@ impl Faults {
         if Kind::deserialize(&order["fault"]).is_ok() {
             return Ok(json!(self.impose(Order::deserialize(order).map_err(Declined::invalid)?)?));
         }
-        let order = LocalOrder::deserialize(order).map_err(|error| {
-            let all_kinds = "of `partition`, `delay`, `loss`, `kill`";
-            Declined::invalid(error.to_string().replace("of `kill`", all_kinds))
-        })?;
-        order.check(&self.inner.others).map_err(Declined::invalid)?;
+        let order = LocalOrder::deserialize(order).map_err(Declined::invalid)?;
+        order.check_at(&self.inner.others).map_err(Declined::invalid)?;
         let faults = self.clone();
         let (respond, response) = oneshot::channel();
         // In a task, so that a caller who disconnects leaves no fault half done.
@@ -150,7 +152,7 @@ impl Faults {
     async fn begin(&self, order: LocalOrder) -> Result<(Arc<Active>, Option<Claim>), Declined> {
         let kind = order.fault;
         let local = &self.inner.local;
-        if kind.halts() {
+        if kind.halts() || kind == LocalKind::FailedSync {
             let why = "this node is embedded in another program, whose process it never halts";
             self.host().ok_or_else(|| Declined::invalid(why))?.check(kind)?;
         }
@@ -179,7 +181,7 @@ impl Faults {
         }
 
         let id = self.inner.made.fetch_add(1, Ordering::Relaxed) + 1;
-        let until = Instant::now() + order.after() + order.last();
+        let until = Instant::now() + notice(&order) + order.last();
         let seconds = order.last().as_secs_f64();
         tracing::warn!(id, seconds, "FAULT injected: {}", order.words());
         let hits = u64::from(is_flip).into();
@@ -199,10 +201,10 @@ impl Faults {
             healed.run_until_cancelled(sleep_until(active.until)).await;
             return;
         };
-        if healed.run_until_cancelled(sleep(order.after())).await.is_some() {
+        if healed.run_until_cancelled(sleep(notice(order))).await.is_some() {
             self.hit_local(active);
-            if order.fault == LocalKind::PowerLoss {
-                self.inner.power.cut().await;
+            if order.fault.cuts_power() {
+                self.inner.power.cut(order.fault).await;
             }
             if let Err(error) = host.halt(order.fault, order.last()).await {
                 tracing::error!(id = active.id, "FAULT failed: {error:#}");
@@ -259,11 +261,54 @@ impl Faults {
     /// Whether a fault of this kind hits a call to the stream. `draw`, from 0 to 1, replaces the
     /// random choice.
     pub fn hits_call(&self, kind: LocalKind, stream: &StreamName, draw: Option<f64>) -> bool {
+        self.meet_call(kind, stream, draw).is_some()
+    }
+
+    fn meet_call(
+        &self,
+        kind: LocalKind,
+        stream: &StreamName,
+        draw: Option<f64>,
+    ) -> Option<Arc<Active>> {
         let hits = |order: &LocalOrder| {
             order.stream.as_ref() == Some(stream)
                 && draw.unwrap_or_else(|| self.chance()) < order.share()
         };
-        self.meet(kind, hits).is_some()
+        self.meet(kind, hits)
+    }
+
+    /// Waits for as long as a fault delays the response to a call to the stream.
+    #[doc(hidden)]
+    pub async fn delay_response(&self, stream: &StreamName) {
+        if let Some(slow) = self.meet_call(LocalKind::SlowResponse, stream, None) {
+            slow.delay().await;
+        }
+    }
+
+    /// How much longer the node must stay down, if a fault has failed one of its syncs.
+    #[doc(hidden)]
+    pub fn downtime_after_failed_sync(&self) -> Option<Duration> {
+        let until = self.inner.local.failed_sync_until.get()?;
+        Some(until.saturating_duration_since(Instant::now()))
+    }
+
+    /// Whether a fault fails a sync now.
+    pub(super) fn fails_sync(&self) -> bool {
+        let Some(fault) = self.meet(LocalKind::FailedSync, |_| true) else { return false };
+        self.inner.local.failed_sync_until.get_or_init(|| fault.until);
+        true
+    }
+
+    /// Counts a hit of each fault for which `effect` has a value, and adds those values up.
+    pub(super) fn meet_all(&self, effect: impl Fn(&Active) -> Option<i64>) -> i64 {
+        let mut sum = 0;
+        for active in self.inner.local.active.lock().iter() {
+            if let Some(value) = effect(active) {
+                self.hit_local(active);
+                sum += value;
+            }
+        }
+        sum
     }
 
     /// Counts a hit of the newest fault of this kind that `hits` accepts, and returns it.
@@ -284,6 +329,12 @@ impl Faults {
     }
 }
 
+/// The time until a fault begins.
+fn notice(order: &LocalOrder) -> Duration {
+    let least = if order.fault.halts() { RESPONSE_MS } else { 0 };
+    Duration::from_millis(order.after_ms.unwrap_or_default().max(least))
+}
+
 fn check_room(all: &[Arc<Active>], kind: LocalKind) -> Result<(), Declined> {
     if kind.halts() && all.iter().any(|it| it.order.fault.halts()) {
         return Err(Declined::NotNow("another fault is about to halt this node".to_owned()));
@@ -292,6 +343,18 @@ fn check_room(all: &[Arc<Active>], kind: LocalKind) -> Result<(), Declined> {
 }
 
 impl Active {
+    /// The time since it began.
+    pub(super) fn age(&self) -> Duration {
+        let left = self.until.saturating_duration_since(Instant::now());
+        self.order.last().saturating_sub(left)
+    }
+
+    /// Waits for its delay, or until it ends.
+    pub(super) async fn delay(&self) {
+        let delay = Duration::from_millis(self.order.delay_ms.unwrap_or_default());
+        self.healed.run_until_cancelled(sleep(delay)).await;
+    }
+
     /// Like a [`super::Status`]. Only the fault of a link names other zones.
     fn status(&self) -> Value {
         let left = self.until.saturating_duration_since(Instant::now());

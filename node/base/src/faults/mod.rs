@@ -12,10 +12,10 @@
 //! ```
 
 mod connection;
+mod faulty_clock;
 mod faulty_disk;
 mod faulty_net;
 mod local;
-mod local_rule;
 mod rule;
 mod width;
 mod zone_delay;
@@ -37,8 +37,10 @@ use crate::tasks::{self, Tasks};
 
 pub use faulty_net::FaultyNet;
 pub use local::{Claim, Data, Declined, Host};
-pub use local_rule::{LocalKind, LocalOrder};
-pub use rule::{DELAY_MAX, Direction, Fault, Flow, Kind, LAST_DEFAULT, LAST_MAX, Order};
+pub use rule::{Fault, Flow, Kind, Order};
+pub use tristream_faults::{
+    DELAY_MAX, Direction, Fault as LocalOrder, Kind as LocalKind, LAST_DEFAULT, LAST_MAX,
+};
 pub use tristream_proto::processes::{Halt, Processes};
 
 /// Most faults that are active at a time.
@@ -146,7 +148,7 @@ impl Faults {
         let fault = Fault::of(order, &self.inner.others).map_err(Refused::Invalid)?;
         let on = On {
             id: self.inner.made.fetch_add(1, Ordering::Relaxed) + 1,
-            until: Instant::now() + fault.last,
+            until: Instant::now() + fault.order.last(),
             fault: Arc::new(fault),
             hits: Arc::default(),
             healed: CancellationToken::new(),
@@ -164,7 +166,7 @@ impl Faults {
             return Err(Refused::TooMany);
         }
 
-        let seconds = on.fault.last.as_secs_f64();
+        let seconds = on.fault.order.last().as_secs_f64();
         tracing::warn!(id = on.id, seconds, "FAULT injected: {}", status.words);
         self.inner.metrics.observe_fault(on.fault.kind.name());
         self.count();
@@ -252,6 +254,15 @@ impl Faults {
         }
     }
 
+    /// Waits until the peer port is open to `zone`.
+    #[doc(hidden)]
+    pub async fn wait_port_open(&self, zone: &str) {
+        let is_other_zone = self.inner.others.iter().any(|other| other == zone);
+        while let Some(block) = self.meet(LocalKind::BlockedPort, |_| is_other_zone) {
+            block.healed.cancelled().await;
+        }
+    }
+
     /// How long faults delay one message; `None` if it is lost.
     fn message_delay(&self, zone: &str, flow: Flow) -> Option<Duration> {
         let on = self.inner.on.borrow().clone();
@@ -261,10 +272,12 @@ impl Faults {
             match fault.kind {
                 Kind::Partition => {}
                 Kind::Delay => {
-                    delay += fault.delay + fault.random.mul_f64(self.chance());
+                    let fixed = Duration::from_millis(fault.order.delay_ms.unwrap_or_default());
+                    let random = Duration::from_millis(fault.order.random_ms.unwrap_or_default());
+                    delay += fixed + random.mul_f64(self.chance());
                     self.hit(one);
                 }
-                Kind::Loss if self.chance() < fault.share => {
+                Kind::Loss if self.chance() < fault.order.share() => {
                     self.hit(one);
                     return None;
                 }
@@ -297,11 +310,11 @@ impl On {
         Status {
             id: self.id,
             fault: fault.kind,
-            az: fault.zones.clone(),
-            direction: fault.direction,
-            delay_ms: is(Kind::Delay).then(|| ms(fault.delay)),
-            random_ms: is(Kind::Delay).then(|| ms(fault.random)),
-            share: is(Kind::Loss).then_some(fault.share),
+            az: fault.order.zones().to_vec(),
+            direction: fault.order.direction.unwrap_or_default(),
+            delay_ms: is(Kind::Delay).then(|| fault.order.delay_ms.unwrap_or_default()),
+            random_ms: is(Kind::Delay).then(|| fault.order.random_ms.unwrap_or_default()),
+            share: fault.order.share,
             heals_in_ms: ms(self.until.saturating_duration_since(Instant::now())),
             hits: self.hits.load(Ordering::Relaxed),
             words: fault.words(),

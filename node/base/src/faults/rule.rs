@@ -1,18 +1,11 @@
-//! The rules of one fault: reads its JSON, checks it, and says which messages it affects.
+//! The released types of partitions, delays and losses, and which messages a fault affects. Their
+//! checks and descriptions are those of `tristream_faults`.
 //!
-//! Pure: no clock, no randomness, no I/O. Invariant: a `Fault` names only AZs of other nodes, and
-//! each of its numbers is within its bounds.
-
-use std::time::Duration;
+//! Pure. Invariant: a `Fault` has been checked.
 
 use serde::{Deserialize, Serialize};
 
-/// How long a fault lasts by default.
-pub const LAST_DEFAULT: Duration = Duration::from_secs(60);
-/// The longest time for a fault.
-pub const LAST_MAX: Duration = Duration::from_secs(600);
-/// The longest delay of a message, random part included.
-pub const DELAY_MAX: Duration = Duration::from_secs(60);
+use super::{Direction, LocalKind, LocalOrder};
 
 /// What a fault does to messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,25 +25,16 @@ impl Kind {
 
     /// Its name in JSON and in metrics.
     pub fn name(self) -> &'static str {
+        self.in_model().name()
+    }
+
+    fn in_model(self) -> LocalKind {
         match self {
-            Kind::Partition => "partition",
-            Kind::Delay => "delay",
-            Kind::Loss => "loss",
+            Kind::Partition => LocalKind::Partition,
+            Kind::Delay => LocalKind::Delay,
+            Kind::Loss => LocalKind::Loss,
         }
     }
-}
-
-/// Which messages a fault affects, as seen from the node that has the fault.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Direction {
-    /// Messages to the other AZs, and messages from them.
-    #[default]
-    Both,
-    /// Messages that this node sends.
-    To,
-    /// Messages that this node receives.
-    From,
 }
 
 /// The direction of one message.
@@ -62,21 +46,13 @@ pub enum Flow {
     From,
 }
 
-impl Direction {
-    pub(super) fn words(self) -> &'static str {
-        match self {
-            Direction::Both => "to and from",
-            Direction::To => "to",
-            Direction::From => "from",
-        }
-    }
-
-    pub(super) fn covers(self, flow: Flow) -> bool {
-        matches!(
-            (self, flow),
-            (Direction::Both, _) | (Direction::To, Flow::To) | (Direction::From, Flow::From)
-        )
-    }
+/// Whether a fault affects messages between this node and `zone` in this direction.
+pub(super) fn covers(order: &LocalOrder, zone: &str, flow: Flow) -> bool {
+    let has_direction = matches!(
+        (order.direction.unwrap_or_default(), flow),
+        (Direction::Both, _) | (Direction::To, Flow::To) | (Direction::From, Flow::From)
+    );
+    has_direction && order.zones().iter().any(|known| known == zone)
 }
 
 /// The request for a fault: the body of `POST /admin/v1/faults`.
@@ -104,93 +80,43 @@ pub struct Order {
     pub share: Option<f64>,
 }
 
-/// Fails unless `zones` are one or more of `others`.
-pub(super) fn check_zones(zones: &[String], others: &[String]) -> Result<(), String> {
-    if zones.is_empty() {
-        return Err(format!("specify the affected zones: {}", others.join(", ")));
-    }
-    if let Some(strange) = zones.iter().find(|zone| !others.contains(zone)) {
-        let others = others.join(", ");
-        return Err(format!(
-            "{strange:?} is not one of this node's peer zones, which are {others}"
-        ));
-    }
-    Ok(())
-}
-
 /// A checked fault.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
     pub(super) kind: Kind,
-    pub(super) zones: Vec<String>,
-    pub(super) direction: Direction,
-    pub(super) last: Duration,
-    pub(super) delay: Duration,
-    pub(super) random: Duration,
-    pub(super) share: f64,
+    pub(super) order: LocalOrder,
 }
 
 impl Fault {
     /// Checks a request for a node whose peers are in the AZs `others`. The error says what is
     /// wrong.
     pub fn of(order: Order, others: &[String]) -> Result<Fault, String> {
-        let Order { fault: kind, az: zones, direction, for_ms, delay_ms, random_ms, share } = order;
-        check_zones(&zones, others)?;
-        let last = for_ms.map_or(LAST_DEFAULT, Duration::from_millis);
-        if last.is_zero() || last > LAST_MAX {
-            return Err(format!("for_ms must be between 1 and {}", LAST_MAX.as_millis()));
-        }
-        if kind != Kind::Delay && (delay_ms.is_some() || random_ms.is_some()) {
-            return Err("delay_ms and random_ms apply only to a delay".to_owned());
-        }
-        if kind != Kind::Loss && share.is_some() {
-            return Err("share applies only to a loss".to_owned());
-        }
-        let delay_ms = [delay_ms, random_ms].map(Option::unwrap_or_default);
-        let [delay, random] = delay_ms.map(Duration::from_millis);
-        let longest = delay.saturating_add(random);
-        if kind == Kind::Delay && (longest.is_zero() || longest > DELAY_MAX) {
-            return Err(format!(
-                "delay_ms + random_ms must be between 1 and {}",
-                DELAY_MAX.as_millis()
-            ));
-        }
-        let share = share.unwrap_or_default();
-        if kind == Kind::Loss && !(share > 0.0 && share <= 1.0) {
-            return Err("share must be more than 0 and at most 1".to_owned());
-        }
-        Ok(Fault { kind, zones, direction, last, delay, random, share })
+        let mut checked = LocalOrder::new(order.fault.in_model());
+        checked.az = Some(order.az);
+        checked.direction = Some(order.direction);
+        checked.for_ms = order.for_ms;
+        checked.delay_ms = order.delay_ms;
+        checked.random_ms = order.random_ms;
+        checked.share = order.share;
+
+        checked.check_at(others).map_err(|why| why.to_string())?;
+        Ok(Fault { kind: order.fault, order: checked })
     }
 
-    /// Whether the fault affects messages between this node and `zone` in this direction.
     pub(super) fn covers(&self, zone: &str, flow: Flow) -> bool {
-        self.direction.covers(flow) && self.zones.iter().any(|known| known == zone)
+        covers(&self.order, zone, flow)
     }
 
     /// The fault in words: `no message to and from az-b, az-c`.
     pub fn words(&self) -> String {
-        let zones = self.zones.join(", ");
-        let way = self.direction.words();
-        match self.kind {
-            Kind::Partition => format!("no message {way} {zones}"),
-            Kind::Delay if self.random.is_zero() => {
-                format!("messages {way} {zones} take {} ms longer", self.delay.as_millis())
-            }
-            Kind::Delay => {
-                let least = self.delay.as_millis();
-                let most = (self.delay + self.random).as_millis();
-                format!("messages {way} {zones} take {least} to {most} ms longer")
-            }
-            Kind::Loss => {
-                format!("{} % of messages {way} {zones} are lost", self.share * 100.0)
-            }
-        }
+        self.order.words()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::faults::LAST_DEFAULT;
 
     fn others() -> Vec<String> {
         ["az-b", "az-c"].map(str::to_owned).to_vec()
@@ -204,7 +130,7 @@ mod tests {
     #[test]
     fn an_order_is_read_and_has_defaults() {
         let cut = read(r#"{"fault":"partition","az":["az-b"]}"#).expect("legal");
-        assert_eq!((cut.kind, cut.last), (Kind::Partition, LAST_DEFAULT));
+        assert_eq!((cut.kind, cut.order.last()), (Kind::Partition, LAST_DEFAULT));
         assert!(cut.covers("az-b", Flow::To));
         assert!(cut.covers("az-b", Flow::From));
         assert!(!cut.covers("az-c", Flow::To), "only the zones that are named");

@@ -255,6 +255,7 @@ impl Host for Doomed {
 async fn a_power_loss_discards_exactly_the_unsynced_writes_and_a_kill_none() -> anyhow::Result<()> {
     for (fault, expected) in [
         ("power_loss", ["synced", "renamed", "block", ""]),
+        ("torn_write", ["sy11ed", "renamed", "block, l", "no"]),
         ("kill", ["sy111222", "renamed", "block, late, dead", "note"]),
     ] {
         let (faults, _) = faults_of("127.0.0.1:2");

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use super::rule::covers;
 use super::{Faults, Flow, LocalKind, LocalOrder};
 
 const PACKET_BYTES: usize = 1_500;
@@ -34,7 +35,7 @@ impl Faults {
     /// Waits until no gray link holds a message of this size.
     pub(super) async fn wait_fits(&self, zone: &str, flow: Flow, bytes: usize) {
         let holds =
-            |order: &LocalOrder| order.covers(zone, flow) && bytes as u64 > order.bytes_max();
+            |order: &LocalOrder| covers(order, zone, flow) && bytes as u64 > order.bytes_max();
         while let Some(gray) = self.meet(LocalKind::GrayLink, holds) {
             gray.healed.cancelled().await;
         }
@@ -42,7 +43,7 @@ impl Faults {
 
     /// Waits for as long as a narrow link needs to send so many bytes.
     pub(super) async fn wait_sent(&self, zone: &str, flow: Flow, bytes: usize) {
-        let Some(narrow) = self.meet(LocalKind::NarrowLink, |it| it.covers(zone, flow)) else {
+        let Some(narrow) = self.meet(LocalKind::NarrowLink, |it| covers(it, zone, flow)) else {
             return;
         };
         let Some(kbits) = narrow.order.kbits else { return };

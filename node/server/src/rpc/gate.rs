@@ -72,6 +72,7 @@ where
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         Box::pin(async move {
+            faults.wait_port_open(&zone).await;
             faults.wait_open(&zone, Flow::From).await;
             inner.call(request).await
         })

@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = files![
     "consumers.js",
     "queues.js",
     "links.js",
+    "catalog.js",
     "faults.js",
     "logs.css",
     "logs.js",

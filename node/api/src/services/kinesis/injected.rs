@@ -1,5 +1,5 @@
-//! The injected faults that an application sees: errors, a PutRecords that fails in part, and lost
-//! responses.
+//! The injected faults that an application sees: errors, a PutRecords that fails in part, and slow
+//! or lost responses.
 //!
 //! Invariants: only calls that are permitted meet a fault; a call or record that gets an injected
 //! error was not carried out by that attempt, and a throttled record by no attempt. Must not know
@@ -60,7 +60,9 @@ impl<'a> Injected<'a> {
         &self,
         work: BoxFuture<'_, Result<Reply, Error>>,
     ) -> Result<Reply, Error> {
-        FAULTS.scope(self.faults.clone(), work).await
+        let reply = FAULTS.scope(self.faults.clone(), work).await;
+        Box::pin(self.stream.name.delay_response(self.faults)).await;
+        reply
     }
 
     /// Whether the response to this successful call is lost.

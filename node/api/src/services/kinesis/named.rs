@@ -107,6 +107,11 @@ impl Name {
         faults.hits_call(kind, &self.0, draw)
     }
 
+    /// Waits for as long as a fault delays a response about this stream.
+    pub(super) async fn delay_response(&self, faults: &Faults) {
+        faults.delay_response(&self.0).await;
+    }
+
     /// The request to create a stream of this name.
     pub(super) fn new_stream(
         &self,

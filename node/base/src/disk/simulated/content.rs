@@ -111,6 +111,10 @@ impl Content {
         }
         self.now = self.durable.clone();
     }
+
+    pub(super) fn doom_unsynced(&mut self) {
+        self.unsynced.clear();
+    }
 }
 
 impl Damage {

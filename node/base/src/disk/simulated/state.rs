@@ -108,6 +108,10 @@ impl State {
         self.forget_unnamed();
     }
 
+    pub(super) fn doom_unsynced(&mut self) {
+        self.files.values_mut().for_each(Content::doom_unsynced);
+    }
+
     fn uncounted_file(&self) -> Option<FileId> {
         self.names.get(self.uncounted.as_ref()?).copied()
     }

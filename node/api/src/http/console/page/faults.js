@@ -1,6 +1,7 @@
 // The view of faults: choose a zone or a link, do something to it, and see what the leaders do.
 
 import { order } from './api.js';
+import { FAULTS } from './catalog.js';
 import { endpoint, flag, onSend, program, quoted, showCommand } from './command.js';
 import { condition, troubles } from './condition.js';
 import { $, fill, make, offer, theirs } from './dom.js';
@@ -10,21 +11,36 @@ import { cluster } from './model.js';
 import { faultToken } from './token.js';
 import { SECOND, lasting } from './words.js';
 
-const { kind, disk, calls, stream, delay, loss, seconds, go } = $('impose').elements;
+const { kind, disk, calls, more, stream, delay, loss, amount, seconds, go } = $('impose').elements;
 const healed = $('heal').elements.zone;
 
-const isOfProcess = (fault) => ['pause', 'kill', 'power_loss', 'stop', 'wipe'].includes(fault);
-const isOfLink = (fault) => ['partition', 'delay', 'loss'].includes(fault);
-const chosen = () => ({ disk, calls }[kind.value] ?? kind).value;
+const isOfProcess = (fault) => ['down', 'paused'].includes(FAULTS[fault].effect);
+const isOfLink = (fault) => FAULTS[fault]?.scope === 'links';
+const chosen = () => ({ disk, calls, more }[kind.value] ?? kind).value;
+
+/** The list that offers a fault, unless it has a button of its own. */
+function listOf(fault) {
+  const { scope, effect } = FAULTS[fault];
+  if ([...kind].some(({ value }) => value === fault)) return null;
+  if (scope === 'calls') return calls;
+  if (scope === 'archive') return cluster.archive ? disk : null;
+  return effect.endsWith('disk') || fault === 'failed_sync' ? disk : more;
+}
+
+/** The required parameter of the chosen fault that has no field of its own. */
+const otherParameter = () => FAULTS[chosen()].parameters.find(({ member, required }) => required && !['delay_ms', 'share'].includes(member));
 
 /** The fields that the chosen fault needs, each with its member of the order and its flag. */
 function settings() {
-  const [fault, isOfCalls] = [chosen(), kind.value === 'calls'];
+  const { parameters, needs_stream, destroys } = FAULTS[chosen()];
+  const takes = (name) => parameters.some(({ member }) => member === name);
+  const other = otherParameter();
   return [
-    [isOfCalls || fault === 'flip_bit', stream, { stream: stream.value }, flag('stream', stream.value)],
-    [!['wipe', 'flip_bit'].includes(fault), seconds, { for_ms: seconds.value * SECOND }, `--for ${seconds.value}s`],
-    [['delay', 'slow_disk'].includes(fault), delay, { delay_ms: Number(delay.value) }, `--by ${delay.value}ms`],
-    [isOfCalls || fault === 'loss', loss, { share: loss.value / 100 }, `--share ${loss.value}%`],
+    [needs_stream, stream, { stream: stream.value }, flag('stream', stream.value)],
+    [!destroys, seconds, { for_ms: seconds.value * SECOND }, `--for ${seconds.value}s`],
+    [takes('delay_ms'), delay, { delay_ms: Number(delay.value) }, `--by ${delay.value}ms`],
+    [takes('share'), loss, { share: loss.value / 100 }, `--share ${loss.value}%`],
+    [other, amount, { [other?.member]: Number(amount.value) }, `--${other?.flag} ${amount.selectedOptions[0]?.text}`],
   ].filter(([isNeeded]) => isNeeded).map(([, field, member, words]) => ({ field, member, words }));
 }
 
@@ -35,27 +51,31 @@ function plan() {
   const [{ id: az, az: ownZone }, other] = target();
   const [fault, needed, isOfCalls] = [chosen(), settings(), kind.value === 'calls'];
   const wanted = Object.assign({ fault, for_ms: fault === 'wipe' ? 1 : 10 * SECOND }, ...needed.map(({ member }) => member));
-  const node = ['wipe', 'flip_bit'].includes(fault) ? quoted(az) : flag('az', az);
+  const node = FAULTS[fault].destroys ? quoted(az) : flag('az', az);
   const where = isOfCalls ? [] : [node, ...(other ? [flag('from', other.az)] : [])];
   const command = [`${program()} fault ${fault.replace('_', '-')}`, ...where, ...needed.map(({ words }) => words)];
   if (cluster.folder && fault === 'wipe') return { body: { do: 'wipe', az }, command: [...command, ...endpoint(), ...folder()] };
   if (cluster.folder && HALTS[fault]) return { body: { do: 'halt', az, how: fault, for_ms: wanted.for_ms }, command: [...command, ...folder()] };
-  if (fault === 'power_loss') wanted.after_ms = SECOND / 2;
+  if (FAULTS[fault].cuts_power) wanted.after_ms = SECOND / 2;
   if (isOfLink(fault)) wanted.az = (other ? [other] : cluster.firsts).map((zone) => zone.az).filter((name) => name !== ownZone);
-  return { body: { do: isOfLink(fault) ? 'impose' : 'inject', az: isOfCalls ? null : az, order: wanted }, command: [...command, ...endpoint()] };
+  return { body: { do: 'inject', az: isOfCalls ? null : az, order: wanted }, command: [...command, ...endpoint()] };
 }
 
-const haltsThisNode = () => isOfProcess(kind.value) && target()[0] === cluster.me;
+const haltsThisNode = () => isOfProcess(chosen()) && target()[0] === cluster.me;
 
 function drawForm() {
   for (const radio of kind) {
     radio.disabled = !isOfLink(radio.value) && target().length > 1;
     if (radio.disabled && radio.checked) kind.value = 'partition';
   }
-  $('archive-outage').hidden = !cluster.archive;
+  for (const list of [disk, calls, more]) {
+    offer(list, Object.keys(FAULTS).filter((fault) => listOf(fault) === list).map((fault) => [fault.replace('_', '-'), fault]));
+  }
+  offer(amount, otherParameter()?.choices ?? []);
+  fill('amount-name', otherParameter()?.flag ?? '');
   offer(stream, cluster.streams.map(({ name }) => [name, name]));
   const shown = [kind.value, ...settings().map(({ field }) => field.name)];
-  for (const select of [disk, calls, stream, delay, loss, seconds]) select.parentNode.hidden = !shown.includes(select.name);
+  for (const select of [disk, calls, more, stream, delay, loss, amount, seconds]) select.parentNode.hidden = !shown.includes(select.name);
   fill('target', kind.value === 'calls' ? 'All nodes' : titleOf(target()));
   fill(go, chosen() === kind.value ? [...kind].find(({ checked }) => checked).parentNode.textContent.trim() : 'Inject');
   go.disabled = shown.includes('stream') && !stream.value;
@@ -65,7 +85,7 @@ function drawForm() {
   else if (go.disabled) fill('caution', 'This fault needs a stream. Create one first.');
   else if (chosen() === 'flip_bit') fill('caution', `This corrupts a record on the disk of ${target()[0].name}, which repairs it from another zone.`);
   else if (kind.value === 'calls') fill('caution', 'This affects the Kinesis API, but not native clients.');
-  else fill('caution', '');
+  else fill('caution', chosen() === kind.value ? '' : FAULTS[chosen()].about);
 }
 
 function imposedOn({ name, halted, faults }) {

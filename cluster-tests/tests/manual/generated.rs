@@ -1,0 +1,111 @@
+//! The parts of the manual and of the console that are generated from the code are current.
+//!
+//! With `TRISTREAM_GENERATE=1`, these tests write them.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use tristream_cluster_tests::clusters::binary::workspace_root;
+use tristream_faults::script::Script;
+use tristream_faults::{Kind, Parameter, Scope, Unit};
+
+use super::page::read;
+
+/// Compares the lines between the two markers of a file with `expected`.
+fn assert_current(path: &str, expected: &[String]) {
+    let text = read(path);
+    let mut lines = Vec::from_iter(text.lines().map(str::to_owned));
+    let marker = |word| lines.iter().position(|line| line.contains(word)).expect("a marker");
+    let range = marker("begin generated") + 1..marker("end generated");
+    if lines[range.clone()] == *expected {
+        return;
+    }
+
+    assert!(
+        std::env::var_os("TRISTREAM_GENERATE").is_some(),
+        "{path} is outdated: run TRISTREAM_GENERATE=1 cargo test --workspace --test manual generated"
+    );
+    lines.splice(range, expected.iter().cloned());
+    fs::write(workspace_root().join(path), lines.join("\n") + "\n").expect("written");
+}
+
+fn table(heads: &[&str]) -> Vec<String> {
+    vec![format!("| {} |", heads.join(" | ")), format!("|{}", "---|".repeat(heads.len()))]
+}
+
+fn described(Parameter { member, flag, unit, bounds, default, .. }: &Parameter) -> String {
+    let bounds = match unit {
+        Unit::Percent => "up to 1".to_owned(),
+        _ => format!("{} to {}", bounds.start(), bounds.end()),
+    };
+    let default = default.map(|value| format!(", by default {}", unit.json(value)));
+    format!("`--{flag}` or `{member}`: {bounds}{}", default.unwrap_or_default())
+}
+
+#[test]
+fn the_table_of_faults_is_current() {
+    let mut lines = table(&["Fault", "Acts on", "Effect", "Parameters"]);
+    for kind in Kind::ALL {
+        let spec = kind.spec();
+        let scope = match spec.scope {
+            Scope::Links => "links",
+            Scope::Node => "nodes",
+            Scope::Archive => "the archive",
+            Scope::Calls => "calls",
+        };
+        let parameters = Vec::from_iter(spec.parameters.iter().map(described)).join("; ");
+        lines.push(format!("| `{kind}` | {scope} | {}. | {parameters} |", spec.summary));
+    }
+    assert_current("docs/reference/faults.md", &lines);
+}
+
+#[test]
+fn the_table_of_scenarios_is_current() {
+    let directory = "client/chaos/scenarios";
+    let files = fs::read_dir(workspace_root().join(directory)).unwrap();
+    let mut files =
+        Vec::from_iter(files.map(|file| file.unwrap().file_name().display().to_string()));
+    files.sort();
+
+    let mut lines = table(&["Scenario", "What it shows"]);
+    for file in files {
+        let json: Value = read(&format!("{directory}/{file}")).parse().unwrap();
+        let shows = Script::parse(&json).unwrap().shows;
+        let name = file.trim_end_matches(".json");
+        lines.push(format!("| [`{name}`](../../{directory}/{file}) | {shows} |"));
+    }
+    assert_current("docs/reference/scenarios.md", &lines);
+}
+
+fn offered(Parameter { member, flag, unit, usual, default, .. }: &Parameter) -> Value {
+    let choices = [*usual.end(), *usual.start()].map(|value| (unit.text(value), unit.json(value)));
+    json!({"member": member, "flag": flag, "required": default.is_none(), "choices": choices})
+}
+
+#[test]
+fn the_catalog_of_the_console_is_current() {
+    let mut lines = vec!["export const FAULTS = {".to_owned()];
+    for kind in Kind::ALL {
+        let spec = kind.spec();
+        let warning = kind.warning().map(|warning| format!(" Note that {warning}."));
+        let entry = json!({
+            "about": format!("{}.{}", spec.summary, warning.unwrap_or_default()),
+            "scope": spec.scope,
+            "effect": spec.effect,
+            "needs_stream": kind.needs_stream(),
+            "destroys": kind.destroys(),
+            "cuts_power": kind.cuts_power(),
+            "parameters": Vec::from_iter(spec.parameters.iter().map(offered)),
+        });
+        lines.push(format!("  {}: {entry},", kind.name()));
+    }
+    lines.push("};".to_owned());
+    assert_current("node/api/src/http/console/page/catalog.js", &lines);
+}
+
+#[test]
+fn the_example_of_a_script_is_valid() {
+    let page = read("docs/reference/scenarios.md");
+    let example = page.split("```").nth(1).unwrap().trim_start_matches("json");
+    tristream_chaos::Script::parse(example).unwrap();
+}

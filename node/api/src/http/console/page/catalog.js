@@ -1,0 +1,4 @@
+// The faults of `tristream_faults`. The test `manual` generates this list.
+
+// begin generated
+// end generated

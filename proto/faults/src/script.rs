@@ -1,0 +1,103 @@
+//! Faults at fixed times, for a real cluster or the simulation (docs/reference/scenarios.md).
+//!
+//! Invariant: whatever is not understood is refused, and never skipped.
+
+mod event;
+mod fields;
+mod version_1;
+mod version_2;
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use serde_json::{Value, json};
+
+pub use event::{Action, Event, Expect, Member, Part, Target, names};
+use fields::Fields;
+
+const VERSION: u64 = 2;
+const EVENTS_MAX: usize = 1_000;
+/// A fault that has not hit yet stays for up to this much longer.
+pub const GRACE: Duration = Duration::from_secs(15);
+
+/// A script of either version.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Script {
+    /// What the experiment shows.
+    pub shows: String,
+    pub seed: Option<u64>,
+    pub expect: Expect,
+    /// In the order of the file.
+    pub events: Vec<Event>,
+    /// Where it does something else than its author may think.
+    pub warnings: Vec<String>,
+}
+
+impl Script {
+    /// Reads a list of events, or an object that has one in `events`.
+    pub fn parse(json: &Value) -> anyhow::Result<Script> {
+        let is_version_1 = is_version_1(json);
+        let settings = if json.is_object() { json.clone() } else { json!({ "events": json }) };
+        let mut fields = Fields::of(settings)?;
+        let mut script = Script::default();
+
+        if is_version_1 {
+            version_1::drop_ignored_settings(&mut fields);
+        } else {
+            let version = fields.optional("version").unwrap_or(VERSION.into());
+            ensure!(version == VERSION, "\"version\" must be {VERSION}, and is {version}");
+            let shows = fields.optional("shows").unwrap_or_else(|| "".into());
+            script.shows = shows.as_str().context("\"shows\" must be a text")?.to_owned();
+        }
+
+        if fields.has("seed") {
+            script.seed = Some(fields.number("seed", 0..=u64::MAX)?);
+        }
+        script.expect = fields.expect()?;
+        let Value::Array(events) = fields.take("events")? else {
+            bail!("the events must be a list")
+        };
+        fields.finish()?;
+        ensure!(events.len() <= EVENTS_MAX, "a script has at most {EVENTS_MAX} events");
+
+        for (number, json) in (1..).zip(events) {
+            if is_version_1 && let Some(warning) = version_1::warning(&json) {
+                script.warnings.push(format!("event {number}: {warning}"));
+            }
+            let event = if is_version_1 { version_1::event(json) } else { Event::parse(json) };
+            script.events.push(event.with_context(|| format!("event {number}"))?);
+        }
+
+        ensure!(script.events.iter().any(|event| event.action != Action::Wait), "it has no faults");
+        Ok(script)
+    }
+}
+
+/// Whether a script has neither a version nor the times of version 2, which mark a plain list.
+pub fn is_version_1(json: &Value) -> bool {
+    let events = json.get("events").unwrap_or(json);
+    json["version"].is_null() && events[0].get("at_ms").is_none()
+}
+
+/// Divides events at their waits. The cluster recovers between two steps, and each time then counts
+/// from the start of its step.
+pub fn steps(mut events: Vec<Event>) -> Vec<Vec<Event>> {
+    events.sort_by_key(|event| event.at);
+
+    let mut steps = Vec::new();
+    let mut step = Vec::new();
+    let mut begun = Duration::ZERO;
+    for event in events {
+        if event.action == Action::Wait {
+            steps.push(std::mem::take(&mut step));
+            begun = event.at;
+        } else {
+            step.push(Event { at: event.at - begun, ..event });
+        }
+    }
+
+    steps.push(step);
+    steps.retain(|step| !step.is_empty());
+    steps
+}
