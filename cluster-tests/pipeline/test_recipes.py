@@ -3,6 +3,7 @@
 import itertools
 import json
 import re
+import resource
 import subprocess
 import time
 
@@ -91,6 +92,47 @@ def test_a_run_fails_exactly_if_it_skips_a_rotation(o, place, name, then, first,
     assert ("the run failed" not in done.stdout) == is_complete, done.stderr
     assert is_complete or rotations > 1
     assert "web2" not in done.stderr and "web10" not in done.stderr
+
+
+@pytest.mark.parametrize("name", ["$log.log.$n", "$log.log-2027010$n", "$log-$n.log"])
+@pytest.mark.parametrize("then", [":", "gzip"])
+@pytest.mark.parametrize("logs", ["web web2 web_3", "web2 web-80 web"])
+@pytest.mark.parametrize("rotations", [1, 3])
+def test_another_log_never_fails_a_run(o, place, name, then, logs, rotations):
+    o.stream(place.name)
+    script = f"""
+        for log in {logs}; do echo first $log >$log.log; done
+        tristream agent {place.name} web.log --once
+        for n in $(seq {rotations}); do for log in {logs}; do
+            sleep 0.02; mv $log.log {name}; echo line $log $n >$log.log; {then} {name}
+        done; done
+        tristream agent {place.name} web.log --once || echo the run failed
+        tristream tail {place.name} --from trim-horizon --no-follow
+    """
+    done = shell(o, script, place)
+    is_complete = done.stdout.count("line web ") == rotations
+    assert ("the run failed" not in done.stdout) == is_complete, done.stderr
+    assert is_complete or rotations > 1
+    assert not re.search(r"/web(2|_3|-80)[.-]", done.stderr), done.stderr
+
+
+def test_the_agents_work_grows_in_proportion_to_its_new_files(o, place):
+    def cpu_per_file(count):
+        directory = place / str(count)
+        directory.mkdir()
+        command = "tristream agent many '*.log' --once"
+        (directory / "first.log").write_text("first\n")
+        shell(o, command, directory)
+        for number in range(count):
+            (directory / f"job-{number}.log").write_text(f"{number}\n")
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        shell(o, command, directory)
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return (after.ru_utime - before.ru_utime) / count
+
+    o.stream("many")
+    # Quadratic work would give up to 10.
+    assert cpu_per_file(15_000) / cpu_per_file(1_500) < 3
 
 
 def test_the_agent_resends_but_refuses_a_misspelled_former_pattern(o, place):

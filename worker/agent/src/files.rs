@@ -6,6 +6,7 @@
 //! moves to a new file.
 
 mod discovery;
+mod gaps;
 mod rotations;
 
 use std::cmp::Reverse;

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use tristream_cli::when;
 
+use super::gaps::Gaps;
 use super::{DEPARTED_MAX, Files, LINGER_MILLIS};
 use crate::gzip::{self, Archives, Content};
 use crate::listing::{Renames, unrotated};
@@ -215,23 +216,14 @@ impl Files {
 
     /// Reports the unknown files that may have had the former path of a rotated file, between it
     /// and the present one.
-    ///
-    /// Such a file is named like the rotated one apart from numbers or, if that is deleted, has the
-    /// letters of the path.
     pub(super) fn report_unsent(&mut self, rotated: &[(PathBuf, Metadata)]) {
-        let form = |path: &Path| without(path, |it| it.is_ascii_digit());
-        let letters = |path: &Path| without(path, |it| !it.is_alphabetic());
-        let next = |path: &Path| {
-            path.metadata().ok().and_then(|it| Identity::of(&it).created()).unwrap_or(u64::MAX)
-        };
+        let renamed = self.rotations.renamed.iter().rev();
+        let new_names = BTreeMap::from_iter(renamed.map(|(name, (identity, _))| (*identity, name)));
 
-        let mut gaps = BTreeMap::<_, Vec<_>>::new();
+        let mut gaps = Gaps::default();
         for (former, file) in rotated {
-            let name = self.rotations.renamed.iter().find(|it| it.1.0 == Identity::of(file));
-            let gap = (former, stamp(file).1, self.held(former), next(former));
-            gaps.entry(name.map_or_else(|| letters(former), |it| form(it.0)))
-                .or_default()
-                .push(gap);
+            let new_name = new_names.get(&Identity::of(file)).map(|name| name.as_path());
+            gaps.add(former, new_name, stamp(file).1, self.held(former));
         }
 
         // The rotated file cannot be compared if it was empty, or has been compressed or deleted.
@@ -241,38 +233,20 @@ impl Files {
                 && !compared.contains(former)
             {
                 let known = self.rotations.scanned.max(self.listing.since).max(self.held(former));
-                gaps.entry(letters(former)).or_default().push((
-                    former,
-                    known.saturating_mul(1_000_000),
-                    known,
-                    next(former),
-                ));
+                gaps.add(former, None, known.saturating_mul(1_000_000), known);
             }
+        }
+        if gaps.is_empty() {
+            return;
         }
 
-        let directories = BTreeSet::from_iter(gaps.keys().filter_map(|it| it.parent()));
-        let mut unsent = Vec::new();
-        for entry in directories.into_iter().flat_map(Path::read_dir).flatten().flatten() {
-            let Ok(file) = entry.metadata() else { continue };
-            let path = entry.path();
-            let identity = Identity::of(&file);
-            let is_within = |&(former, modified, held, next): &(&PathBuf, u64, u64, u64)| {
-                let is_timely = |it: u64| it >= held && (it <= next || gzip::is_named(&path));
-                stamp(&file).1 >= modified
-                    && identity.created().is_none_or(is_timely)
-                    && keeps_number(former, &path)
-            };
-            let names = [form(&path), letters(&path)];
-            if file.is_file()
-                && file.len() > 0
-                && stamp(&file).1 / 1_000_000 >= self.listing.since
-                && names.iter().filter_map(|it| gaps.get(it)).flatten().any(is_within)
-                && !self.knows(identity)
-                && !self.is_compressed_copy(&path)
-            {
-                unsent.push(path);
-            }
-        }
+        let followed = self.cursors().chain(self.departed.values()).map(|cursor| cursor.identity);
+        let known = BTreeSet::from_iter(followed.chain(self.listing.files.keys().copied()));
+        let mut unsent = gaps.files_within(|file| {
+            let is_recent = stamp(file).1 / 1_000_000 >= self.listing.since;
+            is_recent && !known.contains(&Identity::of(file))
+        });
+        unsent.retain(|path| !self.is_compressed_copy(path));
 
         for path in unsent {
             let what = "it is not sent; if it is a rotated log, widen the pattern to match it, and \
@@ -370,23 +344,6 @@ impl Files {
             held.insert(tail.path.clone(), time.saturating_sub(SLACK_MILLIS).max(created));
         }
     }
-}
-
-/// Whether a path has the numbers in the stem of a former one: `web1.log` is rotated to neither
-/// `web2.log.1` nor `web10.log.1`.
-fn keeps_number(former: &Path, path: &Path) -> bool {
-    let [stem, name] =
-        [former.file_stem(), path.file_name()].map(|it| it.unwrap_or_default().to_string_lossy());
-    let is_digit = |it: char| it.is_ascii_digit();
-    let is_whole =
-        |(_, rest): (&str, &str)| !(stem.ends_with(is_digit) && rest.starts_with(is_digit));
-    !stem.contains(is_digit) || name.split_once(&*stem).is_some_and(is_whole)
-}
-
-/// A path without `.gz` and without some characters in its name.
-fn without(path: &Path, is_dropped: fn(char) -> bool) -> PathBuf {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(name.trim_end_matches(".gz").replace(is_dropped, ""))
 }
 
 /// Files with their paths, their stamps and their former paths.
