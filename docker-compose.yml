@@ -46,7 +46,7 @@ x-environment: &environment
   TRISTREAM_TLS_NAMES: "az-a,az-b,az-c,${TRISTREAM_TLS_NAMES:-}"
   # Streams to create before the nodes are healthy: `TRISTREAM_STREAMS=orders:4,clicks docker compose up -d`.
   TRISTREAM_STREAMS: "${TRISTREAM_STREAMS:-}"
-  # The region of those streams. Choose it before the first start: a later change moves all streams, and is final.
+  # The region of those streams. Choose it before the first start: a cluster that has anything in it keeps its region.
   TRISTREAM_REGION: "${TRISTREAM_REGION:-}"
   # With 1, CreateStream and DeleteStream respond only when they have finished.
   TRISTREAM_WAIT_FOR_STREAMS: "${TRISTREAM_WAIT_FOR_STREAMS:-}"

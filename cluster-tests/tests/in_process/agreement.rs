@@ -220,8 +220,8 @@ async fn an_older_backup_gets_its_owner_and_its_ordinary_streams_back() -> anyho
     on_path("backup", backup.path(), &["--endpoint", &old.config(0).own().peer]).await?;
     drop(old);
 
-    // One node's value is enough for a restored cluster. A value that all have forgotten can be
-    // given later.
+    // One node's value is enough for a restored cluster. A value that all have forgotten cannot be
+    // given later, because the cluster has a stream.
     let mut new = in_process::Cluster::prepare(Storage::Real, |_| {})?;
     new.config_mut(2).region = "eu-west-1".into();
     let dir = new.data_dir(0).display().to_string();
@@ -230,7 +230,8 @@ async fn an_older_backup_gets_its_owner_and_its_ordinary_streams_back() -> anyho
     restart(&mut new, &[0, 1, 2], |_| {}).await?;
     wait_owner(&new, LOOKALIKE, &format!("eu-west-1:{DEFAULT}")).await?;
     restart(&mut new, &[0, 1, 2], |config| config.account = OURS.into()).await?;
-    wait_owner(&new, LOOKALIKE, &format!("eu-west-1:{OURS}")).await
+    wait_for_text(new.kinesis(0), "/admin/v1/cluster", "because it has the stream").await?;
+    wait_owner(&new, LOOKALIKE, &format!("eu-west-1:{DEFAULT}")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -118,13 +118,18 @@ async fn raise(router: &Router, metadata: &metadata::Handle, agreement: Option<&
     let from = metadata.view().cluster_version;
     let to = cluster_version::next(from, &spoken).unwrap_or(from);
     let others = others.into_iter().map(|(name, _, settings)| Some((name, settings?)));
-    let agreement = if to >= AGREEMENT { agreement } else { None };
-    let proposed =
-        match agreement.and_then(|it| it.choose(metadata, others.collect::<Option<_>>()?)) {
-            Some(settings) => metadata.agree(to, settings, PROPOSE_DEADLINE).await,
-            None if to > from => metadata.raise_cluster_version(to, PROPOSE_DEADLINE).await,
-            None => return,
-        };
+    let settings = match (agreement, others.collect::<Option<_>>()) {
+        (Some(agreement), Some(others)) if to >= AGREEMENT => {
+            agreement.choose(router, metadata, others).await
+        }
+        _ => None,
+    };
+
+    let proposed = match settings {
+        Some(settings) => metadata.agree(to, settings, PROPOSE_DEADLINE).await,
+        None if to > from => metadata.raise_cluster_version(to, PROPOSE_DEADLINE).await,
+        None => return,
+    };
     match proposed {
         Ok(_) if to == from => {}
         Ok(_) => tracing::info!(from, to, "all nodes support a newer cluster version: raising it"),

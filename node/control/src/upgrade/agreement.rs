@@ -120,13 +120,23 @@ impl Agreement {
         if own != in_force {
             tracing::info!("this node adopts the cluster's settings: {in_force}");
         }
-        if self.asks_to_change(in_force) {
-            warnings.set(OVERRULED, format!(
-                "this node is set to {own}, but uses the cluster's {in_force}: give all nodes the same settings"
-            ))
-        } else {
-            warnings.clear(OVERRULED)
+        if !self.asks_to_change(in_force) {
+            warnings.clear(OVERRULED);
+            return;
         }
+
+        let asked = in_force.changed_by(std::slice::from_ref(own));
+        let advice = if has_same_owner(in_force, &asked) {
+            "give all nodes the same settings"
+        } else {
+            "the account and region change only if all nodes are set alike, and there is no \
+             stream, table, job, user or policy. Otherwise, remove the setting; clients can use \
+             any region without it"
+        };
+        let text =
+            format!("this node is set to {own}, but uses the cluster's {in_force}: {advice}");
+        tracing::warn!("{text}");
+        warnings.set(OVERRULED, text);
     }
 
     fn asks_to_change(&self, stored: &SharedSettings) -> bool {
@@ -140,14 +150,20 @@ impl Agreement {
     }
 
     /// The values to store, if any, given the names and values of all other nodes.
-    pub(super) fn choose(
+    pub(super) async fn choose(
         &self,
+        router: &Router,
         metadata: &metadata::Handle,
         others: Vec<(String, SharedSettings)>,
     ) -> Option<SharedSettings> {
         let all = Vec::from_iter(others.iter().map(|(_, it)| it).chain([&self.own]).cloned());
         if let Some(stored) = metadata.view().shared.as_deref() {
-            return Some(stored.changed_by(&all)).filter(|next| next != stored);
+            let mut next = stored.changed_by(&all);
+            if !has_same_owner(stored, &next) && !self.may_change_owner(router, stored).await {
+                next.account.clone_from(&stored.account);
+                next.region.clone_from(&stored.region);
+            }
+            return (next != *stored).then_some(next);
         }
         let first = SharedSettings::first(&all, !self.is_restored && !awaits_first_rise(metadata));
         self.end_dispute();
@@ -163,8 +179,29 @@ impl Agreement {
         first
     }
 
+    /// Stored names omit the cluster's own account and region, so another owner would change what
+    /// they mean. It is therefore allowed only in an empty cluster.
+    async fn may_change_owner(&self, router: &Router, stored: &SharedSettings) -> bool {
+        match router.any_content().await {
+            Ok(None) => return true,
+            Ok(Some(content)) => {
+                let SharedSettings { account, region, .. } = stored;
+                let text = format!(
+                    "the cluster keeps account {account} in {region}, because it has {content}"
+                );
+                self.metrics.warnings().set(DISPUTED, text);
+            }
+            Err(error) => tracing::debug!(%error, "cannot tell whether the cluster is empty"),
+        }
+        false
+    }
+
     /// Withdraws the leader's warning that the nodes disagree.
     pub(super) fn end_dispute(&self) {
         self.metrics.warnings().clear(DISPUTED);
     }
+}
+
+fn has_same_owner(one: &SharedSettings, other: &SharedSettings) -> bool {
+    one.account == other.account && one.region == other.region
 }

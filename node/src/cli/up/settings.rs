@@ -75,9 +75,11 @@ pub(super) fn apply(
         let key = setting.key;
         if let Some((_, harm)) = FIXED.iter().find(|(fixed, _)| *fixed == key) {
             let old = old.map_or(format!("no {key}"), |value| format!("{key} = {value}"));
+            let may_edit = key == "retention_override_seconds";
+            let edit = if may_edit { " edit the files of all nodes," } else { "" };
             bail!(
                 "the saved settings have {old}, and if {flag} changed that, {harm}: \
-                 omit the flag, edit the files of all nodes, or choose another --data-dir"
+                 omit the flag,{edit} or choose another --data-dir"
             );
         }
 

@@ -5,6 +5,7 @@
 //! than the attempts last. So a write is repeated after any failure, and takes effect at most once.
 //! Must not know what a call does.
 
+mod contents;
 pub(crate) mod internal_calls;
 pub(crate) mod job_table;
 
