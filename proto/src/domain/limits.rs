@@ -17,7 +17,7 @@ pub const PUT_RECORDS_COUNT_MAX: usize = 500;
 pub const PUT_RECORDS_BYTES_MAX: usize = 10 << 20;
 /// Bound of the model on one record's data, whatever the stream allows.
 pub const RECORD_DATA_BYTES_CEILING: usize = 10 << 20;
-/// Largest record (data and key) of a stream that was created without a size of its own: 1 MiB.
+/// Most data in a record of a stream that was created without a size of its own: 1 MiB.
 pub const RECORD_BYTES_DEFAULT: usize = 1 << 20;
 /// Most records in one GetRecords.
 pub const GET_RECORDS_COUNT_MAX: usize = 10_000;

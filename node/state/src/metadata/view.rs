@@ -181,7 +181,7 @@ pub struct Stream {
     pub created: Timestamp,
     /// Hours for which records are kept.
     pub retention_hours: u32,
-    /// Largest record, data and key, in bytes.
+    /// The most bytes of data in one record.
     pub record_bytes_max: usize,
     /// The user's labels.
     #[serde(default)]

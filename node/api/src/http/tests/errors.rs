@@ -154,7 +154,8 @@ async fn at_its_limits() -> World {
 
 fn long_words() -> Words {
     let record = r#"{"PartitionKey": "", "Data": ""}"#;
-    let shown = "com.amazonaws.kinesis.v20131202.PutRecordsRequestEntry@c965e310";
+    let shown = "PutRecordsRequestEntry(data=java.nio.HeapByteBuffer[pos=0 lim=0 cap=0], \
+                 explicitHashKey=null, partitionKey=)";
     let large =
         json!({"PartitionKey": "a", "Data": STANDARD.encode(vec![7; 1_000_000])}).to_string();
     let words = [

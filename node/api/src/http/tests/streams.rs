@@ -225,6 +225,8 @@ async fn a_list_of_shards_goes_on_as_it_began() {
     let both = json!({"NextToken": token, "ShardFilter": {"Type": "AT_LATEST"}});
     let text = "NextToken and ShardFilter cannot be provided together.";
     list(both).await.is_error(400, invalid, text);
+    let named = list(json!({"NextToken": token, "StreamName": "s"})).await;
+    named.is_error(400, invalid, "NextToken and StreamName cannot be provided together.");
     let lacking = json!({"StreamName": "s", "ShardFilter": {"Type": "AT_TIMESTAMP"}});
     assert_eq!(list(lacking).await.json()["__type"], invalid);
     let other = json!({"StreamName": "s", "StreamCreationTimestamp": 1_790_000_001});

@@ -50,13 +50,13 @@ async fn records_may_be_put_behind_a_number_of_any_layout() {
 }
 
 #[tokio::test]
-async fn a_record_may_be_as_large_as_its_stream_allows_key_included() {
+async fn the_data_of_a_record_may_be_as_large_as_its_stream_allows() {
     use base64::Engine;
     let server = TestServer::with_stream("s", 1).await;
     let data = |n: usize| base64::engine::general_purpose::STANDARD.encode(vec![7; n]);
     let put = |n: usize| server.call("PutRecord", record(json!({"Data": data(n)})));
-    put((1 << 20) - 1).await.ok();
-    put(1 << 20).await.is_error(
+    put(1 << 20).await.ok();
+    put((1 << 20) + 1).await.is_error(
         400,
         "ValidationException",
         "1 validation error detected: Value at 'data' failed to satisfy constraint: Member must \

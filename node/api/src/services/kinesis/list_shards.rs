@@ -118,6 +118,7 @@ impl Input {
             return Ok((Place { stream: name, incarnation, filter, after: self.after }, stream));
         };
 
+        let place: Place = page_token::open(api, OPERATION, &token)?;
         for (name, given) in [
             ("StreamName", self.address.has_name()),
             ("StreamARN", self.address.has_arn()),
@@ -130,7 +131,6 @@ impl Input {
             }
         }
 
-        let place: Place = page_token::open(api, OPERATION, &token)?;
         let stream = api.described(&place.stream).await?;
         if stream.incarnation != place.incarnation {
             return Err(api.no_such_stream(&stream.name));

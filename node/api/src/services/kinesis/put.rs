@@ -6,7 +6,9 @@
 //! members, so that the operation can report what is wrong.
 
 use bytes::Bytes;
-use tristream_proto::domain::limits::{PUT_RECORDS_COUNT_MAX, RECORD_DATA_BYTES_CEILING};
+use tristream_proto::domain::limits::{
+    PUT_RECORDS_BYTES_MAX, PUT_RECORDS_COUNT_MAX, RECORD_DATA_BYTES_CEILING,
+};
 use tristream_proto::domain::{HashKey, PartitionKey, Record, ShardId};
 use tristream_router::router;
 use tristream_state::metadata::Distribution;
@@ -81,6 +83,7 @@ impl Put {
             Records::One(record) => {
                 let stream = with_room(api, stream, std::slice::from_ref(&record)).await?;
                 check_size(&stream, &record, String::new)?;
+                check_total(std::slice::from_ref(&record))?;
                 put_record::store(api, &stream, record, attempt).await
             }
             Records::Many(records) => {
@@ -123,7 +126,7 @@ pub(super) async fn with_room(
     stream: Stream,
     records: &[Record],
 ) -> Result<Stream, Error> {
-    let largest = records.iter().map(Record::bytes).max().unwrap_or_default();
+    let largest = records.iter().map(|record| record.data.len()).max().unwrap_or_default();
     if largest <= stream.record_bytes_max {
         return Ok(stream);
     }
@@ -178,6 +181,18 @@ impl RecordInput {
         checks.blob(&at("data"), length, RECORD_DATA_BYTES_CEILING);
     }
 
+    /// The record as AWS's errors show it.
+    pub(super) fn shown(&self) -> String {
+        let buffer = |length| format!("java.nio.HeapByteBuffer[pos=0 lim={length} cap={length}]");
+        let data = self.data.as_ref().map(Bytes::len).map(buffer);
+        format!(
+            "PutRecordsRequestEntry(data={}, explicitHashKey={}, partitionKey={})",
+            data.as_deref().unwrap_or("null"),
+            self.explicit_hash_key.as_deref().unwrap_or("null"),
+            self.partition_key.as_deref().unwrap_or("null"),
+        )
+    }
+
     /// Builds the record. The input must have passed `check`.
     pub(super) fn record(self) -> Result<Record, Error> {
         let partition_key = match &self.partition_key {
@@ -201,30 +216,31 @@ fn hash_key(text: &str) -> Result<HashKey, Error> {
     })
 }
 
-/// Refuses a record that is larger, with its key, than its stream allows. `path` ends in a dot, or
-/// is empty.
+/// Refuses a record whose data is larger than its stream allows. As at AWS, and against its
+/// documentation, the key does not count. `path` ends in a dot, or is empty.
 pub(super) fn check_size(
     stream: &Stream,
     record: &Record,
     path: impl FnOnce() -> String,
 ) -> Result<(), Error> {
     let max = stream.record_bytes_max;
-    if record.bytes() <= max {
+    if record.data.len() <= max {
         return Ok(());
     }
 
-    // The message shows the value only if the data alone is too large.
     let path = path();
-    let length = record.data.len();
-    let shown = if length > max {
-        format!(" 'java.nio.HeapByteBuffer[pos=0 lim={length} cap={length}]'")
-    } else {
-        String::new()
-    };
     Err(Error::Validation(format!(
-        "1 validation error detected: Value{shown} at '{path}data' failed to satisfy constraint: Member \
+        "1 validation error detected: Value at '{path}data' failed to satisfy constraint: Member \
          must have length less than or equal to {max}"
     )))
+}
+
+/// Refuses records that are too large for one request, with their keys.
+pub(super) fn check_total(records: &[Record]) -> Result<(), Error> {
+    if records.iter().map(Record::bytes).sum::<usize>() > PUT_RECORDS_BYTES_MAX {
+        return Err(Error::InvalidArgument("Records size exceeds 10 MB limit".to_owned()));
+    }
+    Ok(())
 }
 
 /// Translates the reason why a shard did not store records.

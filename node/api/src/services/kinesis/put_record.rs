@@ -38,6 +38,7 @@ pub(super) async fn run(
     }
     let stream = put::with_room(api, stream, std::slice::from_ref(&record)).await?;
     put::check_size(&stream, &record, String::new)?;
+    put::check_total(std::slice::from_ref(&record))?;
     if dry_run {
         return Err(Error::DryRun);
     }

@@ -5,7 +5,7 @@
 //! failure that their retry would cure fails the call as a whole.
 
 use tokio::time::Instant;
-use tristream_proto::domain::limits::{PUT_RECORDS_BYTES_MAX, PUT_RECORDS_COUNT_MAX};
+use tristream_proto::domain::limits::PUT_RECORDS_COUNT_MAX;
 use tristream_proto::domain::{Record, SequenceNumber};
 use tristream_router::router;
 
@@ -15,9 +15,6 @@ use super::put::{self, RecordInput};
 use super::record_lists::Outcomes;
 use super::validate::Checks;
 use super::{Api, Attempt, Error, Members, Reply, Stream, Value, encryption};
-
-/// AWS's text for a record in an error: Java's, with a hash that is always the same.
-const SHOWN_RECORD: &str = "com.amazonaws.kinesis.v20131202.PutRecordsRequestEntry@c965e310";
 
 type Outcome = Result<SequenceNumber, Error>;
 
@@ -55,10 +52,7 @@ pub(super) fn check_sizes(stream: &Stream, records: &[Record]) -> Result<(), Err
     for (at, record) in records.iter().enumerate() {
         put::check_size(stream, record, || format!("records.{}.member.", at + 1))?;
     }
-    if records.iter().map(Record::bytes).sum::<usize>() > PUT_RECORDS_BYTES_MAX {
-        return Err(Error::InvalidArgument("Records size exceeds 10 MB limit".to_owned()));
-    }
-    Ok(())
+    put::check_total(records)
 }
 
 /// Stores the records, after all checks.
@@ -99,7 +93,9 @@ fn take_records(items: Vec<Value>) -> Result<Vec<Option<RecordInput>>, Error> {
 fn check_records(checks: &mut Checks, records: &[Option<RecordInput>]) {
     let count = records.len();
     if count == 0 || count > PUT_RECORDS_COUNT_MAX {
-        let shown = format!("[{}]", vec![SHOWN_RECORD; count].join(", "));
+        let each =
+            records.iter().map(|it| it.as_ref().map_or("null".to_owned(), RecordInput::shown));
+        let shown = format!("[{}]", Vec::from_iter(each).join(", "));
         checks.length("records", count, &shown, 1, PUT_RECORDS_COUNT_MAX);
     }
     for (at, record) in records.iter().enumerate() {

@@ -8,7 +8,7 @@ use tristream_aws::validate::Pattern;
 pub(super) use tristream_aws::validate::{Checks, Text};
 
 static NAME_PATTERN: Pattern = Pattern::new("[a-zA-Z0-9_.-]+");
-static SEQUENCE_NUMBER_PATTERN: Pattern = Pattern::new(r"0|([1-9]\d{0,128})");
+static SEQUENCE_NUMBER_PATTERN: Pattern = Pattern::new(r"^(0|([1-9]\d{0,128}))$");
 static HASH_KEY_PATTERN: Pattern = Pattern::new(r"0|([1-9]\d{0,38})");
 static STREAM_ARN_PATTERN: Pattern = Pattern::new(r"arn:aws.*:kinesis:.*:\d{12}:stream/\S+");
 static CONSUMER_ARN_PATTERN: Pattern = Pattern::new(

@@ -88,13 +88,13 @@ pub(super) fn explained(router: &Router, shard: &Shard, refusal: wire::Refusal) 
 
 /// The checks of a record that depend on settings of its stream, which may have just changed.
 fn check_settings(stream: &Stream, record: &Record) -> Result<(), wire::Refusal> {
-    let bytes = record.bytes();
-    let is_keyless = bytes == record.data.len();
+    let bytes = record.data.len();
+    let is_keyless = record.bytes() == bytes;
     let Stream { name, record_bytes_max: max, .. } = stream;
     let why = if is_keyless && stream.settings.distribution != Distribution::Auto {
         format!("a record of stream {name} needs a partition key")
     } else if bytes > *max {
-        format!("a record has {bytes} bytes with its key, and stream {name} accepts at most {max}")
+        format!("a record has {bytes} bytes of data, and stream {name} accepts at most {max}")
     } else {
         return Ok(());
     };
