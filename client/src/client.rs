@@ -136,17 +136,31 @@ impl Client {
     /// Creates a stream. With `None` the cluster chooses the number of shards. The stream may still
     /// be `Creating` when this returns: see [`wait_until_active`](Self::wait_until_active).
     pub async fn create_stream(&self, name: &StreamName, shards: Option<u32>) -> Result<(), Error> {
+        self.create_and_name(name, shards).await.map(drop)
+    }
+
+    /// The same. Returns the stream that the name meant, unless an older node has responded.
+    #[doc(hidden)]
+    pub async fn create_and_name(
+        &self,
+        name: &StreamName,
+        shards: Option<u32>,
+    ) -> Result<Option<StreamName>, Error> {
         let request = wire::CreateStreamRequest {
             name: name.to_string(),
             shard_count: shards.unwrap_or_default(),
         };
-        self.ask(Policy::OnlyWithoutEffect, |mut node| {
-            let request = request.clone();
-            async move { accepted(answer(node.create_stream(request).await)?.refusal) }
-        })
-        .await?;
+        let meant = self
+            .ask(Policy::OnlyWithoutEffect, |mut node| {
+                let request = request.clone();
+                async move {
+                    let response = answer(node.create_stream(request).await)?;
+                    accepted(response.refusal).map(|()| response.name)
+                }
+            })
+            .await?;
         self.inner.maps.forget_meaning(name);
-        Ok(())
+        Ok(meant.parse().ok())
     }
 
     /// Waits until a stream is [`Active`](StreamStatus::Active), after it was created or resharded.
@@ -181,14 +195,24 @@ impl Client {
 
     /// Begins to delete a stream.
     pub async fn delete_stream(&self, name: &StreamName) -> Result<(), Error> {
+        self.delete_and_name(name).await.map(drop)
+    }
+
+    /// The same. Returns the stream that the name meant, unless an older node has responded.
+    #[doc(hidden)]
+    pub async fn delete_and_name(&self, name: &StreamName) -> Result<Option<StreamName>, Error> {
         let request = wire::DeleteStreamRequest { name: name.to_string() };
-        self.ask(Policy::OnlyWithoutEffect, |mut node| {
-            let request = request.clone();
-            async move { accepted(answer(node.delete_stream(request).await)?.refusal) }
-        })
-        .await?;
+        let meant = self
+            .ask(Policy::OnlyWithoutEffect, |mut node| {
+                let request = request.clone();
+                async move {
+                    let response = answer(node.delete_stream(request).await)?;
+                    accepted(response.refusal).map(|()| response.name)
+                }
+            })
+            .await?;
         self.inner.maps.forget_name(name);
-        Ok(())
+        Ok(meant.parse().ok())
     }
 
     /// All streams, sorted by name.

@@ -9,6 +9,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from botocore.httpsession import URLLib3Session
 
 from harness import (
     ACCOUNT,
@@ -229,9 +233,69 @@ def test_a_receive_that_has_lost_its_rights_takes_no_record(s):
 def test_a_template_names_the_account_of_its_user(s):
     s.stream(full(A, "own"))
     assert attempt(s, "put", "own", "1", **member(s, "writer", "--producer", "own")).returncode == 0
+    flags = ["--attach", "writer", "--replace"]
     for stream, is_moved in (("own", True), (full(ACCOUNT, "own"), False)):
-        done = attempt(s, "policy", "create", "writer", "--producer", stream, "--replace")
+        done = attempt(s, "policy", "create", "writer", "--producer", stream, *flags)
         assert done.returncode == 0 and (f"account {A}" in done.stderr) == is_moved, done.stderr
+
+
+@pytest.mark.parametrize("template", ["producer", "consumer"])
+@pytest.mark.parametrize("account", [ACCOUNT, B])
+@pytest.mark.parametrize("attached", ["at-once", "later"])
+def test_the_same_command_gives_the_same_policy(s, template, account, attached):
+    name = f"{template}-{account}-{attached}"
+    s.cli("user", "create", name, "--account", account)
+    command = ["policy", "create", name, f"--{template}", "orders"]
+    command += ["--attach", name] if attached == "at-once" else []
+    s.cli(*command)
+    s.cli("policy", "attach", name, name)
+    first = s.cli("policy", "show", name)
+    for more in ([], ["--replace"]):
+        s.cli(*command, *more)
+        assert s.cli("policy", "show", name) == first
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["delete", "split 0", "merge 0 1", "scale --shards 3", "mode on-demand", "tags a=b"],
+)
+def test_a_change_names_a_stream_of_another_region(s, line):
+    verb, *more = line.split()
+    plain, other = f"here-{verb}", f"{ACCOUNT}/eu-west-1/there-{verb}"
+    s.stream(plain, 2), s.stream(other, 2)
+    here = attempt(s, "stream", verb, plain, *more)
+    assert here.returncode == 0 and ACCOUNT not in here.stderr, here.stderr
+    there = attempt(s, "stream", verb, f"there-{verb}", *more)
+    assert there.returncode == 0 and other in there.stderr, there.stderr
+
+
+def test_a_change_names_a_stream_of_the_callers_account(s):
+    for verb, name, *more in ["create", "one"], ["create", "two", "--if-missing"]:
+        done = attempt(s, "stream", verb, name, "--wait", *more, **s.team)
+        assert done.returncode == 0 and full(A, name) in done.stderr, done.stderr
+    assert full(A, "one") in attempt(s, "stream", "delete", "one", **s.team).stderr
+
+
+@pytest.mark.parametrize(
+    "body, fault, node",
+    [
+        ({"do": "inject", "order": {"fault": "slow_disk", "delay_ms": 1}}, "slow_disk", "az-b"),
+        ({"do": "impose", "order": {"fault": "loss", "az": ["az-a"], "share": 7}}, "loss", "az-c"),
+        ({"do": "halt", "how": "pause", "for_ms": 1}, "pause", "az-c"),
+        ({"do": "heal"}, "heal", "az-b"),
+    ],
+)
+def test_the_audit_log_has_the_fault_and_the_node_of_the_console(s, body, fault, node):
+    data = json.dumps(body | {"az": node}).encode()
+    request = AWSRequest("POST", f"{s.urls[0]}/console/api/fault", data=data)
+    key = Credentials(*s.keys((s.data / "secrets/credentials").read_text()))
+    SigV4Auth(key, "kinesis", "us-east-1").add_auth(request)
+    status = URLLib3Session().send(request.prepare()).status_code
+
+    (line,) = audited(s, "ConsoleFault", f'"{fault}"')
+    shown = line["requestParameters"]
+    assert shown.items() >= (body.get("order", {}) | {"fault": fault, "node": node}).items()
+    assert ("errorCode" in line) == (status != 200) == (fault == "loss")
 
 
 def test_only_an_administrator_who_may_read_the_stream_seeks_a_channel(s):

@@ -237,6 +237,9 @@ pub struct CreateStreamRequest {
 pub struct CreateStreamResponse {
     #[prost(message, optional, tag = "1")]
     pub refusal: ::core::option::Option<Refusal>,
+    /// The stream that the name meant. Empty from an older node.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteStreamRequest {
@@ -247,6 +250,9 @@ pub struct DeleteStreamRequest {
 pub struct DeleteStreamResponse {
     #[prost(message, optional, tag = "1")]
     pub refusal: ::core::option::Option<Refusal>,
+    /// The stream that the name meant. Empty from an older node.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SplitShardRequest {

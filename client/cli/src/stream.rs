@@ -240,9 +240,10 @@ pub async fn resolve_and_say(client: &Client, name: &StreamName) -> Result<(), E
 }
 
 async fn delete(client: &Client, name: &StreamName) -> anyhow::Result<()> {
-    // With a key, the stream is the caller's own, and describing it would need another right.
-    let meant = if client.access().is_some() { name.clone() } else { meant(client, name).await? };
-    client.delete_stream(name).await?;
+    // An older node does not say what it deletes. With a key, asking it would need another right.
+    let expected =
+        if client.access().is_some() { name.clone() } else { meant(client, name).await? };
+    let meant = client.delete_and_name(name).await?.unwrap_or(expected);
     screen::say(format!("stream {meant} is being deleted"));
     Ok(())
 }

@@ -409,12 +409,13 @@ impl Tristream for Node {
         let mut state = self.state.lock();
         state.asked.push((self.id, 0, 0));
         match state.puts.pop_front() {
-            Some(Says::Refusal(refusal)) => {
-                Ok(Response::new(wire::CreateStreamResponse { refusal: Some(refusal) }))
-            }
+            Some(Says::Refusal(refusal)) => Ok(Response::new(wire::CreateStreamResponse {
+                refusal: Some(refusal),
+                name: String::new(),
+            })),
             Some(Says::Status(code)) => Err(Status::new(code, "told to break off")),
             Some(says) => unreachable!("{says:?} is for puts"),
-            None => Ok(Response::new(wire::CreateStreamResponse { refusal: None })),
+            None => Ok(Response::new(wire::CreateStreamResponse::default())),
         }
     }
 
@@ -422,7 +423,7 @@ impl Tristream for Node {
         &self,
         _request: Request<wire::DeleteStreamRequest>,
     ) -> Result<Response<wire::DeleteStreamResponse>, Status> {
-        Ok(Response::new(wire::DeleteStreamResponse { refusal: None }))
+        Ok(Response::new(wire::DeleteStreamResponse::default()))
     }
 
     async fn list_streams(

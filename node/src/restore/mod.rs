@@ -199,7 +199,7 @@ async fn write_directory(
     if old.shared.is_none() {
         tracing::warn!(
             "the source does not record its cluster's `account`, `region` and `retention_override_seconds`: if \
-             they were set, start the new nodes with the same values"
+             they were set, give the new nodes the same values at their first start"
         );
     }
     let (rows, tables_incomplete) =

@@ -86,7 +86,7 @@ struct Create {
     #[arg(group = "source")]
     file: Option<PathBuf>,
     /// Allow writing to a stream: a name, which may have the wildcards * and ?, or an ARN. A plain
-    /// name belongs to the account of the policy's users, or else to that of the cluster.
+    /// name belongs to the account of the users in --attach, or else to that of the cluster.
     #[arg(long, value_name = "STREAM", group = "source")]
     producer: Option<String>,
     /// Allow reading a stream, which is specified in the same way.
@@ -164,9 +164,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
     let name = &args.name;
     let listing = session.list().await?;
-    let has_it = |user: &&User| args.attach.contains(&user.name) || user.policies.contains(name);
-    let users = Vec::from_iter(listing.0.users.iter().filter(has_it));
-    let shared = users.first().filter(|first| users.iter().all(|it| it.account == first.account));
+
+    // Only the arguments decide, so that the same command always gives the same policy.
+    let named = Vec::from_iter(listing.0.users.iter().filter(|it| args.attach.contains(&it.name)));
+    let shared = named.first().filter(|first| named.iter().all(|it| it.account == first.account));
     let document = args.document(shared.map_or(&listing.0.account, |user| &user.account))?;
 
     if let Some(User { account, .. }) = shared
@@ -185,7 +186,13 @@ async fn create(session: &Session, args: Create) -> anyhow::Result<()> {
     ensure!(args.replace || !differs, "policy {name} already exists: add --replace to change it");
 
     warn(&parsed);
-    users.iter().for_each(|user| warn_if_foreign(&document, user, &listing));
+    let has_it = |user: &&User| args.attach.contains(&user.name) || user.policies.contains(name);
+    listing
+        .0
+        .users
+        .iter()
+        .filter(has_it)
+        .for_each(|user| warn_if_foreign(&document, user, &listing));
 
     let put = Change::PutPolicy(NamedPolicy { name: name.clone(), document });
     let mut changed = session.change(put).await?;

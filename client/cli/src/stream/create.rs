@@ -58,7 +58,9 @@ pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
     let Args { name, shards, mut wait, if_missing, tags, mut settings } = args;
     if !if_missing && tags.is_empty() && settings.is_empty() {
         // This needs only the peer port.
-        client.create_stream(&name, shards).await?;
+        if let Some(meant) = client.create_and_name(&name, shards).await? {
+            super::say_meant(&name, &meant);
+        }
         if wait {
             await_active(client, &name).await?;
         }
@@ -73,6 +75,11 @@ pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
 
         let stream = Stream::new(Api::of(client).await?, name.clone());
         let is_new = create(&stream, shards, tags::object(tags), if_missing).await?;
+        if client.access().is_some() {
+            // The key decides the account. The stream exists, whether or not this succeeds.
+            let _ = super::resolve_and_say(client, &name).await;
+        }
+
         if is_new && !settings.is_empty() {
             wait = true;
             settings.apply(&stream).await.map_err(|error| {

@@ -246,8 +246,8 @@ async fn bad_calls_are_refused(client: &Client) -> anyhow::Result<()> {
         Ok(_) => anyhow::bail!("a record above 1 MiB was taken"),
         Err(error) => ensure!(sdk::code(&error).is_some(), "no clear refusal: {error:?}"),
     }
-    let largest = put().stream_name("orders").data(Blob::new(vec![0_u8; (1 << 20) - 1]));
-    largest.send().await.context("a record of exactly 1 MiB with its key")?;
+    let largest = put().stream_name("orders").data(Blob::new(vec![0_u8; 1 << 20]));
+    largest.send().await.context("a record with exactly 1 MiB of data")?;
     Ok(())
 }
 

@@ -194,8 +194,10 @@ impl Tristream for ClientService {
         let grant = Grant::of(&request);
         let request = request.into_inner();
         let parameters = json!({"streamName": request.name, "shardCount": request.shard_count});
-        let refusal = control::audited(&grant, parameters, self.create(&grant, request).await);
-        Ok(Response::new(wire::CreateStreamResponse { refusal }))
+        let created = self.create(&grant, request).await;
+        let name = created.as_ref().map(ToString::to_string).unwrap_or_default();
+        let refusal = control::audited(&grant, parameters, created.map(drop));
+        Ok(Response::new(wire::CreateStreamResponse { refusal, name }))
     }
 
     async fn delete_stream(
@@ -205,8 +207,10 @@ impl Tristream for ClientService {
         let grant = Grant::of(&request);
         let request = request.into_inner();
         let parameters = json!({"streamName": request.name});
-        let refusal = control::audited(&grant, parameters, self.delete(&grant, request).await);
-        Ok(Response::new(wire::DeleteStreamResponse { refusal }))
+        let deleted = self.delete(&grant, request).await;
+        let name = deleted.as_ref().map(ToString::to_string).unwrap_or_default();
+        let refusal = control::audited(&grant, parameters, deleted.map(drop));
+        Ok(Response::new(wire::DeleteStreamResponse { refusal, name }))
     }
 
     async fn list_streams(

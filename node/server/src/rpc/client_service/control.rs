@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use tristream_proto::domain::{HashKey, ShardId, limits};
+use tristream_proto::domain::{HashKey, ShardId, StreamName, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_router::router::{Error, NewStream, Router};
@@ -21,10 +21,10 @@ impl ClientService {
         &self,
         grant: &Grant,
         request: wire::CreateStreamRequest,
-    ) -> Result<(), wire::Refusal> {
+    ) -> Result<StreamName, wire::Refusal> {
         let (router, name) = self.streams.new_name(grant, &request.name).await?;
         let stream = NewStream {
-            name,
+            name: name.clone(),
             shard_count: match request.shard_count {
                 0 => limits::SHARDS_DEFAULT,
                 count => count,
@@ -35,14 +35,14 @@ impl ClientService {
             settings: router.settings_at_first(),
         };
         let created = router.create_stream(stream, self.deadline_default).await;
-        created.map_err(|e| status::of_router(&e))
+        created.map(|()| name).map_err(|e| status::of_router(&e))
     }
 
     pub(super) async fn delete(
         &self,
         grant: &Grant,
         request: wire::DeleteStreamRequest,
-    ) -> Result<(), wire::Refusal> {
+    ) -> Result<StreamName, wire::Refusal> {
         let (router, stream) = self.newest(grant, DELETE, &request.name).await?;
         if let Some(queue) = router.view().queues_of(&stream.name).next() {
             let why = format!(
@@ -53,7 +53,7 @@ impl ClientService {
             return Err(status::of_router(&Error::Invalid(why)));
         }
         let deleted = router.delete_stream(&stream, self.deadline_default).await;
-        deleted.map_err(|e| status::of_router(&e))
+        deleted.map(|()| stream.name.clone()).map_err(|e| status::of_router(&e))
     }
 
     pub(super) async fn split(
