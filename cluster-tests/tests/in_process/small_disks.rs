@@ -16,12 +16,21 @@ use tristream_cluster_tests::clusters::processes::{Cluster, Options, PROCESS_LIM
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(dir: PathBuf) -> Option<SmallDisk> {
+    /// `None` if this user may not mount a file system.
+    fn mount(dir: PathBuf) -> anyhow::Result<Option<SmallDisk>> {
         let script = r#"cp -a "$0" "$0.copy" && mount -t tmpfs -o size=32m tmpfs "$0" &&
             cp -a "$0.copy/." "$0" && rm -r "$0.copy""#;
         let disk = SmallDisk(dir);
-        let status = Command::new("sh").args(["-c", script]).arg(&disk.0).status();
-        status.ok()?.success().then_some(disk)
+        let output =
+            Command::new("sh").args(["-c", script]).arg(&disk.0).env("LC_ALL", "C").output()?;
+
+        let said = String::from_utf8_lossy(&output.stderr);
+        let refusals = ["permission denied", "must be superuser", "only root"];
+        if said.starts_with("mount:") && refusals.iter().any(|words| said.contains(words)) {
+            return Ok(None);
+        }
+        ensure!(output.status.success(), "cannot make a small disk: {said}");
+        Ok(Some(disk))
     }
 }
 
@@ -41,7 +50,7 @@ async fn start(zones: &[&str]) -> anyhow::Result<Option<(Cluster, Vec<SmallDisk>
     }
     cluster.stop().await?;
     let disks = zones.iter().map(|zone| SmallDisk::mount(cluster.data_dir().join(zone)));
-    let Some(disks) = disks.collect() else {
+    let Some(disks) = disks.collect::<anyhow::Result<_>>()? else {
         tristream_cluster_tests::command::skip("this user cannot mount a tmpfs")?;
         return Ok(None);
     };
