@@ -1,10 +1,12 @@
 //! Pages state the present: no dates, seeds or commits. Only docs/reference/performance.md names
-//! the days of its figures.
+//! the days of its figures, and only the upgrade page the commits of releases.
 
 use super::page::Page;
 
 /// The page that may name dates.
 const MEASURED: &str = "docs/reference/performance.md";
+/// The page that may name commits, because two releases have the same version.
+const RELEASES: &str = "docs/operating/upgrade.md";
 /// A version of the Kinesis API is called by its date.
 const API_VERSION: &str = "2013-12-02";
 const SEED_DIGITS_MIN: usize = 6;
@@ -36,7 +38,9 @@ pub(super) fn faults(page: &Page) -> Vec<String> {
             }
         }
         for word in words(line).filter(|word| is_commit(word)) {
-            tell("the commit", word);
+            if !page.path.ends_with(RELEASES) {
+                tell("the commit", word);
+            }
         }
         if line.to_lowercase().contains("seed") {
             let line = line.replace([',', '_'], "");

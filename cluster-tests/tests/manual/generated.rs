@@ -4,12 +4,13 @@
 
 use std::fs;
 
+use clap::{Arg, Command};
 use serde_json::{Value, json};
 use tristream_cluster_tests::clusters::binary::workspace_root;
 use tristream_faults::script::Script;
 use tristream_faults::{Kind, Parameter, Scope, Unit};
 
-use super::page::read;
+use super::page::{pages, read};
 
 /// Compares the lines between the two markers of a file with `expected`.
 fn assert_current(path: &str, expected: &[String]) {
@@ -108,4 +109,89 @@ fn the_example_of_a_script_is_valid() {
     let page = read("docs/reference/scenarios.md");
     let example = page.split("```").nth(1).unwrap().trim_start_matches("json");
     tristream_chaos::Script::parse(example).unwrap();
+}
+
+/// A text of the help as one line of Markdown.
+fn prose(help: Option<&clap::builder::StyledStr>) -> String {
+    let text = help.map(ToString::to_string).unwrap_or_default();
+    let line = Vec::from_iter(text.split_whitespace()).join(" ");
+    format!("{}.", line.trim_end_matches('.'))
+}
+
+fn flag_row(flag: &Arg) -> String {
+    let mut meaning = prose(flag.get_long_help().or(flag.get_help()));
+    if flag.get_action().takes_values() {
+        let values = flag.get_possible_values();
+        let values =
+            Vec::from_iter(values.iter().filter(|it| !it.is_hide_set()).map(|it| it.get_name()));
+        if !values.is_empty() {
+            meaning += &format!(" Values: {}.", values.join(", "));
+        }
+
+        let defaults = flag.get_default_values().iter().map(|value| value.to_string_lossy());
+        let default = Vec::from_iter(defaults).join(",");
+        if !default.is_empty() && !flag.is_hide_default_value_set() {
+            meaning += &format!(" Default: `{default}`.");
+        }
+    }
+    if let Some(variable) = flag.get_env() {
+        meaning += &format!(" Variable: `{}`.", variable.display());
+    }
+    if flag.is_required_set() {
+        meaning += " Required.";
+    }
+    format!("| `{}` | {} |", flag.to_string().replace('|', "\\|"), meaning.replace('|', "\\|"))
+}
+
+fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help")
+}
+
+/// Adds the sections of a command and its subcommands, without the flags that are `shown` above.
+fn add_sections(command: &Command, path: &str, shown: &[String], lines: &mut Vec<String>) {
+    let level = "#".repeat(path.split(' ').count());
+    lines.extend([String::new(), format!("{level} {path}"), String::new()]);
+    lines.push(prose(command.get_long_about().or(command.get_about())));
+
+    let flags = command.get_arguments().filter(|it| !it.is_hide_set() && it.get_id() != "help");
+    let rows = Vec::from_iter(flags.map(flag_row).filter(|row| !shown.contains(row)));
+    if !rows.is_empty() {
+        lines.push(String::new());
+        lines.extend(table(&["Argument", "Description"]));
+        lines.extend(rows.clone());
+    }
+
+    let shown = [shown, &rows].concat();
+    for inner in subcommands(command) {
+        add_sections(inner, &format!("{path} {}", inner.get_name()), &shown, lines);
+    }
+}
+
+#[test]
+fn the_reference_of_commands_is_current() {
+    let mut root = tristream_node::cli::command();
+    root.build();
+
+    let mut lines = table(&["Command", "Purpose"]);
+    for command in subcommands(&root) {
+        let name = command.get_name();
+        lines.push(format!("| [`{name}`](#tristream-{name}) | {} |", prose(command.get_about())));
+    }
+    for command in subcommands(&root) {
+        add_sections(command, &format!("tristream {}", command.get_name()), &[], &mut lines);
+    }
+    assert_current("docs/reference/commands.md", &lines);
+}
+
+#[test]
+fn the_index_has_every_page() {
+    let index = read("docs/README.md");
+    for page in pages() {
+        // Lessons and decisions have their own lists.
+        if let Ok(path) = page.path.strip_prefix("docs")
+            && path.components().count() == 2
+        {
+            assert!(index.contains(&format!("]({})", path.display())), "{}", path.display());
+        }
+    }
 }
