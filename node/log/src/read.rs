@@ -17,6 +17,7 @@ use tristream_base::planted;
 use tristream_boxed::boxed;
 use tristream_proto::domain::GroupId;
 
+use self::ahead::Share;
 use super::fetch::{Fetched, Wanted, fetch};
 use super::frame::{HEAD_BYTES, Head};
 use super::group::{Group, Place};
@@ -48,6 +49,8 @@ enum Chunk {
         salt: u32,
         trailer: Trailer,
         table_at: u64,
+        /// How many entries the whole run has.
+        entries: u64,
         ids: Vec<EntryId>,
     },
     Faulty(Faulty),
@@ -156,7 +159,7 @@ impl Shared {
             Chunk::Places { segment, salt, wanted } => {
                 self.read_places(group, segment, salt, &wanted, progress).await
             }
-            Chunk::Run { segment, salt, trailer, table_at, ids } => {
+            Chunk::Run { segment, salt, trailer, table_at, entries, ids } => {
                 let Some(file) = self.file(segment)? else { return Ok(true) };
                 let count = ids.len() as u64;
                 let found = self.positions(&*file, segment, &trailer, table_at, count).await?;
@@ -169,7 +172,8 @@ impl Shared {
 
                 let count = progress.admits(wanted.iter().map(|(_, it)| it.len as usize));
                 let next = Vec::from_iter(wanted[..count].iter().map(|(_, it)| *it));
-                let ahead = self.read_ahead.lock().plan(group, segment, &next, Instant::now());
+                let share = Share { group, entries, segment, segment_bytes: trailer.blocks_end };
+                let ahead = self.read_ahead.lock().plan(share, &next, Instant::now());
                 for range in ahead {
                     file.read_ahead(range).await;
                 }
@@ -298,6 +302,7 @@ fn plan(state: &State, group: GroupId, range: Range<u64>, bytes_max: usize) -> i
                 salt: account.header.salt,
                 trailer,
                 table_at: run.table_at + (index - run.first),
+                entries: run.count,
                 ids: ids.collect(),
             })
         }

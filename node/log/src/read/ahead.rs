@@ -31,37 +31,59 @@ pub(crate) struct ReadAhead {
 #[derive(Debug, Default)]
 struct Segment {
     /// The groups that last read here.
-    readers: BTreeMap<GroupId, Instant>,
+    readers: BTreeMap<GroupId, Reader>,
     parts: BTreeMap<u64, Instant>,
 }
 
+#[derive(Debug)]
+struct Reader {
+    at: Instant,
+    entries: u64,
+}
+
+/// What one group has in a sealed segment.
+///
+/// The decision rests on these totals. The few entries of one read may lie close together by
+/// chance, and among many reads, some would then cause every part to be read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Share {
+    pub(super) group: GroupId,
+    pub(super) entries: u64,
+    pub(super) segment: u64,
+    pub(super) segment_bytes: u64,
+}
+
 impl ReadAhead {
-    /// The ranges of a sealed segment to read ahead, before `group` fetches these entries from it.
+    /// The ranges of a segment to read ahead, before a group fetches these entries of its share.
     pub(super) fn plan(
         &mut self,
-        group: GroupId,
-        segment: u64,
+        share: Share,
         wanted: &[Wanted],
         now: Instant,
     ) -> Vec<Range<u64>> {
+        let Share { group, entries, segment, segment_bytes } = share;
         let [first, .., last] = wanted else { return Vec::new() };
         let span = last.offset.saturating_sub(first.offset);
         if span <= 2 * wanted.iter().map(|it| u64::from(it.len) + HEAD_BYTES as u64).sum::<u64>() {
             return Vec::new();
         }
+
         self.segments.retain(|_, it| {
-            it.readers.retain(|reader, at| *reader != group && now - *at < MEMORY);
+            it.readers.retain(|id, reader| *id != group && now - reader.at < MEMORY);
             it.parts.retain(|_, at| now - *at < MEMORY);
             !it.readers.is_empty() || !it.parts.is_empty()
         });
+
         // Those in the previous segment arrive here next.
         let near = self.segments.range(segment.saturating_sub(1)..=segment);
-        let others: u64 = near.map(|(_, it)| it.readers.len() as u64).sum();
+        let others = near.flat_map(|(_, it)| it.readers.values());
+        let wanted_by_others: u64 = others.map(|reader| reader.entries).sum();
         let here = self.segments.entry(segment).or_default();
-        here.readers.insert(group, now);
-        if others * wanted.len() as u64 * ENTRY_COST_BYTES < span {
+        here.readers.insert(group, Reader { at: now, entries });
+        if wanted_by_others * ENTRY_COST_BYTES < segment_bytes {
             return Vec::new();
         }
+
         let parts = first.offset / PART_BYTES..=last.offset / PART_BYTES;
         let new = parts.filter(|part| {
             !here.parts.contains_key(part) && here.parts.insert(*part, now).is_none()
@@ -80,9 +102,25 @@ mod tests {
         let mut ahead = ReadAhead::default();
         let now = Instant::now();
         let wanted = Vec::from_iter((0..64).map(|at| Wanted { offset: at * stride, len: 8 << 10 }));
-        let plans = (0..3 * groups)
-            .flat_map(|at| ahead.plan(GroupId(at % groups), segment_of(at % groups), &wanted, now));
+        let share = |group| Share {
+            group: GroupId(group),
+            entries: 64,
+            segment: segment_of(group),
+            segment_bytes: 64 << 20,
+        };
+        let plans = (0..3 * groups).flat_map(|at| ahead.plan(share(at % groups), &wanted, now));
         plans.map(|it| it.end - it.start).sum::<u64>() >> 20
+    }
+
+    #[test]
+    fn large_entries_are_not_read_ahead_because_two_of_them_lie_close_together() {
+        let mut ahead = ReadAhead::default();
+        let wanted = [0, 1 << 20].map(|offset| Wanted { offset, len: 40 << 10 });
+
+        for group in (0..43).map(GroupId) {
+            let share = Share { group, entries: 12, segment: 7, segment_bytes: 64 << 20 };
+            assert_eq!(ahead.plan(share, &wanted, Instant::now()), []);
+        }
     }
 
     #[test]
