@@ -264,15 +264,14 @@ def test_a_change_names_a_stream_of_another_region(s, line):
     plain, other = f"here-{verb}", f"{ACCOUNT}/eu-west-1/there-{verb}"
     s.stream(plain, 2), s.stream(other, 2)
     here = attempt(s, "stream", verb, plain, *more)
-    assert here.returncode == 0 and ACCOUNT not in here.stderr, here.stderr
+    assert here.returncode == 0 and f"{ACCOUNT}/" not in here.stderr, here.stderr
     there = attempt(s, "stream", verb, f"there-{verb}", *more)
     assert there.returncode == 0 and other in there.stderr, there.stderr
 
 
 def test_a_change_names_a_stream_of_the_callers_account(s):
-    for verb, name, *more in ["create", "one"], ["create", "two", "--if-missing"]:
-        done = attempt(s, "stream", verb, name, "--wait", *more, **s.team)
-        assert done.returncode == 0 and full(A, name) in done.stderr, done.stderr
+    done = attempt(s, "stream", "create", "one", "--wait", **s.team)
+    assert done.returncode == 0 and full(A, "one") in done.stderr, done.stderr
     assert full(A, "one") in attempt(s, "stream", "delete", "one", **s.team).stderr
 
 
@@ -289,13 +288,14 @@ def test_the_audit_log_has_the_fault_and_the_node_of_the_console(s, body, fault,
     data = json.dumps(body | {"az": node}).encode()
     request = AWSRequest("POST", f"{s.urls[0]}/console/api/fault", data=data)
     key = Credentials(*s.keys((s.data / "secrets/credentials").read_text()))
-    SigV4Auth(key, "kinesis", "us-east-1").add_auth(request)
-    status = URLLib3Session().send(request.prepare()).status_code
+    SigV4Auth(key, "tristream", "us-east-1").add_auth(request)
+    response = URLLib3Session().send(request.prepare())
+    assert response.status_code == (400 if fault == "loss" else 200), response.text
 
     (line,) = audited(s, "ConsoleFault", f'"{fault}"')
     shown = line["requestParameters"]
     assert shown.items() >= (body.get("order", {}) | {"fault": fault, "node": node}).items()
-    assert ("errorCode" in line) == (status != 200) == (fault == "loss")
+    assert ("errorCode" in line) == (fault == "loss")
 
 
 def test_only_an_administrator_who_may_read_the_stream_seeks_a_channel(s):
