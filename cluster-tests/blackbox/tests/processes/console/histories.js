@@ -28,7 +28,7 @@
   const put = (outcome, entry) => ({ puts: [{ id: 7, number: 1, outcome, entry }] });
   const early = put('acknowledged', { index: 2, term: 1, author: '1' });
   const vote = (decision) => ({ ballots: [{ term: 2, candidate: 'b', decision, candidate_last: { index: 1, term: 1 }, own_last: { index: 2, term: 1 }, comparison: 1 }] });
-  const compared = 'Its log ended at entry 2 of term 1, ahead of b.';
+  const compared = 'The log of a ended at entry 2 of term 1, ahead of b.';
 
   /** @type {(...maps: [number, ?string][]) => string} Each map has its age, and the incarnation of the stream. */
   function stateAfter(...maps) {

@@ -119,6 +119,22 @@ async fn at_leader_memory_the_page_names_the_lost_puts() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium: .ci/run console"]
+async fn a_put_does_not_wait_for_the_previous_one() -> anyhow::Result<()> {
+    let (_cluster, mut page) = open(&[]).await?;
+    node_with(&mut page, "b.role").await?;
+    for zone in ZONES {
+        press(&mut page, zone, "slow").await?;
+    }
+
+    for _ in 0..3 {
+        page.click("[data-action=put]").await?;
+    }
+    page.wait("#log-puts", "/nothing yet.*nothing yet/.test(it.textContent)").await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium: .ci/run console"]
 async fn a_series_survives_one_follower_and_ends_with_the_view() -> anyhow::Result<()> {
     let (_cluster, mut page) = open(&[]).await?;
     let leader = node_with(&mut page, "b.role").await?;

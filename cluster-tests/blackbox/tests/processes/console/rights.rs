@@ -21,7 +21,9 @@ impl Session {
             json!({"Effect": "Allow", "Action": ["tristream:Observe", action], "Resource": "*"});
         let policy =
             secured::Policy::Document(json!({"Version": "2012-10-17", "Statement": [allow]}));
-        let key = secured::create_user(cluster, &action.replace(':', "-"), &policy).await?;
+        let key =
+            secured::create_user(cluster, &action.replace(':', "-").replace('*', "all"), &policy)
+                .await?;
         let mut console = cluster.tristream("console");
         console
             .env_remove("TRISTREAM_SECRETS")
@@ -128,12 +130,26 @@ async fn the_audit_log_has_the_real_outcome_of_a_put() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cut_is_audited_apart_from_its_puts() -> anyhow::Result<()> {
+    let cluster = start(&["--secure", "--enable-faults", "--no-worker", "--stream=s:1"]).await?;
+    let user = Session::of(&cluster, "*").await?;
+
+    assert_eq!(user.probe("az-b", 1, Some(60_000)).await?, 200);
+    let line = audited(&cluster, "fault", "partition").await?;
+    ensure!(line["errorCode"].is_null() && line["requestParameters"]["node"] == "az-b", "{line}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_split_and_a_merge_need_their_rights_and_are_audited() -> anyhow::Result<()> {
     let cluster = start(&["--secure", "--no-worker", "--stream=s:4", "--stream=t:2"]).await?;
     let splitter = Session::of(&cluster, "kinesis:SplitShard").await?;
     let merger = Session::of(&cluster, "kinesis:MergeShards").await?;
     let denied = splitter.get("denied?stream=s").await?;
-    assert_eq!(denied["denied"], json!(["kinesis:PutRecord", "kinesis:MergeShards"]));
+    assert_eq!(
+        denied["denied"],
+        json!(["kinesis:PutRecord", "kinesis:MergeShards", "tristream:Faults"])
+    );
 
     let split = |shard| json!({"do": "split", "stream": "t", "shard": shard}).to_string();
     let merge =

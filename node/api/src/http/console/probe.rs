@@ -29,11 +29,13 @@ impl Site {
             let need = Need::of_stream("kinesis:PutRecord", probe.stream());
             call.permit(&[need]).await.map_err(|it| refused(&it))?;
         }
-        let right = match (probe.cuts_off(), &head.server.faults) {
-            (false, _) => FaultRight::Key,
-            (true, Some(control)) => fault_right(head, &control.admit(head, NAME, body).await?),
+
+        let cut = match (probe.cuts_off(), &head.server.faults) {
+            (false, _) => None,
+            (true, Some(control)) => Some(control.admit(head, NAME, body).await?),
             (true, None) => return Err(error(StatusCode::FORBIDDEN, OFF)),
         };
+        let right = cut.as_ref().map_or(FaultRight::Key, |cut| fault_right(head, cut));
         let token = head.parts.headers.get(TOKEN_HEADER).map_or(&[][..], HeaderValue::as_bytes);
         let begin = async |console: &Arc<Console>| {
             console.probe(probe.clone(), right, (TOKEN_HEADER, token)).await?;
@@ -41,6 +43,13 @@ impl Site {
         };
         let running = call.begin(|| probe.parameters());
         let response = self.work(begin).await;
+
+        // The cut gets its own line now, because the node may not outlive the puts.
+        if let Some(cut) = cut {
+            let mut parameters = probe.parameters();
+            parameters["fault"] = "partition".into();
+            cut.finish(|| parameters, error_code(&response));
+        }
 
         match (error_code(&response), self.console.get()) {
             // The puts have only begun, so the call has no outcome yet.

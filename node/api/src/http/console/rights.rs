@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use tristream_console::{Console, Error, Family, Search};
 use tristream_proto::domain::{GroupId, SequenceNumber, ShardId, StreamName};
-use tristream_router::access::{Call, Need};
+use tristream_router::access::{Call, FAULTS, Need};
 
 use crate::http::access::refused;
 use crate::http::faults::told;
@@ -79,6 +79,9 @@ impl<'a> Observer<'a> {
     pub(super) fn denied(&self, stream: &StreamName) -> Answer {
         let mut actions = vec!["kinesis:PutRecord", "kinesis:SplitShard", "kinesis:MergeShards"];
         actions.retain(|action| !self.call.allows(&Need::of_stream(*action, stream)));
+        if !self.call.allows(&Need::of_cluster(FAULTS)) {
+            actions.push(FAULTS);
+        }
         ok(&json!({ "denied": actions }))
     }
 

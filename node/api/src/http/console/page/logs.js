@@ -23,6 +23,8 @@ let watch = null;
 /** @type {?Producer} */
 let producer = null;
 let watchedAddress = '';
+/** @type {number | undefined} The group of the watched stream's shard 0. A new stream of that name has another. */
+let firstGroup;
 let isSampling = false;
 /**
  * While paused: the frames up to then, which newer ones must not push out, and the one that is shown.
@@ -37,11 +39,18 @@ const position = () => paused?.at ?? frames().length - 1;
 
 /** @type {() => boolean} */
 const isDeleted = () => watch?.now?.shards[0].state === 'deleted';
+
+/** @type {() => boolean} */
+function isRecreated() {
+  const first = cluster.streams.find(({ name }) => name === watch.stream)?.shards.get(0);
+  return isDeleted() && Boolean(first) && first.id !== firstGroup;
+}
+
 /**
  * The view stays with its shard until the address changes, even if the shard expires or its stream is deleted.
  * @type {() => boolean}
  */
-export const isWatching = () => Boolean(watch?.now) && !watch.isObsolete && location.hash === watchedAddress;
+export const isWatching = () => Boolean(watch?.now) && !watch.isObsolete && !isRecreated() && location.hash === watchedAddress;
 
 /** Ends the series and the experiment that may be running. */
 function replaceProducer() {
@@ -92,8 +101,10 @@ function choose() {
   const { stream, shard } = place();
   const isSameShard = watch?.stream === stream.name && (shard ?? watch.family.base) === watch.family.base;
   if (!isSameShard || watch.isObsolete || isDeleted()) {
+    const wanted = isDeleted() && !stream.shards.has(shard) ? null : shard;
     // The newest shard is always open.
-    watch = new Watch(stream.name, shard ?? [...stream.shards.keys()].at(-1));
+    watch = new Watch(stream.name, wanted ?? [...stream.shards.keys()].at(-1));
+    firstGroup = stream.shards.get(0)?.id;
     paused = null;
     replaceProducer();
     complain(null);

@@ -3,6 +3,7 @@
 import { program } from '../command.js';
 import { $, all, fill, theirs } from '../dom.js';
 import { cluster, isOutdated, refresh } from '../model.js';
+import { faultToken } from '../token.js';
 import { listed } from '../words.js';
 import { cut, electUnequally, heal, kill, reshard, slow } from './experiments.js';
 import { isCutOff, leaderOf } from './replica.js';
@@ -20,7 +21,7 @@ let shownError = null;
 
 /** @type {Record<string, (producer: Producer, node?: string) => unknown>} */
 const ACTIONS = {
-  put: (producer) => { producer.put().catch(complain); },
+  put: (producer) => { producer.putAtOnce().catch(complain); },
   series: (producer) => {
     if (producer.hasSeries) producer.stopSeries();
     else producer.startSeries();
@@ -82,17 +83,18 @@ function isPossible({ watch, shard, hasSeries }, action, node) {
 /** @param {Producer} producer */
 export function drawControls(producer) {
   const { denied } = producer.watch;
-  const allowsFaults = cluster.me.health.faults !== null;
+  const hasFaults = cluster.me.health.faults !== null;
+  const allowsFaults = hasFaults && (!denied.includes('tristream:Faults') || Boolean(faultToken()));
   for (const button of all('#logs-view [data-action]')) {
     const { action } = button.dataset;
     const isAllowed = (allowsFaults || !FAULTS.includes(action)) && !RIGHTS[action]?.some((right) => denied.includes(right));
     button.disabled = Boolean(button.ariaBusy) || !isAllowed || !isPossible(producer, action, button.closest('[data-node]')?.dataset.node);
   }
 
-  $('log-faults-off').hidden = allowsFaults;
+  $('log-faults-off').hidden = hasFaults;
   $('log-slow').disabled = !allowsFaults;
   $('log-slow').checked &&= allowsFaults;
-  fill('log-denied', denied.length ? `Some buttons are disabled, because you lack ${listed(denied)} on this stream.` : '');
+  fill('log-denied', denied.length ? `Some buttons are disabled, because you lack ${listed(denied)}.` : '');
   fill('log-series', producer.hasSeries ? 'Stop the series' : 'Put one per second');
   fill('log-token-command', `${program()} fault token`);
   if (isOutdated(shownError)) complain(null);

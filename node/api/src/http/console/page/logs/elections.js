@@ -96,5 +96,5 @@ export function ofBallot(ballot) {
   if (is_pre_vote && ['stood', 'granted'].includes(decision)) return [];
   if (decision === 'handed_over') return [`${voter} ${decisionOf(ballot)}.`];
   if (decision === 'stood') return [`${voter} stood for term ${term}, with a log that ended at ${endOf(own_last)}.`];
-  return [`For term ${term}, ${voter} ${decisionOf(ballot)}. Its log ended at ${endOf(own_last)}, ${comparisonOf(ballot)}.`];
+  return [`${is_pre_vote ? 'In a pre-vote for' : 'For'} term ${term}, ${voter} ${decisionOf(ballot)}. The log of ${voter} ended at ${endOf(own_last)}, ${comparisonOf(ballot)}.`];
 }

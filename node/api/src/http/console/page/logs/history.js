@@ -142,8 +142,9 @@ export class History {
 
     // At full speed, several steps pass between two samples. Each still gets a frame.
     for (let step = told + 1; step <= reached; step++) {
-      const sentence = { text: sentenceOf(step, shards), isStep: true };
-      this.#push({ ...frame, step, isLate: step < Math.min(reached, STEP.publish) }, [sentence, ...(step === reached ? events : [])]);
+      // The time of a step before the first sample is unknown, so it is no event.
+      const sentences = before ? [{ text: sentenceOf(step, shards), isStep: true }] : [];
+      this.#push({ ...frame, step, isLate: step < Math.min(reached, STEP.publish) }, [...sentences, ...(step === reached ? events : [])]);
     }
   }
 

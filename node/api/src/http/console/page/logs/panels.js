@@ -42,7 +42,7 @@ function drawReshard(frame, frames) {
   $('log-late').hidden = !frame.isLate;
 
   const runs = readingOrder(frame).slice(-SHARDS_READ_MAX).flatMap(([shard, puts]) => [', then ', make('b', abridged(puts)), ` from shard\u00a0${shard}`]);
-  fill('log-order', ...(runs.length ? ['Our puts all have one key. A reader gets ', ...runs.slice(1), '.'] : []));
+  fill('log-order', ...(runs.length ? ['A series has one key. Of the puts listed here, a reader gets ', ...runs.slice(1), '.'] : []));
 }
 
 /** @type {(node: string, candidacy: Candidacy) => HTMLElement} */
@@ -71,7 +71,8 @@ function candidacyTable(candidacy, shard) {
 /** @param {Frame} frame */
 function drawElections({ shards }) {
   const tablesOf = (shard) => candidacies(shard.ballots, shard.replicas).slice(0, CANDIDACIES_MAX).map((one) => candidacyTable(one, shard));
-  const tables = shards.filter(({ replicas }) => replicas.length).flatMap(tablesOf);
+  const closedLast = [...shards].sort((one, other) => (one.state === 'closed') - (other.state === 'closed'));
+  const tables = closedLast.filter(({ replicas }) => replicas.length).flatMap(tablesOf);
   $('log-election').hidden = !tables.length;
   fill('log-votes', ...tables);
 }

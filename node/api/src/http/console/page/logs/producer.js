@@ -5,7 +5,7 @@ import { order } from '../api.js';
 import { faultToken } from '../token.js';
 import { MINUTE, SECOND } from '../words.js';
 import { ownerOf } from './family.js';
-import { leaderOf } from './replica.js';
+import { leaderOf, letterOf } from './replica.js';
 import { sleep } from './watch.js';
 
 /** @import { Shard } from './family.js' */
@@ -40,12 +40,14 @@ export class Producer {
   /** @type {?symbol} */
   #series = null;
   #lastNumber = 0;
+  /** How many puts have met a seal, and wait for a child. */
+  #waiting = 0;
   /** @type {Promise<unknown>} */
   #lastPut = Promise.resolve();
 
   /**
    * @param {Watch} watch
-   * @param {(error: Error) => void} complain Gets the error that ends a series.
+   * @param {(error: Error) => void} complain Gets the error that ends a series or a put.
    */
   constructor(watch, complain) {
     this.watch = watch;
@@ -76,6 +78,19 @@ export class Producer {
   put() {
     this.#lastPut = this.#lastPut.catch(() => {}).then(() => this.#deliver());
     return this.#lastPut;
+  }
+
+  /**
+   * Waits for earlier puts only during a reshard, where it could overtake them.
+   * @returns {Promise<Put | undefined>}
+   */
+  putAtOnce() {
+    const isResharding = this.#waiting > 0 || this.watch.now.shards.some(({ state }) => state === 'planned');
+    if (isResharding) return this.put();
+
+    const put = this.#deliver();
+    this.#lastPut = Promise.allSettled([this.#lastPut, put]);
+    return put;
   }
 
   /** The node puts twice, right after it has cut itself off. */
@@ -130,7 +145,11 @@ export class Producer {
       const hasEnded = (put) => put.id === id && (put.outcome !== 'waiting' || put.fate);
       const put = await this.until(() => this.watch.now.puts.find(hasEnded), OUTCOME_MS);
       if (!put?.met_seal) return put;
+
+      this.#waiting += 1;
       await this.until(() => this.shard?.id !== put.shard && this.#hasLeader(), FAULT_MS);
+      this.#waiting -= 1;
+      if (this.isStopped) this.complain(new Error(`Put ${letterOf(put)} is not stored, because the page stopped retrying it when you left.`));
     }
     return undefined;
   }

@@ -51,7 +51,7 @@ export function sentenceOf(step, shards) {
     [STEP.copy]: `${children} inherited the IDs of recent puts, so that a retry is not stored twice; the records themselves stay in ${parents}.`,
     [STEP.seal]: `${listed(seals)}: no record can follow a seal, even under a new leader, so later puts had to wait.`,
     [STEP.open]: `${children} opened only after the sealing was committed, so a parent and its child never accept the same key at once.`,
-    [STEP.publish]: `the new shard map sent producers to ${children}, where a put that waited must go first, before any later put of its key.`,
+    [STEP.publish]: `the new shard map sent producers to ${children} by the hash of each key, and a producer must resend a put that waited before any later put of its key.`,
     [STEP.read]: `a reader must finish ${parents} before it starts on ${children}, because all of a key's records before the seal are older than those in the child.`,
   }[step]);
 }
