@@ -116,6 +116,19 @@ def test_another_log_never_fails_a_run(o, place, name, then, logs, rotations):
     assert not re.search(r"/web(2|_3|-80)[.-]", done.stderr), done.stderr
 
 
+@pytest.mark.parametrize("older", ["web-20270101.log.{}", "web-20270101.{}.log"])
+def test_skipped_rotations_with_a_date_and_an_index_fail_a_run(o, place, older):
+    o.stream(place.name)
+    command = f"tristream agent {place.name} web.log --once"
+    append(log := place / "web.log", 0)
+    shell(o, command, place)
+    for number, name in enumerate([older.format(2), older.format(1), "web-20270101.log"], 1):
+        time.sleep(0.02)
+        log.rename(place / name)
+        append(log, number)
+    assert older.format(1) in shell(o, command, place, 1).stderr
+
+
 def test_the_agents_work_grows_in_proportion_to_its_new_files(o, place):
     def cpu_per_file(count):
         directory = place / str(count)

@@ -24,6 +24,8 @@ pub(super) struct Gaps<'a>(BTreeMap<PathBuf, BTreeMap<Vec<String>, Vec<Gap<'a>>>
 
 struct Gap<'a> {
     log: &'a Path,
+    /// The [`shape`] of the earlier file's new name, if that is known.
+    new_shape: Option<String>,
     /// The last change of the earlier file.
     modified_nanos: u64,
     /// A time at which the earlier file still had the path, and the creation of the present one.
@@ -41,7 +43,14 @@ impl<'a> Gaps<'a> {
         held_millis: u64,
     ) {
         let next = log.metadata().ok().and_then(|file| Identity::of(&file).created());
-        let gap = Gap { log, modified_nanos, held_millis, next_millis: next.unwrap_or(u64::MAX) };
+        let new_shape = new_name.map(|path| shape(&text(path.file_name())));
+        let gap = Gap {
+            log,
+            new_shape,
+            modified_nanos,
+            held_millis,
+            next_millis: next.unwrap_or(u64::MAX),
+        };
 
         let form = new_name.map_or_else(|| only_letters(log), without_digits);
         let numbers = numbers(&text(log.file_stem()));
@@ -66,7 +75,7 @@ impl<'a> Gaps<'a> {
                 let is_within = self.fitting(&path).any(|gap| {
                     gap.has_times_of(&path, file)
                         && keeps_number(gap.log, name)
-                        && !is_of_another_log(gap.log, name, &directory)
+                        && !is_of_another_log(gap, name, &directory)
                 });
                 if is_within {
                     found.push(path);
@@ -90,6 +99,15 @@ impl<'a> Gaps<'a> {
 }
 
 impl Gap<'_> {
+    /// Whether the log's own rotations may begin like this, as `web-20270101.log.1` does.
+    fn may_have_stem(&self, stem: &str) -> bool {
+        let addition = stem.strip_prefix(&text(self.log.file_stem()));
+        match &self.new_shape {
+            Some(own) => own.starts_with(&shape(stem)),
+            None => addition.is_some_and(|it| it.starts_with(SEPARATORS)),
+        }
+    }
+
     fn has_times_of(&self, path: &Path, file: &Metadata) -> bool {
         // Compression makes a new file, at any later time.
         let latest = if gzip::is_named(path) { u64::MAX } else { self.next_millis };
@@ -110,18 +128,18 @@ fn keeps_number(log: &Path, name: &str) -> bool {
 
 /// Whether a name begins with the stem of another log. A stem is that of a log if it has rotations
 /// of its own: `web2.log.1` shows that neither it nor `web2.log` is a rotation of `web.log`.
-fn is_of_another_log(log: &Path, name: &str, directory: &Directory) -> bool {
-    let own_name = text(log.file_name());
+fn is_of_another_log(gap: &Gap<'_>, name: &str, directory: &Directory) -> bool {
+    let own_name = text(gap.log.file_name());
     let ends = name.match_indices(SEPARATORS).map(|(at, _)| at).chain([name.len()]);
     let mut stems = ends.map(|end| &name[..end]).filter(|stem| !own_name.starts_with(stem));
-    stems.any(|stem| has_rotations(stem, log, directory))
+    stems.any(|stem| has_rotations(stem, gap, directory))
 }
 
-/// Whether a file has this stem and a number, and is either older than the stem's present file or
-/// named just like a rotation of `log`.
-fn has_rotations(stem: &str, log: &Path, directory: &Directory) -> bool {
-    let own_stem = text(log.file_stem());
-    let ending = text(log.file_name()).split_off(own_stem.len());
+/// Whether a file has this stem and a number, and is named just like a rotation of the gap's log.
+/// For a stem that cannot be the log's own, it is enough to be older than the stem's present file.
+fn has_rotations(stem: &str, gap: &Gap<'_>, directory: &Directory) -> bool {
+    let own_stem = text(gap.log.file_stem());
+    let ending = text(gap.log.file_name()).split_off(own_stem.len());
     let present = directory.get(&format!("{stem}{ending}"));
 
     for (name, file) in directory.range(stem.to_owned()..) {
@@ -132,7 +150,8 @@ fn has_rotations(stem: &str, log: &Path, directory: &Directory) -> bool {
 
         let is_succeeded =
             present.is_some_and(|now| now.len() == 0 || stamp(now).1 >= stamp(file).1);
-        if is_succeeded || directory.contains_key(&format!("{own_stem}{suffix}")) {
+        let has_twin = directory.contains_key(&format!("{own_stem}{suffix}"));
+        if has_twin || (is_succeeded && !gap.may_have_stem(stem)) {
             return true;
         }
     }
@@ -157,6 +176,13 @@ fn is_digit(character: char) -> bool {
 fn numbers(name: &str) -> Vec<String> {
     let runs = name.split(|character| !is_digit(character));
     runs.filter(|run| !run.is_empty()).map(str::to_owned).collect()
+}
+
+/// A name with `0` in the place of each number.
+fn shape(name: &str) -> String {
+    let mut characters = Vec::from_iter(name.replace(is_digit, "0").chars());
+    characters.dedup_by(|one, other| *one == '0' && *other == '0');
+    String::from_iter(characters)
 }
 
 fn without_digits(path: &Path) -> PathBuf {
