@@ -20,8 +20,7 @@ pub(super) struct Tuning {
     pub(super) account: Option<String>,
     /// Region of the streams that --stream and the tristream commands create. By default the one
     /// that the cluster has stored, or us-east-1 in a new cluster; AWS_REGION is never used. Choose
-    /// it before the first start: a later change moves the existing streams for good, but not their
-    /// groups, tables and jobs.
+    /// it before the first start: only an empty cluster can change it.
     #[arg(long, env = "TRISTREAM_REGION", value_name = "REGION", value_parser = region)]
     pub(super) region: Option<String>,
     /// Allow web pages from this origin (https://app.example) or host name (app.example) to use the

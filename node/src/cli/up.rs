@@ -57,8 +57,8 @@ const NODE_VARIABLES: [(&str, &str); 4] = [
 const HELP: &str = "\
 The nodes keep their files in DIR/az-a, DIR/az-b and DIR/az-c: settings in node.toml, log lines in
 node.log, process id in node.pid. At every start, the flags are saved in node.toml, so later starts
-keep them: --enable-faults lasts until --enable-faults=off. Only --account and --retention-override
-cannot be changed after the first start, because that could hide or delete records.
+keep them: --enable-faults lasts until --enable-faults=off. Only --account, --region and
+--retention-override cannot be changed later, because that could hide or delete records.
 
 Ctrl-C, SIGTERM or a closed terminal stops all nodes; `nohup tristream up` survives the terminal. A
 node that dies stays down, unless --respawn is given: start it with `tristream node --config

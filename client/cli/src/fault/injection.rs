@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, Subcommand};
 use serde_json::{Value, json};
+use tristream_client::domain::StreamName;
 use tristream_faults::{Fault, Kind, Parameter, Scope, Unit};
 
 use crate::when;
@@ -60,7 +61,7 @@ fn read(name: &str, flags: &ArgMatches) -> anyhow::Result<Injection> {
         members[parameter.member] = json!(flags.get_one::<Value>(parameter.member));
     }
     if kind.needs_stream() {
-        members["stream"] = json!(flags.get_one::<String>("stream"));
+        members["stream"] = json!(flags.get_one::<StreamName>("stream"));
     }
     if kind.spec().scope == Scope::Links {
         members["az"] = json!(list("from"));
@@ -82,8 +83,8 @@ fn subcommand(kind: Kind) -> Command {
 
     if kind.needs_stream() {
         let help = "The affected stream";
-        flags
-            .push(Arg::new("stream").long("stream").value_name("STREAM").required(true).help(help));
+        let stream = Arg::new("stream").long("stream").value_name("STREAM").help(help);
+        flags.push(stream.required(true).value_parser(|name: &str| name.parse::<StreamName>()));
     }
     if spec.scope == Scope::Links {
         let help = "Affect only messages between --az and these zones. By default, all other zones";

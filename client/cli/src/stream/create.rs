@@ -75,11 +75,6 @@ pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
 
         let stream = Stream::new(Api::of(client).await?, name.clone());
         let is_new = create(&stream, shards, tags::object(tags), if_missing).await?;
-        if client.access().is_some() {
-            // The key decides the account. The stream exists, whether or not this succeeds.
-            let _ = super::resolve_and_say(client, &name).await;
-        }
-
         if is_new && !settings.is_empty() {
             wait = true;
             settings.apply(&stream).await.map_err(|error| {
