@@ -100,7 +100,7 @@ async fn the_entries_and_states_of_another_client_have_names() -> anyhow::Result
     page.sees("#log-words", "This stream was deleted").await?;
     let create = async || run(&cluster, "stream create playground --shards 1").await.map(Some);
     tristream_blackbox::clusters::admin::wait("the name to be free", super::LIMIT, create).await?;
-    page.sees("#log-words", "leads").await?;
+    page.sees("#log-words", "leads in term").await?;
 
     run(&cluster, "stream delete playground").await?;
     page.sees("#log-words", "This stream was deleted").await?;

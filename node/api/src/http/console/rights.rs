@@ -78,7 +78,7 @@ impl<'a> Observer<'a> {
     /// Which of the actions of the Logs view the caller may not do to a stream.
     pub(super) fn denied(&self, stream: &StreamName) -> Answer {
         let mut actions = vec!["kinesis:PutRecord", "kinesis:SplitShard", "kinesis:MergeShards"];
-        actions.retain(|action| !self.call.allows(&Need::of_stream(*action, stream)));
+        actions.retain(|action| !self.call.allows(&Need::of_stream(action, stream)));
         if !self.call.allows(&Need::of_cluster(FAULTS)) {
             actions.push(FAULTS);
         }
