@@ -119,8 +119,8 @@ fn check(records: Vec<wire::Record>) -> Option<Kind> {
 
 #[test]
 fn records_are_checked_before_they_reach_the_shard() {
-    assert_eq!(check(vec![record(0, 99)]), None, "99 bytes of data and 1 of key");
-    assert_eq!(check(vec![record(0, 1), record(0, 100)]), Some(Kind::Invalid));
+    assert_eq!(check(vec![record(0, 100)]), None, "the key does not count");
+    assert_eq!(check(vec![record(0, 1), record(0, 101)]), Some(Kind::Invalid));
     assert_eq!(check(vec![]), Some(Kind::Invalid));
     assert_eq!(check(vec![record(0, 0); 500]), None);
     assert_eq!(check(vec![record(0, 0); 501]), Some(Kind::Invalid));
@@ -193,7 +193,7 @@ async fn before_the_node_has_joined_everything_is_unavailable() {
 #[test]
 fn a_missing_key_and_a_large_record_both_call_for_newer_settings() {
     let allows = |stream: &Stream| {
-        [("k", 99), ("k", 100), ("", 1)].map(|(key, bytes)| {
+        [("k", 100), ("k", 101), ("", 1)].map(|(key, bytes)| {
             let record = wire::Record { partition_key: key.into(), ..record(0, bytes) };
             settings_allow(stream, &[record.try_into().expect("legal")])
         })
