@@ -22,6 +22,7 @@ type Directory = BTreeMap<String, Metadata>;
 #[derive(Default)]
 pub(super) struct Gaps<'a>(BTreeMap<PathBuf, BTreeMap<Vec<String>, Vec<Gap<'a>>>>);
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Gap<'a> {
     log: &'a Path,
     /// The [`shape`] of the earlier file's new name, if that is known.
@@ -66,6 +67,9 @@ impl<'a> Gaps<'a> {
         let mut found = Vec::new();
         for parent in BTreeSet::from_iter(self.0.keys().filter_map(|form| form.parent())) {
             let directory = list(parent);
+            // Many files share a stem, and each verdict takes a look at all of them.
+            let mut verdicts = BTreeMap::new();
+
             for (name, file) in &directory {
                 if file.len() == 0 || !is_unknown(file) {
                     continue;
@@ -73,9 +77,13 @@ impl<'a> Gaps<'a> {
 
                 let path = parent.join(name);
                 let is_within = self.fitting(&path).any(|gap| {
+                    let is_another_log = |stem| {
+                        let verdict = verdicts.entry((gap, stem));
+                        *verdict.or_insert_with(|| has_rotations(stem, gap, &directory))
+                    };
                     gap.has_times_of(&path, file)
                         && keeps_number(gap.log, name)
-                        && !is_of_another_log(gap, name, &directory)
+                        && !other_stems(gap.log, name).into_iter().any(is_another_log)
                 });
                 if is_within {
                     found.push(path);
@@ -126,13 +134,12 @@ fn keeps_number(log: &Path, name: &str) -> bool {
     !stem.contains(is_digit) || name.split_once(&stem).is_some_and(is_whole)
 }
 
-/// Whether a name begins with the stem of another log. A stem is that of a log if it has rotations
-/// of its own: `web2.log.1` shows that neither it nor `web2.log` is a rotation of `web.log`.
-fn is_of_another_log(gap: &Gap<'_>, name: &str, directory: &Directory) -> bool {
-    let own_name = text(gap.log.file_name());
+/// The beginnings of a name that may be the stem of another log. One is if it has rotations of its
+/// own: `web2.log.1` shows that neither it nor `web2.log` is a rotation of `web.log`.
+fn other_stems<'a>(log: &Path, name: &'a str) -> Vec<&'a str> {
+    let own_name = text(log.file_name());
     let ends = name.match_indices(SEPARATORS).map(|(at, _)| at).chain([name.len()]);
-    let mut stems = ends.map(|end| &name[..end]).filter(|stem| !own_name.starts_with(stem));
-    stems.any(|stem| has_rotations(stem, gap, directory))
+    ends.map(|end| &name[..end]).filter(|stem| !own_name.starts_with(stem)).collect()
 }
 
 /// Whether a file has this stem and a number, and is named just like a rotation of the gap's log.
