@@ -67,6 +67,11 @@ OF_ZONES = {
     "slow-disk": "slow-disk --by 500ms",
     "stalled-disk": "stalled-disk",
     "full-disk": "full-disk",
+    "failed-sync": "failed-sync",
+    "torn-write": "torn-write",
+    "blocked-port": "blocked-port",
+    "clock-jump": "clock-jump --by 20s",
+    "clock-drift": "clock-drift --ppm 300000",
 }
 # Smaller records would pass these faults.
 RECORD_BYTES = {"narrow-link": 100_000, "gray-link": 2000}
@@ -115,6 +120,7 @@ def one_zone() -> Iterator[Cell]:
         yield Cell(f"one/partition-{way}", Injected("partition --az {one} --direction " + way))
     yield Cell("one/wipe", Injected("wipe {node}"), may_exit=True)
     yield Cell("one/flip-bit", Injected("flip-bit {node} --stream {stream}"), seconds=3)
+    yield Cell("one/failed-reads", disks.FailedReads("failed-reads --az {one}"), seconds=25)
     yield Cell("one/backlog", backlog, seconds=8, visitors=3, may_exit=True)
 
 
@@ -135,6 +141,7 @@ def others() -> Iterator[Cell]:
         yield only_true(
             f"api/{name}", fault, excused=excused, seconds=8 if "+" in name else 3, rate=5
         )
+    yield Cell("api/slow-response", Injected("slow-response --stream {stream} --by 300ms"))
     flags = ("--enable-faults", "--archive={shared}", "--archive-interval=2s")
     yield Cell("all/archive-outage", Injected("archive-outage"), node_flags=flags)
 

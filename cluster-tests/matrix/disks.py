@@ -7,7 +7,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -107,8 +107,21 @@ def unreadable(node: Node, consumer: str) -> Iterator[str]:
             yield f"{way} at {node.name} failed: {error}"
 
 
+def bad_reads(how: str, scene: Scene) -> AbstractContextManager[None]:
+    return reading_through(shimmed(f"reads {how}"), scene)
+
+
+class FailedReads(Injected):
+    """The fault hits only a reader of older records."""
+
+    @contextmanager
+    def __call__(self, scene: Scene) -> Iterator[None]:
+        with reading_through(super().__call__(scene), scene):
+            yield
+
+
 @contextmanager
-def bad_reads(how: str, scene: Scene) -> Iterator[None]:
+def reading_through(fault: AbstractContextManager[None], scene: Scene) -> Iterator[None]:
     """The node still serves older records, and `status` names its disk until reads work again."""
 
     def names_disk() -> bool:
@@ -122,7 +135,7 @@ def bad_reads(how: str, scene: Scene) -> Iterator[None]:
         sdk.put_record(StreamName=STREAM, PartitionKey="key", Data=data)
 
     # The records leave the node's memory while the fault lasts.
-    with shimmed(f"reads {how}"):
+    with fault:
         yield
         problems = list(unreadable(scene.one, consumer["ConsumerARN"]))
         if not within(5, names_disk):

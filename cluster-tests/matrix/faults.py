@@ -11,7 +11,7 @@ from .cluster import Cluster, Node, run, wait
 
 # No interface has this address, so every receiver drops what is sent to it.
 NOWHERE = "02:00:00:00:00:ff"
-EXITS = {"kill", "power-loss", "stop", "wipe"}
+EXITS = {"kill", "power-loss", "stop", "wipe", "torn-write", "failed-sync"}
 # These faults happen once, and the cluster repairs them.
 DAMAGE = {"wipe", "flip-bit"}
 
