@@ -61,6 +61,31 @@ fn the_table_of_faults_is_current() {
 }
 
 #[test]
+fn the_counts_of_a_call_are_current() {
+    let recorded: Vec<Value> = serde_json::from_str(&read("cluster-tests/cost.json")).unwrap();
+    let calls = [
+        ("concurrent-4", "PutRecord, 256 at a time", 4),
+        ("put-record", "PutRecord, alone", 32),
+        ("put-record-read", "PutRecord, alone, with readers at every node", 32),
+        ("put-records", "PutRecords of 500", 32),
+        ("small-records", "PutRecords of 500 records of 100 bytes", 4),
+        ("empty-poll", "GetRecords that finds nothing", 32),
+    ];
+
+    let heads =
+        ["Call", "Shards", "Thousands of instructions", "Allocations", "Messages between nodes"];
+    let mut lines = table(&heads);
+    for (workload, call, shards) in calls {
+        let counts = recorded.iter().find(|it| it["workload"] == workload).expect(workload);
+        let thousands = counts["instructions"].as_u64().unwrap() / 1_000;
+        let allocations = &counts["allocations"];
+        let messages = counts.get("messages").map_or("varies".to_owned(), Value::to_string);
+        lines.push(format!("| {call} | {shards} | {thousands} | {allocations} | {messages} |"));
+    }
+    assert_current("docs/reference/performance.md", &lines);
+}
+
+#[test]
 fn the_table_of_scenarios_is_current() {
     let directory = "client/chaos/scenarios";
     let files = fs::read_dir(workspace_root().join(directory)).unwrap();
