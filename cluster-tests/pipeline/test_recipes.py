@@ -72,26 +72,32 @@ def test_a_wider_pattern_sends_exactly_the_skipped_lines(o, place, rotations, ha
     assert {it["partition_key"] for it in records} == {str(log)}
 
 
-@pytest.mark.parametrize("name", ["web$w-$n.log", "web$w.log.$n"])
-@pytest.mark.parametrize("then", [":", "gzip"])
-@pytest.mark.parametrize("first", ["echo first $w", ":"])
-@pytest.mark.parametrize("rotations", [1, 3])
-def test_a_run_fails_exactly_if_it_skips_a_rotation(o, place, name, then, first, rotations):
+def rotate_between_two_runs(o, place, own, logs, name, then, rotations, first="echo first $log"):
+    """Checks that the second run for the log `own` fails exactly if it skips lines. Returns its errors."""
     o.stream(place.name)
     script = f"""
-        for w in 1 2 10; do {first} >web$w.log; done
-        tristream agent {place.name} web1.log --once
-        for n in $(seq {rotations}); do for w in 1 2 10; do
-            sleep 0.02; mv web$w.log {name}; echo line $w $n >web$w.log; {then} {name}
+        for log in {logs}; do {first} >$log.log; done
+        tristream agent {place.name} {own}.log --once
+        for n in $(seq {rotations}); do for log in {logs}; do
+            sleep 0.02; mv $log.log {name}; echo line $log $n >$log.log; {then} {name}
         done; done
-        tristream agent {place.name} web1.log --once || echo the run failed
+        tristream agent {place.name} {own}.log --once || echo the run failed
         tristream tail {place.name} --from trim-horizon --no-follow
     """
     done = shell(o, script, place)
-    is_complete = done.stdout.count("line 1 ") == rotations
+    is_complete = done.stdout.count(f"line {own} ") == rotations
     assert ("the run failed" not in done.stdout) == is_complete, done.stderr
     assert is_complete or rotations > 1
-    assert "web2" not in done.stderr and "web10" not in done.stderr
+    return done.stderr
+
+
+@pytest.mark.parametrize("name", ["$log-$n.log", "$log.log.$n"])
+@pytest.mark.parametrize("then", [":", "gzip"])
+@pytest.mark.parametrize("first", ["echo first $log", ":"])
+@pytest.mark.parametrize("rotations", [1, 3])
+def test_a_run_fails_exactly_if_it_skips_a_rotation(o, place, name, then, first, rotations):
+    errors = rotate_between_two_runs(o, place, "web1", "web1 web2 web10", name, then, rotations, first)
+    assert "web2" not in errors and "web10" not in errors
 
 
 @pytest.mark.parametrize("name", ["$log.log.$n", "$log.log-2027010$n", "$log-$n.log"])
@@ -99,21 +105,8 @@ def test_a_run_fails_exactly_if_it_skips_a_rotation(o, place, name, then, first,
 @pytest.mark.parametrize("logs", ["web web2 web_3", "web2 web-80 web"])
 @pytest.mark.parametrize("rotations", [1, 3])
 def test_another_log_never_fails_a_run(o, place, name, then, logs, rotations):
-    o.stream(place.name)
-    script = f"""
-        for log in {logs}; do echo first $log >$log.log; done
-        tristream agent {place.name} web.log --once
-        for n in $(seq {rotations}); do for log in {logs}; do
-            sleep 0.02; mv $log.log {name}; echo line $log $n >$log.log; {then} {name}
-        done; done
-        tristream agent {place.name} web.log --once || echo the run failed
-        tristream tail {place.name} --from trim-horizon --no-follow
-    """
-    done = shell(o, script, place)
-    is_complete = done.stdout.count("line web ") == rotations
-    assert ("the run failed" not in done.stdout) == is_complete, done.stderr
-    assert is_complete or rotations > 1
-    assert not re.search(r"/web(2|_3|-80)[.-]", done.stderr), done.stderr
+    errors = rotate_between_two_runs(o, place, "web", logs, name, then, rotations)
+    assert not re.search(r"/web(2|_3|-80)[.-]", errors), errors
 
 
 @pytest.mark.parametrize("older", ["web-20270101.log.{}", "web-20270101.{}.log"])
