@@ -108,10 +108,14 @@ const QUEUE: Load =
 /// The loads that receive and acknowledge the records of a queue.
 pub const QUEUES: [Load; 2] = [QUEUE, Load { name: "queue-backlog", backlog: Some(10), ..QUEUE }];
 
+const DRAIN: Load =
+    Load { name: "drain", calls: 128, shards: 128, reads: Some("drain"), ..PUT_RECORD };
+
 /// GetRecords at every shard: of a backlog beside a live writer, and of idle shards.
 #[doc(hidden)]
-pub const READS: [Load; 2] = [
-    Load { name: "drain", calls: 128, shards: 128, reads: Some("drain"), ..PUT_RECORD },
+pub const READS: [Load; 3] = [
+    DRAIN,
+    Load { name: "drain-large", bytes: 10_240, ..DRAIN },
     Load { name: "idle-polls", calls: 500, shards: 500, reads: Some("polls"), ..PUT_RECORD },
 ];
 
@@ -162,6 +166,9 @@ pub struct Row {
     /// The median of each figure.
     pub median: Figures,
     runs: Vec<Figures>,
+    /// For each run of readers, the operations and bytes of the disk.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disk: Vec<Value>,
     /// The index of the binary; none for NATS.
     #[serde(skip)]
     binary: Option<usize>,
@@ -188,7 +195,14 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
         let row = |binary: Option<usize>| {
             let system =
                 binary.map_or(nats.version.clone(), |at| binaries[at].display().to_string());
-            Row { load, system, median: Figures::default(), runs: Vec::new(), binary }
+            Row {
+                load,
+                system,
+                median: Figures::default(),
+                runs: Vec::new(),
+                disk: Vec::new(),
+                binary,
+            }
         };
         table.push(
             (0..binaries.len()).map(Some).chain(load.on_nats.then_some(None)).map(row).collect(),
@@ -205,7 +219,11 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             let what = format!("{} on {}", row.load.name, row.system);
             let figures = match row.binary {
                 Some(at) if row.load.backlog.is_some() || row.load.reads.is_some() => {
-                    measure(&binaries[at], &nats.generator, &row.load, *seconds).await
+                    let report = consume(&binaries[at], &nats.generator, &row.load, *seconds).await;
+                    report.and_then(|report| {
+                        row.disk.extend(report.get("disk").cloned());
+                        Figures::of(&report)
+                    })
                 }
                 Some(at) => measure(&binaries[at], &binaries[0], &row.load, *seconds).await,
                 None => nats.measure(&row.load, *seconds).await,
@@ -224,17 +242,21 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
     Ok(table.into_iter().flatten().collect())
 }
 
-async fn measure(
+async fn start(binary: &Path, load: &Load) -> anyhow::Result<Cluster> {
+    let variables = vec![("TRISTREAM_DURABILITY", "quorum-fsync"), ("TRISTREAM_QUOTAS", "off")];
+    let options =
+        Options { binary: Some(binary.into()), variables, ..secured::options(load.secured) };
+    Cluster::start(options).await
+}
+
+/// Runs a load of readers or of a queue, and returns the generator's report.
+async fn consume(
     binary: &Path,
     generator: &Path,
     load: &Load,
     seconds: u32,
-) -> anyhow::Result<Figures> {
-    let variables = vec![("TRISTREAM_DURABILITY", "quorum-fsync"), ("TRISTREAM_QUOTAS", "off")];
-    let options =
-        Options { binary: Some(binary.into()), variables, ..secured::options(load.secured) };
-    let mut cluster = Cluster::start(options).await?;
-
+) -> anyhow::Result<Value> {
+    let cluster = start(binary, load).await?;
     if load.backlog.is_some() {
         command::stdout(
             &mut cluster.tristream("stream create work --mode on-demand --wait"),
@@ -243,17 +265,25 @@ async fn measure(
         .await?;
     }
 
-    if load.backlog.is_some() || load.reads.is_some() {
-        let pids = ZONES.iter().map(|zone| Ok(cluster.pid(zone)?.as_raw_nonzero().to_string()));
-        let pids = pids.collect::<anyhow::Result<Vec<_>>>()?.join(",");
-        let mut generator = Command::new(generator);
-        generator.args(["--kinesis", "--server", &cluster.addresses().join(","), "--pids", &pids]);
-        if let Some(reads) = load.reads {
-            generator.args(["--reads", reads, "--data-dir"]).arg(cluster.data_dir());
-        }
-        return load.generate(&mut generator, seconds).await;
+    let pids = ZONES.iter().map(|zone| Ok(cluster.pid(zone)?.as_raw_nonzero().to_string()));
+    let pids = pids.collect::<anyhow::Result<Vec<_>>>()?.join(",");
+    let mut generator = Command::new(generator);
+    generator.args(["--kinesis", "--server", &cluster.addresses().join(","), "--pids", &pids]);
+    if let Some(reads) = load.reads {
+        generator.args(["--reads", reads, "--data-dir"]).arg(cluster.data_dir());
+        generator.arg(format!("--record-bytes={}", load.bytes));
     }
+    load.report(&mut generator, seconds).await
+}
 
+/// Measures a load of puts.
+async fn measure(
+    binary: &Path,
+    generator: &Path,
+    load: &Load,
+    seconds: u32,
+) -> anyhow::Result<Figures> {
+    let mut cluster = start(binary, load).await?;
     cluster.use_binary(std::path::absolute(generator)?);
     let bench = async |load: &Load, seconds| {
         let mut bench = cluster.tristream(&format!("bench put --json --batch {}", load.batch));
@@ -279,8 +309,12 @@ async fn measure(
 }
 
 impl Load {
-    /// Runs either load generator. They share these flags and the format of the report.
     async fn generate(&self, generator: &mut Command, seconds: u32) -> anyhow::Result<Figures> {
+        Figures::of(&self.report(generator, seconds).await?)
+    }
+
+    /// Runs either load generator. They share these flags and the format of the report.
+    async fn report(&self, generator: &mut Command, seconds: u32) -> anyhow::Result<Value> {
         let flags = [("calls", self.calls), ("shards", self.shards), ("seconds", seconds)];
         generator.args(flags.map(|(flag, value)| format!("--{flag}={value}")));
         generator.args(self.backlog.map(|times| format!("--backlog={times}")));
@@ -290,7 +324,12 @@ impl Load {
         let [report, errors] =
             [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         ensure!(output.status.success(), "the load generator failed: {report}{errors}");
-        let report: Value = serde_json::from_str(&report)?;
+        Ok(serde_json::from_str(&report)?)
+    }
+}
+
+impl Figures {
+    fn of(report: &Value) -> anyhow::Result<Figures> {
         let figure = |path: &str| {
             let figure =
                 report.pointer(path).and_then(Value::as_f64).filter(|figure| *figure > 0.0);
@@ -304,9 +343,7 @@ impl Load {
             rested_mib: figure("/rested_mib").unwrap_or_default(),
         })
     }
-}
 
-impl Figures {
     fn median(runs: &[Figures]) -> Figures {
         let median = |figure: fn(&Figures) -> f64| {
             let mut values: Vec<f64> = runs.iter().map(figure).collect();

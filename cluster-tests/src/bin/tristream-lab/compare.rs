@@ -18,7 +18,8 @@ put-record-used follows twelve seconds of such calls to another stream, which is
 The quiet-beside rows have the rate and CPU time of such calls, and the median of a single writer
 to another stream. In the small rows, the native client puts 500 records of 100 bytes at a time.
 drain reads 150,000 records for each of --seconds from the disk, and has the median of a live
-writer beside it. idle-polls reads each shard five times a second, and counts calls as records.
+writer beside it. drain-large reads as many bytes in records of 10 KiB. With --json, both have the
+disk's operations. idle-polls reads each shard five times a second, and counts calls as records.
 NATS has one stream for each shard. It multiplexes all calls on one connection, so its equal is
 the native client: in the other rows, Tristream serves HTTP with one connection for each call.
 The queue rows receive and acknowledge ten records at a time; on NATS, from one work queue.";

@@ -19,15 +19,16 @@ import (
 )
 
 const (
-	// A drain reads this many records for each of its --seconds.
-	backlogPerSecond = 150_000
+	// A drain reads this many bytes for each of its --seconds.
+	backlogPerSecond = 150_000 << 10
 	pollPause        = 200 * time.Millisecond
 	livePause        = 20 * time.Millisecond
 )
 
 var (
-	reads   = flag.String("reads", "", "drain or polls")
-	dataDir = flag.String("data-dir", "", "the directory whose segments leave the page cache before a drain")
+	reads       = flag.String("reads", "", "drain or polls")
+	dataDir     = flag.String("data-dir", "", "the directory whose segments leave the page cache before a drain")
+	recordBytes = flag.Int("record-bytes", 1024, "the size of the backlog's records")
 )
 
 type timings struct {
@@ -44,18 +45,20 @@ func (t *timings) add(since time.Time) {
 func measureReads() {
 	createStream("read", *shards)
 	measure := poll
+	var storing object
 	if *reads == "drain" {
-		measure = prepareDrain()
+		measure, storing = prepareDrain()
 	}
 	time.Sleep(warmUp)
 	var latencies timings
 	begin, cpu := time.Now(), cpuSeconds()
-	done := measure(&latencies)
+	done, reading := diskWork(readsColumn, func() float64 { return measure(&latencies) })
 	slices.Sort(latencies.all)
 	fmt.Printf("%s\n", must(json.Marshal(object{
 		"records_per_second":       done / time.Since(begin).Seconds(),
 		"core_seconds_per_million": object{"nodes": (cpuSeconds() - cpu) * 1e6 / done},
 		"p50_ms":                   latencies.all[len(latencies.all)/2].Seconds() * 1e3,
+		"disk":                     object{"writes": storing, "reads": reading},
 	})))
 }
 
@@ -71,9 +74,14 @@ func poll(latencies *timings) float64 {
 	return float64(len(latencies.all))
 }
 
-func prepareDrain() func(*timings) float64 {
+// prepareDrain stores a backlog. It returns the function that drains it, and what storing cost the disk.
+func prepareDrain() (func(*timings) float64, object) {
 	createStream("live", 4)
-	stored, _ := repeat(func() int { return put("read", fillBatch) }, 4, backlogPerSecond**seconds)
+	data := bytes.Repeat([]byte("x"), *recordBytes)
+	stored, storing := diskWork(writesColumn, func() float64 {
+		stored, _ := repeat(func() int { return put("read", fillBatch, data) }, 4, *seconds*backlogPerSecond/len(data))
+		return stored
+	})
 	must(0, filepath.WalkDir(*dataDir, func(path string, _ fs.DirEntry, err error) error {
 		if filepath.Ext(path) == ".seg" {
 			return exec.Command("dd", "if="+path, "iflag=nocache", "count=0").Run()
@@ -87,7 +95,7 @@ func prepareDrain() func(*timings) float64 {
 		writers.Go(func() {
 			for due := time.Now(); received.Load() < int64(stored); due = due.Add(livePause) {
 				time.Sleep(time.Until(due))
-				writers.Go(func() { put("live", 1); latencies.add(due) })
+				writers.Go(func() { put("live", 1, payload); latencies.add(due) })
 			}
 		})
 		atEveryShard(func(read func() []byte) {
@@ -101,7 +109,7 @@ func prepareDrain() func(*timings) float64 {
 		}
 		writers.Wait()
 		return stored
-	}
+	}, storing
 }
 
 // atEveryShard runs one reader for each shard, of which a third read at the shard's leader.
@@ -122,10 +130,10 @@ func atEveryShard(reader func(read func() []byte)) {
 	group.Wait()
 }
 
-func put(stream string, count int) int {
+func put(stream string, count int, data []byte) int {
 	records := make([]object, count)
 	for number := range records {
-		records[number] = object{"PartitionKey": strconv.Itoa(rand.Int()), "Data": payload}
+		records[number] = object{"PartitionKey": strconv.Itoa(rand.Int()), "Data": data}
 	}
 	response := post(rand.Int(), "PutRecords", object{"StreamName": stream, "Records": records}, new(bytes.Buffer))
 	if failed := values(response, "ErrorMessage"); failed != nil {
