@@ -147,10 +147,14 @@ async fn halts(cluster: &Cluster, page: &Page) -> anyhow::Result<()> {
     assert_eq!(page.ask("cluster").await?["zones"][1]["halted"], "pause");
     assert_eq!(page.order("fault", json!({"do": "heal"})).await?, 200);
     assert!(!cluster.is_paused("az-b"));
+
     // The node that takes this order dies before it answers.
+    let killed = cluster.pid("az-a")?;
     let _ = page.order("fault", halt("az-a", "kill", 500)).await;
-    admin::wait("az-a to be back, with another token", LIMIT, async || {
-        Ok((Page::of(cluster, "az-a").await?.token != page.token).then_some(()))
+    admin::wait("a new process of az-a to have the cluster's token", LIMIT, async || {
+        let is_restarted = cluster.pid("az-a")? != killed;
+        let token = Page::of(cluster, "az-a").await?.token;
+        Ok((is_restarted && token == page.token).then_some(()))
     })
     .await
 }
