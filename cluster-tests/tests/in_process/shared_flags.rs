@@ -10,6 +10,8 @@ use tristream_cluster_tests::clusters::processes::{Cluster, Options, PROCESS_LIM
 use tristream_cluster_tests::clusters::{binary, secured};
 use tristream_cluster_tests::command;
 
+const SEQUENCE_NUMBER: &str = "49674026002850188218576229259473476449429298564223254594";
+
 /// Every command that can run, with its words and the flags that it inherits.
 fn commands() -> Vec<(Vec<String>, clap::Command)> {
     let mut root = tristream_node::cli::command();
@@ -33,7 +35,7 @@ fn sample(arg: &clap::Arg, endpoint: &str) -> Vec<String> {
         "ENDPOINTS" => endpoint,
         "TIME" | "POSITION" => "1s",
         "SHARE" => "1%",
-        "NUMBER" => "49674026002850188218576229259473476449429298564223254594",
+        "NUMBER" if arg.is_positional() => SEQUENCE_NUMBER,
         "MODE" => "on-demand",
         "ACTION" => "kinesis:PutRecord",
         _ => choices.first().map_or("1", |it| it.get_name()),
