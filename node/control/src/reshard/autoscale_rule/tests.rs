@@ -337,7 +337,7 @@ proptest! {
         let traffic = Traffic { kib_per_second: kib, is_noisy: true, ..EVEN };
         let mut model = Model::new(traffic, seed);
         model.run(600);
-        prop_assert_eq!(model.steps, model.open() - SHARDS_MIN, "only splits");
+        prop_assert_eq!(&model.merged, &[], "only splits");
         prop_assert!(model.open() as u64 <= SHARDS_MIN as u64 + kib / 128, "{}", model.open());
     }
 }
