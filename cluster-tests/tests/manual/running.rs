@@ -125,6 +125,7 @@ async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::
         ("--az az-a --data-dir /var/lib/", "--az az-a --data-dir restored-".to_owned()),
         ("/var/lib/", String::new()),
         ("--name az-a-2", "--name az-a-3".to_owned()),
+        ("/eu-west-1/orders", "/us-east-1/orders".to_owned()),
         ("node-a.example:5567", local(peer)),
         ("a2.example:5567/a2.example:4567", format!("{}/{}", local(added + 1), local(added))),
         ("a.example:5567/a.example:4567", node(0)),
