@@ -19,6 +19,8 @@ use crate::frame::HEAD_BYTES;
 const PART_BYTES: u64 = 8 << 20;
 /// A cloud disk reads this many bytes in the time that it needs to fetch one scattered entry.
 const ENTRY_COST_BYTES: u64 = 80 << 10;
+/// A shorter read counts as this long, because a few entries may lie close together by chance.
+const SPAN_MIN_BYTES: u64 = 1 << 20;
 /// For how long a reader is expected to go on, and a part to stay in the cache.
 const MEMORY: Duration = Duration::from_secs(20);
 
@@ -38,13 +40,13 @@ struct Segment {
 #[derive(Debug)]
 struct Reader {
     at: Instant,
+    /// How many entries the group has in the whole segment.
     entries: u64,
+    /// How many it has in a part, judging by its last read.
+    entries_per_part: u64,
 }
 
 /// What one group has in a sealed segment.
-///
-/// The decision rests on these totals. The few entries of one read may lie close together by
-/// chance, and among many reads, some would then cause every part to be read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
     pub(super) group: GroupId,
@@ -61,7 +63,7 @@ impl ReadAhead {
         wanted: &[Wanted],
         now: Instant,
     ) -> Vec<Range<u64>> {
-        let Share { group, entries, segment, segment_bytes } = share;
+        let Share { group, entries, segment, .. } = share;
         let [first, .., last] = wanted else { return Vec::new() };
         let span = last.offset.saturating_sub(first.offset);
         if span <= 2 * wanted.iter().map(|it| u64::from(it.len) + HEAD_BYTES as u64).sum::<u64>() {
@@ -74,13 +76,13 @@ impl ReadAhead {
             !it.readers.is_empty() || !it.parts.is_empty()
         });
 
-        // Those in the previous segment arrive here next.
-        let near = self.segments.range(segment.saturating_sub(1)..=segment);
-        let others = near.flat_map(|(_, it)| it.readers.values());
-        let wanted_by_others: u64 = others.map(|reader| reader.entries).sum();
+        let gaps = wanted.len() as u64 - 1;
+        let entries_per_part = gaps * PART_BYTES / span.max(SPAN_MIN_BYTES);
+        let is_worthwhile = self.is_worthwhile(share, entries_per_part);
+
         let here = self.segments.entry(segment).or_default();
-        here.readers.insert(group, Reader { at: now, entries });
-        if wanted_by_others * ENTRY_COST_BYTES < segment_bytes {
+        here.readers.insert(group, Reader { at: now, entries, entries_per_part });
+        if !is_worthwhile {
             return Vec::new();
         }
 
@@ -89,6 +91,25 @@ impl ReadAhead {
             !here.parts.contains_key(part) && here.parts.insert(*part, now).is_none()
         });
         new.map(|part| part * PART_BYTES..(part + 1) * PART_BYTES).collect()
+    }
+
+    /// Whether the other readers want so many entries that one pass is cheaper than fetching each,
+    /// either throughout the segment or in a burst that this read is part of.
+    fn is_worthwhile(&self, share: Share, entries_per_part: u64) -> bool {
+        // Those in the previous segment arrive here next.
+        let near = self.segments.range(share.segment.saturating_sub(1)..=share.segment);
+        let others = near.flat_map(|(_, it)| it.readers.values());
+
+        let wanted_in_segment: u64 = others.clone().map(|other| other.entries).sum();
+        let is_dense_throughout = wanted_in_segment * ENTRY_COST_BYTES >= share.segment_bytes;
+
+        // Both reads must show the burst. If one were enough, then among many reads, some would
+        // cause every part to be read.
+        let wanted_in_part: u64 =
+            others.map(|other| other.entries_per_part.min(entries_per_part)).sum();
+        let is_dense_here = wanted_in_part * ENTRY_COST_BYTES >= PART_BYTES;
+
+        is_dense_throughout || is_dense_here
     }
 }
 
@@ -115,12 +136,56 @@ mod tests {
     #[test]
     fn large_entries_are_not_read_ahead_because_two_of_them_lie_close_together() {
         let mut ahead = ReadAhead::default();
-        let wanted = [0, 1 << 20].map(|offset| Wanted { offset, len: 40 << 10 });
+        let apart =
+            Vec::from_iter((0..12).map(|at| Wanted { offset: at * (5 << 20), len: 40 << 10 }));
+        let close = [0, 200 << 10].map(|offset| Wanted { offset, len: 40 << 10 });
 
-        for group in (0..43).map(GroupId) {
+        for number in 0..43 {
+            let wanted = if number % 8 == 7 { &close[..] } else { &apart[..] };
+            let group = GroupId(number);
             let share = Share { group, entries: 12, segment: 7, segment_bytes: 64 << 20 };
-            assert_eq!(ahead.plan(share, &wanted, Instant::now()), []);
+            assert_eq!(ahead.plan(share, wanted, Instant::now()), [], "{number}");
         }
+    }
+
+    /// The MiB that are read ahead when a group fetches all of its 14 entries in a segment.
+    fn fetch_14(ahead: &mut ReadAhead, group: u64, stride: u64) -> u64 {
+        let wanted = Vec::from_iter((0..14).map(|at| Wanted { offset: at * stride, len: 4 << 10 }));
+        let share =
+            Share { group: GroupId(group), entries: 14, segment: 7, segment_bytes: 64 << 20 };
+        let plan = ahead.plan(share, &wanted, Instant::now());
+        plan.iter().map(|it| it.end - it.start).sum::<u64>() >> 20
+    }
+
+    #[test]
+    fn a_burst_that_many_want_is_read_ahead_but_not_the_rest_of_its_segment() {
+        let mut ahead = ReadAhead::default();
+
+        let for_the_burst: u64 = (0..43).map(|group| fetch_14(&mut ahead, group, 512 << 10)).sum();
+        let for_the_rest = fetch_14(&mut ahead, 43, 4 << 20);
+
+        assert_eq!((for_the_burst, for_the_rest), (8, 0));
+    }
+
+    #[test]
+    fn a_burst_that_few_want_is_not_read_ahead() {
+        let mut ahead = ReadAhead::default();
+        let stride = |group| if group < 20 { 4 << 20 } else { 512 << 10 };
+
+        for group in 0..23 {
+            assert_eq!(fetch_14(&mut ahead, group, stride(group)), 0, "{group}");
+        }
+    }
+
+    #[test]
+    fn short_reads_of_a_segment_full_of_small_entries_are_read_ahead() {
+        let mut ahead = ReadAhead::default();
+        let wanted = [0, 64 << 10].map(|offset| Wanted { offset, len: 500 });
+        let share = |group| Share { group, entries: 1000, segment: 7, segment_bytes: 64 << 20 };
+
+        let parts = [1, 2].map(|id| ahead.plan(share(GroupId(id)), &wanted, Instant::now()).len());
+
+        assert_eq!(parts, [0, 1]);
     }
 
     #[test]
