@@ -19,7 +19,7 @@ use crate::frame::HEAD_BYTES;
 const PART_BYTES: u64 = 8 << 20;
 /// A cloud disk reads this many bytes in the time that it needs to fetch one scattered entry.
 const ENTRY_COST_BYTES: u64 = 80 << 10;
-/// A shorter read counts as this long, because a few entries may lie close together by chance.
+/// The entries of a shorter read may lie close together by chance.
 const SPAN_MIN_BYTES: u64 = 1 << 20;
 /// For how long a reader is expected to go on, and a part to stay in the cache.
 const MEMORY: Duration = Duration::from_secs(20);
@@ -40,10 +40,8 @@ struct Segment {
 #[derive(Debug)]
 struct Reader {
     at: Instant,
-    /// How many entries the group has in the whole segment.
-    entries: u64,
-    /// How many it has in a part, judging by its last read.
-    entries_per_part: u64,
+    /// How many entries the group has in a part, judging by its last read.
+    entries_per_part: f64,
 }
 
 /// What one group has in a sealed segment.
@@ -55,6 +53,19 @@ pub(super) struct Share {
     pub(super) segment_bytes: u64,
 }
 
+impl Share {
+    /// How many entries the group has in a part, judging by a read of `count` over `span` bytes.
+    fn entries_per_part(&self, count: u64, span: u64) -> f64 {
+        let per_part = |entries: u64, bytes: u64| (entries * PART_BYTES) as f64 / bytes as f64;
+        let in_read = per_part(count - 1, span);
+
+        // A short read is believed only as far as the rest of the segment confirms it.
+        let at_least = per_part(count - 1, span.max(SPAN_MIN_BYTES));
+        let in_segment = per_part(self.entries, self.segment_bytes);
+        in_read.min(in_segment).max(at_least)
+    }
+}
+
 impl ReadAhead {
     /// The ranges of a segment to read ahead, before a group fetches these entries of its share.
     pub(super) fn plan(
@@ -63,7 +74,7 @@ impl ReadAhead {
         wanted: &[Wanted],
         now: Instant,
     ) -> Vec<Range<u64>> {
-        let Share { group, entries, segment, .. } = share;
+        let Share { group, segment, .. } = share;
         let [first, .., last] = wanted else { return Vec::new() };
         let span = last.offset.saturating_sub(first.offset);
         if span <= 2 * wanted.iter().map(|it| u64::from(it.len) + HEAD_BYTES as u64).sum::<u64>() {
@@ -76,13 +87,20 @@ impl ReadAhead {
             !it.readers.is_empty() || !it.parts.is_empty()
         });
 
-        let gaps = wanted.len() as u64 - 1;
-        let entries_per_part = gaps * PART_BYTES / span.max(SPAN_MIN_BYTES);
-        let is_worthwhile = self.is_worthwhile(share, entries_per_part);
+        // Those in the previous segment arrive here next.
+        let near = self.segments.range(segment.saturating_sub(1)..=segment);
+        let others = near.flat_map(|(_, it)| it.readers.values());
+
+        // Of two reads, the sparser one counts. A single dense read may be chance, and the burst
+        // that the others are in says nothing about the parts that this read passes through.
+        let entries_per_part = share.entries_per_part(wanted.len() as u64, span);
+        let wanted_by_others: f64 =
+            others.map(|other| other.entries_per_part.min(entries_per_part)).sum();
+        let is_cheaper = wanted_by_others * ENTRY_COST_BYTES as f64 >= PART_BYTES as f64;
 
         let here = self.segments.entry(segment).or_default();
-        here.readers.insert(group, Reader { at: now, entries, entries_per_part });
-        if !is_worthwhile {
+        here.readers.insert(group, Reader { at: now, entries_per_part });
+        if !is_cheaper {
             return Vec::new();
         }
 
@@ -91,25 +109,6 @@ impl ReadAhead {
             !here.parts.contains_key(part) && here.parts.insert(*part, now).is_none()
         });
         new.map(|part| part * PART_BYTES..(part + 1) * PART_BYTES).collect()
-    }
-
-    /// Whether the other readers want so many entries that one pass is cheaper than fetching each,
-    /// either throughout the segment or in a burst that this read is part of.
-    fn is_worthwhile(&self, share: Share, entries_per_part: u64) -> bool {
-        // Those in the previous segment arrive here next.
-        let near = self.segments.range(share.segment.saturating_sub(1)..=share.segment);
-        let others = near.flat_map(|(_, it)| it.readers.values());
-
-        let wanted_in_segment: u64 = others.clone().map(|other| other.entries).sum();
-        let is_dense_throughout = wanted_in_segment * ENTRY_COST_BYTES >= share.segment_bytes;
-
-        // Both reads must show the burst. If one were enough, then among many reads, some would
-        // cause every part to be read.
-        let wanted_in_part: u64 =
-            others.map(|other| other.entries_per_part.min(entries_per_part)).sum();
-        let is_dense_here = wanted_in_part * ENTRY_COST_BYTES >= PART_BYTES;
-
-        is_dense_throughout || is_dense_here
     }
 }
 
@@ -186,6 +185,27 @@ mod tests {
         let parts = [1, 2].map(|id| ahead.plan(share(GroupId(id)), &wanted, Instant::now()).len());
 
         assert_eq!(parts, [0, 1]);
+    }
+
+    #[test]
+    fn the_parts_between_two_bursts_are_not_read_ahead() {
+        let in_burst = Vec::from_iter((0..50).map(|at| Wanted { offset: at << 13, len: 500 }));
+        let across = [0, 60 << 20].map(|offset| Wanted { offset, len: 500 });
+        let share = |id, entries| Share {
+            group: GroupId(id),
+            entries,
+            segment: 7,
+            segment_bytes: 64 << 20,
+        };
+
+        // The last reader is one of a quiet group, and then one that goes on to the next burst.
+        for entries in [2, 1000] {
+            let mut ahead = ReadAhead::default();
+            for id in 0..3 {
+                ahead.plan(share(id, 1000), &in_burst, Instant::now());
+            }
+            assert_eq!(ahead.plan(share(3, entries), &across, Instant::now()), [], "{entries}");
+        }
     }
 
     #[test]
