@@ -5,6 +5,7 @@
 //! Invariant: the command reports only what has happened.
 
 mod admin;
+mod heal;
 mod injection;
 pub mod own_halt;
 mod process;
@@ -227,7 +228,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             return wipe::run(&endpoints, &UpDirectory::open(&data_dir)?, &node, json).await;
         }
         Action::Heal { az, data_dir } => {
-            return heal(&endpoints, token, &az, &data_dir, json).await;
+            return heal::run(&endpoints, token, &az, &data_dir, json).await;
         }
         Action::List => transport::list(&admin).await?,
         Action::Token => {
@@ -243,36 +244,6 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
     done.iter().try_for_each(|done| done.print(json))?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Heals the processes first, because a paused node does not answer.
-async fn heal(
-    endpoints: &Endpoints,
-    token: Option<String>,
-    az: &[String],
-    data_dir: &std::path::Path,
-    json: bool,
-) -> anyhow::Result<ExitCode> {
-    let directory = UpDirectory::open(data_dir).ok();
-    let directory =
-        if UpDirectory::is_meant(data_dir, &endpoints.endpoints) { directory } else { None };
-    let endpoints = match &directory {
-        Some(directory) if !directory.is_stopped() => endpoints.within_up(data_dir),
-        _ => endpoints.clone(),
-    };
-    let admin = &Admin::new(&endpoints, token);
-    let mut done = match &directory {
-        Some(directory) => process::heal(directory, az).await?,
-        None => Box::pin(remote::end_halts(admin, az, None)).await?,
-    };
-    let (healed, unreached) = transport::heal(admin, az).await?;
-    done.extend(healed);
-    if done.is_empty() && unreached.is_empty() && !json {
-        screen::line("no fault was active")?;
-    }
-    done.iter().try_for_each(|done| done.print(json))?;
-    unreached.iter().for_each(|why| screen::say(format!("tristream: {why}")));
-    Ok(if unreached.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// The error for a name that is not among the `known` ones, which may all be names of zones.

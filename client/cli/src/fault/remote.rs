@@ -23,7 +23,7 @@ use crate::screen;
 /// How long the other zones may take to catch up before a fault destroys data.
 const WHOLE_MAX: Duration = Duration::from_secs(10);
 /// How long a supervisor may take to restart a process.
-const RESTART_MAX: Duration = Duration::from_secs(10);
+pub(super) const RESTART_MAX: Duration = Duration::from_secs(10);
 
 /// Injects a fault into the named nodes at once, or into all.
 pub(super) async fn inject(

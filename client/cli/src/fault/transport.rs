@@ -59,19 +59,25 @@ pub(super) async fn list(admin: &Admin<'_>) -> anyhow::Result<Vec<Done>> {
     Ok(done)
 }
 
-/// Heals the named nodes, or all. Returns what was healed, and an error for each node that did not
-/// answer.
+/// A node that was not healed.
+pub(super) struct Unhealed {
+    pub(super) name: String,
+    pub(super) error: anyhow::Error,
+}
+
+/// Heals the named nodes, or all. Returns what was healed, and the nodes that did not answer or
+/// refused.
 pub(super) async fn heal(
     admin: &Admin<'_>,
     names: &[String],
-) -> anyhow::Result<(Vec<Done>, Vec<String>)> {
+) -> anyhow::Result<(Vec<Done>, Vec<Unhealed>)> {
     let mut done = Vec::new();
-    let mut unreached = Vec::new();
+    let mut unhealed = Vec::new();
     for node in admin.named(names).await? {
         let answer = match admin.heal(&node).await {
             Ok(answer) => answer,
             Err(error) => {
-                unreached.push(format!("{error:#}"));
+                unhealed.push(Unhealed { name: node.name, error });
                 continue;
             }
         };
@@ -81,7 +87,7 @@ pub(super) async fn heal(
             done.push(Done { words, json: with_zone(&node, "healed", fault.clone()) });
         }
     }
-    Ok((done, unreached))
+    Ok((done, unhealed))
 }
 
 /// The JSON of a fault for the output: `name` and `az` tell the node that has it, `about` are the

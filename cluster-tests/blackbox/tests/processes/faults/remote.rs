@@ -1,9 +1,11 @@
 //! Faults of processes and disks, by a command that cannot see the nodes' directories.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tristream_blackbox::clients::raw_http::{self, Answer};
 use tristream_blackbox::clusters::admin;
@@ -77,6 +79,59 @@ async fn halts(remote: &Remote) -> anyhow::Result<()> {
     // The command that does see the directories needs no token.
     ensure!(run(cluster, "fault heal").await? == "az-c: restarted\n");
     remote.prints("tail s --from trim-horizon --no-follow", "survivor").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn heal_brings_back_a_node_that_is_still_stopping() -> anyhow::Result<()> {
+    let mut cluster = start(&["--enable-faults", "--stream=s:1"]).await?;
+    let tested = heals_while_stopping(&cluster).await.with_context(|| cluster.last_words());
+    tested.and(cluster.stop().await)
+}
+
+async fn heals_while_stopping(cluster: &Cluster) -> anyhow::Result<()> {
+    let address = cluster.kinesis("az-a")?;
+    let with_directory = cluster.data_dir().to_owned();
+    let without_directory = cluster.data_dir().join("nowhere");
+
+    for up_dir in [with_directory, without_directory] {
+        let call = begin_call(&address).await?;
+        run(cluster, "fault failed-sync --az az-a --for 10m").await?;
+        run(cluster, "put s during").await?;
+        let is_closed = async || Ok(TcpStream::connect(&address).await.is_err().then_some(()));
+        admin::wait("az-a to close its port", LIMIT, is_closed).await?;
+
+        let mut heal = cluster.tristream("fault heal");
+        heal.env("TRISTREAM_UP_DIR", up_dir);
+        let end_call = async {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            drop(call);
+        };
+        let (output, ()) = tokio::join!(command::output(&mut heal, LIMIT), end_call);
+
+        let output = output?;
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success() && printed == "az-a: restarted\n", "{printed}{said}");
+        admin::wait_whole(&address, LIMIT).await?;
+    }
+    Ok(())
+}
+
+/// Begins a call and withholds its body, which keeps a stopping node alive.
+async fn begin_call(address: &str) -> anyhow::Result<TcpStream> {
+    let head = format!(
+        "POST / HTTP/1.1\r\nHost: {address}\r\nX-Amz-Target: Kinesis_20131202.PutRecord\r\n\
+         Content-Type: application/x-amz-json-1.1\r\nContent-Length: 100\r\n\
+         Expect: 100-continue\r\n\r\n"
+    );
+    let mut connection = TcpStream::connect(address).await?;
+    connection.write_all(head.as_bytes()).await?;
+
+    let mut status = [0; 12];
+    connection.read_exact(&mut status).await?;
+    ensure!(&status == b"HTTP/1.1 100", "{}", String::from_utf8_lossy(&status));
+    Ok(connection)
 }
 
 async fn inject(cluster: &Cluster, zone: &str, order: &Value) -> anyhow::Result<Answer> {
