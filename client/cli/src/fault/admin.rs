@@ -27,14 +27,6 @@ const INJECTION_LIMITS: Limits = Limits::new(Duration::from_secs(10), 256 << 10)
 #[error("{0}")]
 pub(super) struct NotNow(String);
 
-/// The node has sent no response.
-#[derive(Debug, thiserror::Error)]
-#[error("node {name} ({address}) does not respond (is it paused or down?)")]
-pub(super) struct NoResponse {
-    name: String,
-    address: String,
-}
-
 /// A node and its Kinesis port, which also serves admin.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
@@ -127,8 +119,9 @@ impl Admin<'_> {
 
     async fn send(&self, node: &Node, method: Method, body: &str) -> anyhow::Result<Answer> {
         let Node { name, kinesis, .. } = node;
-        let answer = ask(kinesis, method, self.token.as_deref(), body).await;
-        answer.with_context(|| NoResponse { name: name.clone(), address: kinesis.address.clone() })
+        ask(kinesis, method, self.token.as_deref(), body).await.with_context(|| {
+            format!("node {name} ({}) does not respond (is it paused or down?)", kinesis.address)
+        })
     }
 
     fn accepted(&self, Node { name, .. }: &Node, answer: Answer) -> anyhow::Result<Value> {

@@ -1,12 +1,13 @@
 //! Faults of processes and disks, by a command that cannot see the nodes' directories.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::process::Stdio;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tristream_blackbox::clients::raw_http::{self, Answer};
 use tristream_blackbox::clusters::admin;
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
@@ -102,17 +103,21 @@ async fn heals_while_stopping(cluster: &Cluster) -> anyhow::Result<()> {
         admin::wait("az-a to close its port", LIMIT, is_closed).await?;
 
         let mut heal = cluster.tristream("fault heal");
-        heal.env("TRISTREAM_UP_DIR", up_dir);
-        let end_call = async {
-            tokio::time::sleep(Duration::from_secs(2)).await;
-            drop(call);
-        };
-        let (output, ()) = tokio::join!(command::output(&mut heal, LIMIT), end_call);
+        heal.env("TRISTREAM_UP_DIR", up_dir).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut heal = heal.kill_on_drop(true).spawn()?;
+        let mut said = BufReader::new(heal.stderr.take().context("no standard error")?).lines();
+        let first = timeout(LIMIT, said.next_line()).await??.unwrap_or_default();
+        ensure!(first.starts_with("waiting: az-a "), "{first}");
 
-        let output = output?;
+        // The waiting command must leave a later fault of another node alone.
+        run(cluster, "fault kill --az az-c").await?;
+        drop(call);
+        let output = timeout(LIMIT, heal.wait_with_output()).await??;
         let printed = String::from_utf8_lossy(&output.stdout);
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success() && printed == "az-a: restarted\n", "{printed}{said}");
+        ensure!(output.status.success() && printed == "az-a: restarted\n", "{printed}");
+        ensure!(!cluster.is_running("az-c"), "az-c was healed too");
+
+        run(cluster, "fault heal").await?;
         admin::wait_whole(&address, LIMIT).await?;
     }
     Ok(())
