@@ -102,6 +102,7 @@ async fn heals_while_stopping(cluster: &Cluster) -> anyhow::Result<()> {
         let is_closed = async || Ok(TcpStream::connect(&address).await.is_err().then_some(()));
         admin::wait("az-a to close its port", LIMIT, is_closed).await?;
 
+        run(cluster, "fault delay --az az-b --by 1ms --for 10m").await?;
         let mut heal = cluster.tristream("fault heal");
         heal.env("TRISTREAM_UP_DIR", up_dir).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut heal = heal.kill_on_drop(true).spawn()?;
@@ -109,12 +110,20 @@ async fn heals_while_stopping(cluster: &Cluster) -> anyhow::Result<()> {
         let first = timeout(LIMIT, said.next_line()).await??.unwrap_or_default();
         ensure!(first.starts_with("waiting: az-a "), "{first}");
 
+        // The other nodes are healed and reported while the call still keeps az-a from stopping.
+        let mut output = BufReader::new(heal.stdout.take().context("no standard output")?);
+        let mut healed = String::new();
+        timeout(LIMIT, output.read_line(&mut healed)).await??;
+        ensure!(healed.starts_with("az-b: "), "{healed}");
+        ensure!(is_closed().await?.is_some(), "az-b was reported only after az-a had returned");
+
         // The waiting command must leave a later fault of another node alone.
         run(cluster, "fault kill --az az-c").await?;
         drop(call);
-        let output = timeout(LIMIT, heal.wait_with_output()).await??;
-        let printed = String::from_utf8_lossy(&output.stdout);
-        ensure!(output.status.success() && printed == "az-a: restarted\n", "{printed}");
+        let status = timeout(LIMIT, heal.wait()).await??;
+        let mut printed = String::new();
+        output.read_to_string(&mut printed).await?;
+        ensure!(status.success() && printed == "az-a: restarted\n", "{printed}");
         ensure!(!cluster.is_running("az-c"), "az-c was healed too");
 
         run(cluster, "fault heal").await?;
@@ -137,6 +146,29 @@ async fn begin_call(address: &str) -> anyhow::Result<TcpStream> {
     connection.read_exact(&mut status).await?;
     ensure!(&status == b"HTTP/1.1 100", "{}", String::from_utf8_lossy(&status));
     Ok(connection)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn heal_does_not_wait_for_a_node_that_is_paused_from_outside() -> anyhow::Result<()> {
+    let mut cluster = start(&["--enable-faults"]).await?;
+    let tested = reports_paused_node(&cluster).await.with_context(|| cluster.last_words());
+    tested.and(cluster.stop().await)
+}
+
+async fn reports_paused_node(cluster: &Cluster) -> anyhow::Result<()> {
+    run(cluster, "fault pause --az az-c").await?;
+
+    // Only a command that sees the directories can end this pause.
+    let mut heal = cluster.tristream("fault heal");
+    heal.env("TRISTREAM_UP_DIR", cluster.data_dir().join("nowhere"));
+    let output = timeout(LIMIT, heal.kill_on_drop(true).output()).await??;
+    run(cluster, "fault heal").await?;
+
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success() && said.contains("az-c"), "{said}");
+    ensure!(!said.contains("waiting: "), "{said}");
+    Ok(())
 }
 
 async fn inject(cluster: &Cluster, zone: &str, order: &Value) -> anyhow::Result<Answer> {
