@@ -27,6 +27,9 @@ use tristream_blackbox::clusters::ports;
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
 use tristream_blackbox::command;
 
+/// The commits whose data is stored.
+const RELEASES: [&str; 8] =
+    ["19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f", "7db41dc", "525c0e2", "35ea9f6"];
 /// What a node's directory holds besides its settings.
 const STORED: [&str; 6] = ["identity.toml", "log", "state", "ages", "marks", "watermark"];
 /// Records expire by the wall clock: these are to stay for good.
@@ -96,9 +99,14 @@ async fn data_of_525c0e2_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_35ea9f6_opens_whole() -> anyhow::Result<()> {
+    opens_whole("35ea9f6").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
-    for commit in ["19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f", "7db41dc", "525c0e2"] {
+    for commit in RELEASES {
         let (directory, expected) = unpack(commit)?;
         cluster.stop().await?;
         fs::remove_dir_all(cluster.data_dir())?;
