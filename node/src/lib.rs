@@ -4,7 +4,7 @@
 //! as one library. A program starts a node with [`Node::start`], from a [`Config`] and a [`World`].
 //! `docs/internals/architecture.md` shows the crates.
 //!
-//! Invariant: every path that a release offered still compiles (`tests/library.rs`).
+//! The library serves the binary and the tests, and changes freely between releases.
 
 pub mod cli;
 pub mod restore;

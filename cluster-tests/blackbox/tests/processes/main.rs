@@ -13,6 +13,7 @@ mod concurrent_changes;
 mod console;
 mod cut_answers;
 mod cut_links;
+mod documented;
 mod durability;
 mod encryption;
 mod endpoint;
@@ -26,7 +27,6 @@ mod lag;
 mod memory;
 mod operations;
 mod placement;
-mod released;
 mod replacement;
 mod reshard_soak;
 #[cfg(target_os = "linux")]
