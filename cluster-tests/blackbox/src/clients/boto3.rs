@@ -74,14 +74,24 @@ impl Boto3 {
         }
     }
 
+    async fn send(&mut self, order: &Value) -> anyhow::Result<Value> {
+        self.orders.write_all(format!("{order}\n").as_bytes()).await?;
+        self.orders.flush().await?;
+        self.answer(CALL_LIMIT).await
+    }
+
+    /// Calls a method of the Kinesis client. The result has either `response` or `error`.
+    pub async fn invoke(&mut self, method: &str, arguments: &Value) -> anyhow::Result<Value> {
+        let at = self.turn % self.nodes;
+        self.send(&json!({ "at": at, "method": method, "arguments": arguments })).await
+    }
+
     async fn call(&mut self, stream: &str, records: &[Put]) -> anyhow::Result<Vec<Outcome>> {
         let entry =
             |put: &Put| Ok(json!({ "key": put.key, "data": std::str::from_utf8(&put.data)? }));
         let entries = records.iter().map(entry).collect::<anyhow::Result<Vec<_>>>()?;
         let order = json!({ "at": self.turn % self.nodes, "stream": stream, "records": entries });
-        self.orders.write_all(format!("{order}\n").as_bytes()).await?;
-        self.orders.flush().await?;
-        let answer = self.answer(CALL_LIMIT).await?;
+        let answer = self.send(&order).await?;
         let Some(results) = answer["results"].as_array() else {
             self.turn += 1;
             return Ok(super::all(records.len(), &failure(&answer)?));

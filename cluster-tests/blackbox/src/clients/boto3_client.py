@@ -3,6 +3,9 @@
 In:  {"at": 0, "stream": "s", "records": [{"key": "k", "data": "d"}]}   `at` names one of the endpoints in the arguments
 Out: {"results": [{"shard": "...", "number": "..."} or {"code": "...", "message": "..."}]}
      or {"error": "...", "status": 500 or null}
+
+In:  {"at": 0, "method": "get_records", "arguments": {...}}   any other call of the Kinesis client
+Out: {"response": {...}} or the same error
 """
 
 import json
@@ -56,11 +59,15 @@ print(json.dumps({"ready": boto3.__version__}), flush=True)
 for line in sys.stdin:
     order = json.loads(line)
     try:
-        entries = put(order["at"], order["stream"], order["records"])
-        said = {"results": [result(entry) for entry in entries]}
+        if "method" in order:
+            method = getattr(client(order["at"]), order["method"])
+            said = {"response": method(**order["arguments"])}
+        else:
+            entries = put(order["at"], order["stream"], order["records"])
+            said = {"results": [result(entry) for entry in entries]}
     except botocore.exceptions.ClientError as error:
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
         said = {"error": str(error), "status": status}
     except botocore.exceptions.BotoCoreError as error:
         said = {"error": f"{type(error).__name__}: {error}", "status": None}
-    print(json.dumps(said), flush=True)
+    print(json.dumps(said, default=str), flush=True)

@@ -1,6 +1,7 @@
 //! The command `tristream fault` on a real cluster: it cuts off, pauses and kills nodes, and heals
 //! them.
 
+mod boto3;
 mod calls;
 mod power;
 mod published;
@@ -31,6 +32,18 @@ async fn start(up_arguments: &[&str]) -> anyhow::Result<Cluster> {
 /// Runs a command line that must succeed. Gives its output.
 async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
     command::stdout(&mut cluster.tristream(line), LIMIT).await
+}
+
+/// The hits of the active faults of all nodes.
+async fn hits(cluster: &Cluster) -> anyhow::Result<u64> {
+    let mut sum = 0;
+    for address in cluster.addresses() {
+        let listed = raw_http::get(&address, "/admin/v1/faults", LIMIT).await?.json()?;
+        for fault in listed["faults"].as_array().context("no faults")? {
+            sum += fault["hits"].as_u64().context("no hits")?;
+        }
+    }
+    Ok(sum)
 }
 
 /// The nodes from which the node in `zone` gets heartbeats.

@@ -101,6 +101,25 @@ pub(super) struct Active {
     pub(super) queues: Queues,
 }
 
+/// A fault that was chosen for a call. It has hit only if it changes what the client gets.
+#[derive(Clone)]
+pub struct CallFault {
+    faults: Faults,
+    active: Arc<Active>,
+}
+
+impl CallFault {
+    /// Counts that the fault has changed a response.
+    pub fn count_hit(&self) {
+        self.faults.hit_local(&self.active);
+    }
+
+    /// Waits for the fault's delay, or until it ends.
+    pub async fn delay(&self) {
+        self.active.delay().await;
+    }
+}
+
 impl Faults {
     /// Allows faults that kill or pause the whole process.
     pub fn lend_host(&self, host: impl Host) {
@@ -258,31 +277,21 @@ impl Faults {
         self.inner.local.active.lock().iter().any(|it| it.order.stream.is_some())
     }
 
-    /// Whether a fault of this kind hits a call to the stream. `draw`, from 0 to 1, replaces the
-    /// random choice.
-    pub fn hits_call(&self, kind: LocalKind, stream: &StreamName, draw: Option<f64>) -> bool {
-        self.meet_call(kind, stream, draw).is_some()
-    }
-
-    fn meet_call(
+    /// The newest fault of this kind whose share includes a call to the stream. `draw`, from 0 to
+    /// 1, replaces the random choice. No hit is counted yet.
+    pub fn choose_for_call(
         &self,
         kind: LocalKind,
         stream: &StreamName,
         draw: Option<f64>,
-    ) -> Option<Arc<Active>> {
-        let hits = |order: &LocalOrder| {
-            order.stream.as_ref() == Some(stream)
+    ) -> Option<CallFault> {
+        let applies = |order: &LocalOrder| {
+            order.fault == kind
+                && order.stream.as_ref() == Some(stream)
                 && draw.unwrap_or_else(|| self.chance()) < order.share()
         };
-        self.meet(kind, hits)
-    }
-
-    /// Waits for as long as a fault delays the response to a call to the stream.
-    #[doc(hidden)]
-    pub async fn delay_response(&self, stream: &StreamName) {
-        if let Some(slow) = self.meet_call(LocalKind::SlowResponse, stream, None) {
-            slow.delay().await;
-        }
+        let active = self.inner.local.active.lock().iter().rfind(|it| applies(&it.order))?.clone();
+        Some(CallFault { faults: self.clone(), active })
     }
 
     /// How much longer the node must stay down, if a fault has failed one of its syncs.

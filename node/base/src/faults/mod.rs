@@ -36,7 +36,7 @@ use crate::metrics::Metrics;
 use crate::tasks::{self, Tasks};
 
 pub use faulty_net::FaultyNet;
-pub use local::{Claim, Data, Declined, Host};
+pub use local::{CallFault, Claim, Data, Declined, Host};
 pub use rule::{Fault, Flow, Kind, Order};
 pub use tristream_faults::{
     DELAY_MAX, Direction, Fault as LocalOrder, Kind as LocalKind, LAST_DEFAULT, LAST_MAX,

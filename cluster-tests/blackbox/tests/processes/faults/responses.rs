@@ -9,7 +9,7 @@ use tristream_blackbox::clients::raw_http::{self, Answer};
 use tristream_blackbox::clusters::admin;
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
 
-use super::{LIMIT, run, start};
+use super::{LIMIT, hits, run, start};
 
 const FLAGS: [&str; 3] = ["--enable-faults", "--no-worker", "--stream=s:1"];
 const THROTTLED: &str = "ProvisionedThroughputExceededException";
@@ -111,6 +111,26 @@ async fn the_retry_of_a_stored_call_is_never_told_that_nothing_was_stored() -> a
             assert_eq!(retry, stored, "{fault} at {zone}");
             let new = put(&address, "", &format!("{fault} {zone}"), 3).await?.json()?;
             ensure!(new.to_string().contains(THROTTLED), "{fault} at {zone}: {new}");
+        }
+        run(&cluster, "fault heal").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fault_that_leaves_the_response_unchanged_counts_no_hit() -> anyhow::Result<()> {
+    let cluster = start(&FLAGS).await?;
+    let address = cluster.kinesis("az-a")?;
+    let stored = put(&address, "", "stored", 1).await?.json()?;
+    for fault in ["throttle", "partial-put"] {
+        run(&cluster, &format!("fault {fault} --stream s --for 5m")).await?;
+        assert_eq!(put(&address, "", "stored", 2).await?.json()?, stored, "{fault}");
+        assert_eq!(hits(&cluster).await?, 0, "{fault}");
+
+        for attempt in 1..=2 {
+            let new = put(&address, "", fault, attempt).await?.json()?;
+            ensure!(new.to_string().contains(THROTTLED), "{fault}, attempt {attempt}: {new}");
+            assert_eq!(hits(&cluster).await?, u64::from(attempt), "{fault}");
         }
         run(&cluster, "fault heal").await?;
     }

@@ -15,6 +15,7 @@ mod dynamodb;
 mod endpoint;
 mod errors;
 mod fuzz;
+mod injected;
 mod members;
 mod reading;
 mod regions;

@@ -4,6 +4,7 @@
 //! earlier attempts. Must not know how they look.
 
 use tristream_aws::Exception;
+use tristream_base::faults::CallFault;
 use tristream_proto::domain::{Record, SequenceNumber};
 use tristream_router::router;
 
@@ -22,15 +23,17 @@ pub(super) type Outcomes = Vec<Result<SequenceNumber, router::Error>>;
 pub(super) struct Attempt {
     pub(super) call: Call,
     pub(super) others: Attempts,
-    /// An injected fault throttles the records that no earlier attempt has stored.
-    pub(super) is_throttled: bool,
+    /// The injected fault that throttles the records that no earlier attempt has stored.
+    pub(super) throttle: Option<CallFault>,
+    /// The injected fault that has throttled a record.
+    pub(super) throttled_by: Option<CallFault>,
     has_reached_shards: bool,
 }
 
 impl Attempt {
     pub(super) fn new(api: &Api, call: Call, others: Attempts) -> Attempt {
         let others = if call.is_deduplicated(api) { others } else { Attempts::default() };
-        Attempt { call, others, is_throttled: false, has_reached_shards: false }
+        Attempt { call, others, throttle: None, throttled_by: None, has_reached_shards: false }
     }
 
     /// Gives the records their call's ID, and their shards if the stream distributes them.
@@ -53,18 +56,22 @@ impl Attempt {
         records: Vec<Record>,
     ) -> Outcomes {
         self.has_reached_shards = true;
-        match api.streams.router() {
-            Some(router) if self.others.is_retry => {
-                router.put_again(stream, records, api.put_deadline, self.is_throttled).await
-            }
-            None if self.is_throttled => {
-                vec![
-                    Err(router::Error::Throttled("by an injected fault".to_owned()));
-                    records.len()
-                ]
-            }
-            _ => api.streams.put(stream, records, api.put_deadline).await,
+        let deadline = api.put_deadline;
+        let throttles = self.throttle.is_some();
+        let outcomes = if self.others.is_retry {
+            api.streams.put_again(stream, records, deadline, throttles).await
+        } else if throttles {
+            let refusal = router::Error::Throttled("by an injected fault".to_owned());
+            vec![Err(refusal); records.len()]
+        } else {
+            api.streams.put(stream, records, deadline).await
+        };
+
+        let is_throttled = |outcome: &_| matches!(outcome, Err(router::Error::Throttled(_)));
+        if throttles && outcomes.iter().any(is_throttled) {
+            self.throttled_by.clone_from(&self.throttle);
         }
+        outcomes
     }
 
     /// The error of the call, if this attempt has ended with `exception`.

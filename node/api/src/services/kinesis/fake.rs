@@ -5,7 +5,7 @@ mod pushed;
 mod reshards;
 mod status;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -73,6 +73,8 @@ struct State {
     entries: u64,
     /// Of all records that were put, stored or not.
     origins: Vec<Option<Origin>>,
+    /// The numbers of the stored records, by origin.
+    numbers: BTreeMap<Origin, SequenceNumber>,
     put_faults: HashMap<ShardId, Error>,
     read_fault: Option<Error>,
     /// Groups that take no more records.
@@ -304,7 +306,8 @@ impl State {
             counter: place.counter(),
             record_second: now.seconds(),
         };
-        let Record { partition_key, data, .. } = record;
+        let Record { partition_key, data, origin, .. } = record;
+        self.numbers.extend(origin.map(|origin| (origin, sequence_number)));
         log.push(StoredRecord { sequence_number, arrival: now, partition_key, data });
         sequence_number
     }
@@ -414,6 +417,24 @@ impl Streams for Fake {
             self.tell();
             outcomes
         })
+    }
+
+    fn put_again<'a>(
+        &'a self,
+        stream: &'a Stream,
+        records: Vec<Record>,
+        deadline: Duration,
+        throttles_new: bool,
+    ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>> {
+        if !throttles_new {
+            return self.put(stream, records, deadline);
+        }
+        let state = self.state.lock();
+        let recall = |record: &Record| {
+            let number = record.origin.and_then(|origin| state.numbers.get(&origin));
+            number.copied().ok_or_else(|| Error::Throttled("by an injected fault".to_owned()))
+        };
+        soon(records.iter().map(recall).collect())
     }
 
     fn split_shard<'a>(

@@ -2,13 +2,13 @@
 //! or lost responses.
 //!
 //! Invariants: only calls that are permitted meet a fault; a call or record that gets an injected
-//! error was not carried out by that attempt, and a throttled record by no attempt. Must not know
-//! who injects faults.
+//! error was not carried out by that attempt, and a throttled record by no attempt; a fault counts
+//! a hit only if it changes what the client gets. Must not know who injects faults.
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tristream_base::faults::{Faults, LocalKind};
+use tristream_base::faults::{CallFault, Faults, LocalKind};
 use tristream_proto::domain::{HashKey, Record, Timestamp};
 
 use super::access::Named;
@@ -26,6 +26,13 @@ tokio::task_local! {
 /// Marks a response that must not be sent.
 #[derive(Clone)]
 pub(crate) struct LostResponse;
+
+/// What happens to a response.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Sent,
+    Lost,
+}
 
 /// The faults that one call may meet.
 pub(super) struct Injected<'a> {
@@ -50,9 +57,13 @@ impl<'a> Injected<'a> {
 
     /// The error that takes the place of the operation. Only the shards can throttle a retried put.
     pub(super) fn refusal(&self, attempt: &mut Attempt) -> Option<Error> {
-        let error = self.error()?;
-        attempt.is_throttled = attempt.others.is_retry && matches!(error, Error::Throttled { .. });
-        (!attempt.is_throttled).then_some(error)
+        let (fault, error) = self.error()?;
+        if attempt.others.is_retry && matches!(error, Error::Throttled { .. }) {
+            attempt.throttle = Some(fault);
+            return None;
+        }
+        fault.count_hit();
+        Some(error)
     }
 
     /// Runs the operation.
@@ -61,57 +72,82 @@ impl<'a> Injected<'a> {
         work: BoxFuture<'_, Result<Reply, Error>>,
     ) -> Result<Reply, Error> {
         let reply = FAULTS.scope(self.faults.clone(), work).await;
-        Box::pin(self.stream.name.delay_response(self.faults)).await;
+        if let Some(fault) = self.choose(LocalKind::SlowResponse) {
+            fault.count_hit();
+            Box::pin(fault.delay()).await;
+        }
         reply
     }
 
-    /// Whether the response to this successful call is lost.
-    pub(super) fn loses_response(&self) -> bool {
-        is_put(self.operation) && self.meets(LocalKind::LostResponse)
-    }
-
-    fn meets(&self, kind: LocalKind) -> bool {
-        self.stream.name.meets(self.faults, kind, None)
-    }
-
-    fn error(&self) -> Option<Error> {
-        if self.meets(LocalKind::Unavailable) {
-            Some(Error::Unavailable(REASON.to_owned()))
-        } else if self.meets(LocalKind::InternalError) {
-            Some(Error::Unknown(REASON.to_owned()))
-        } else if self.meets(LocalKind::Throttle) {
-            let stream = self.stream.name.clone();
-            let account = self.api.account.clone();
-            let shard = self.stream.map.open().next()?.id;
-            Some(match self.operation {
-                "GetRecords" => Error::ReadThrottled { shard, stream, account },
-                "PutRecord" | "PutRecords" | "GetShardIterator" => {
-                    Error::Throttled { shard, stream, account }
-                }
-                _ => Error::LimitExceeded(format!(
-                    "Rate exceeded for stream {stream} under account {account}."
-                )),
-            })
-        } else if self.operation == "GetRecords" && self.meets(LocalKind::ExpiredIterator) {
-            let now = self.api.clock.now();
-            let life = self.api.iterator_life;
-            let age = (life + Duration::from_secs(1)).as_millis() as u64;
-            Some(Error::IteratorExpired { issued: Timestamp(now.0.saturating_sub(age)), now, life })
-        } else {
-            None
+    /// Decides whether the response with this reply is lost, and counts the hit of the fault that
+    /// the client will notice.
+    pub(super) fn finish(&self, attempt: &Attempt, reply: &Result<Reply, Error>) -> Delivery {
+        let may_be_lost = reply.is_ok() && is_put(self.operation);
+        if may_be_lost && let Some(fault) = self.choose(LocalKind::LostResponse) {
+            fault.count_hit();
+            return Delivery::Lost;
         }
+
+        // Any other error of the call hides the throttled records.
+        let shows_records = matches!(reply, Ok(_) | Err(Error::Throttled { .. }));
+        if shows_records && let Some(fault) = &attempt.throttled_by {
+            fault.count_hit();
+        }
+        Delivery::Sent
+    }
+
+    fn choose(&self, kind: LocalKind) -> Option<CallFault> {
+        self.stream.name.choose_fault(self.faults, kind, None)
+    }
+
+    fn error(&self) -> Option<(CallFault, Error)> {
+        if let Some(fault) = self.choose(LocalKind::Unavailable) {
+            return Some((fault, Error::Unavailable(REASON.to_owned())));
+        }
+        if let Some(fault) = self.choose(LocalKind::InternalError) {
+            return Some((fault, Error::Unknown(REASON.to_owned())));
+        }
+        if let Some(fault) = self.choose(LocalKind::Throttle) {
+            return Some((fault, self.throttled()?));
+        }
+        if self.operation != "GetRecords" {
+            return None;
+        }
+        Some((self.choose(LocalKind::ExpiredIterator)?, self.expired()))
+    }
+
+    fn throttled(&self) -> Option<Error> {
+        let stream = self.stream.name.clone();
+        let account = self.api.account.clone();
+        let shard = self.stream.map.open().next()?.id;
+        Some(match self.operation {
+            "GetRecords" => Error::ReadThrottled { shard, stream, account },
+            "PutRecord" | "PutRecords" | "GetShardIterator" => {
+                Error::Throttled { shard, stream, account }
+            }
+            _ => Error::LimitExceeded(format!(
+                "Rate exceeded for stream {stream} under account {account}."
+            )),
+        })
+    }
+
+    fn expired(&self) -> Error {
+        let now = self.api.clock.now();
+        let life = self.api.iterator_life;
+        let age = (life + Duration::from_secs(1)).as_millis() as u64;
+        Error::IteratorExpired { issued: Timestamp(now.0.saturating_sub(age)), now, life }
     }
 }
 
-/// Whether a fault makes a PutRecords fail in part. The call's ID decides, so that its attempts
+/// The fault that makes a PutRecords fail in part. The call's ID decides, so that its attempts
 /// agree.
-pub(super) fn fails_in_part(stream: &Stream, records: &[Record]) -> bool {
-    let meets = |faults: &Faults| {
+pub(super) fn partial_put(stream: &Stream, records: &[Record]) -> Option<CallFault> {
+    let choose = |faults: &Faults| {
         let draw = HashKey::spread(records.get(1)?.origin?).0 as u32;
         let draw = f64::from(draw) / (f64::from(u32::MAX) + 1.0);
-        Some(stream.name.meets(faults, LocalKind::PartialPut, Some(draw)))
+        stream.name.choose_fault(faults, LocalKind::PartialPut, Some(draw))
     };
-    FAULTS.try_with(meets) == Ok(Some(true))
+    FAULTS.try_with(choose).ok().flatten()
 }
 
 /// Throttles every second record, and puts the others.
@@ -120,14 +156,15 @@ pub(super) async fn put_half(
     stream: &Stream,
     mut records: Vec<Record>,
     attempt: &mut Attempt,
+    fault: CallFault,
 ) -> Outcomes {
     let is_odd = |record: &mut Record| record.origin.is_some_and(|it| it.ordinal % 2 == 1);
     let withheld = records.extract_if(.., is_odd).collect();
     let mut outcomes = attempt.put(api, stream, records).await;
-    attempt.is_throttled = true;
+
+    attempt.throttle = Some(fault);
     for (at, outcome) in attempt.put(api, stream, withheld).await.into_iter().enumerate() {
         outcomes.insert(2 * at + 1, outcome);
     }
-    attempt.is_throttled = false;
     outcomes
 }

@@ -12,7 +12,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tristream_base::faults::{Faults, LocalKind};
+use tristream_base::faults::{CallFault, Faults, LocalKind};
 use tristream_proto::domain::{
     RecordPosition, ShardId, ShardIterator, StreamName, Timestamp, is_account, is_region,
 };
@@ -102,14 +102,14 @@ impl Name {
                  {region}: check the client's region"))
     }
 
-    /// See [`Faults::hits_call`].
-    pub(super) fn meets(&self, faults: &Faults, kind: LocalKind, draw: Option<f64>) -> bool {
-        faults.hits_call(kind, &self.0, draw)
-    }
-
-    /// Waits for as long as a fault delays a response about this stream.
-    pub(super) async fn delay_response(&self, faults: &Faults) {
-        faults.delay_response(&self.0).await;
+    /// See [`Faults::choose_for_call`].
+    pub(super) fn choose_fault(
+        &self,
+        faults: &Faults,
+        kind: LocalKind,
+        draw: Option<f64>,
+    ) -> Option<CallFault> {
+        faults.choose_for_call(kind, &self.0, draw)
     }
 
     /// The request to create a stream of this name.

@@ -66,8 +66,9 @@ pub(super) async fn store(
     // Copies share the memory of keys and data.
     let sent = records.clone();
     let begun = Instant::now();
-    let outcomes = if !attempt.is_throttled && injected::fails_in_part(stream, &records) {
-        Box::pin(injected::put_half(api, stream, records, attempt)).await
+    let is_throttled = attempt.throttle.is_some();
+    let outcomes = if !is_throttled && let Some(fault) = injected::partial_put(stream, &records) {
+        Box::pin(injected::put_half(api, stream, records, attempt, fault)).await
     } else {
         attempt.put(api, stream, records).await
     };
@@ -79,7 +80,7 @@ pub(super) async fn store(
         let owner = || stream.map.owner(record.hash_key()).id;
         outcome.map_err(|error| put::refusal(api, stream, owner(), error))
     };
-    answer(api, stream, sent.iter().zip(outcomes).map(told).collect(), attempt.is_throttled)
+    answer(api, stream, sent.iter().zip(outcomes).map(told).collect(), is_throttled)
 }
 
 fn take_records(items: Vec<Value>) -> Result<Vec<Option<RecordInput>>, Error> {

@@ -12,7 +12,7 @@ use tristream_aws::request::{content_type, target};
 use tristream_aws::{Exception, Members, Protocol, event_stream};
 
 use super::access::Named;
-use super::injected::{Injected, LostResponse};
+use super::injected::{Delivery, Injected, LostResponse};
 use super::{
     Attempt, Call, Error, MODEL, Operation, Put, Reply, channels, is_put, put_body, settled,
 };
@@ -107,6 +107,7 @@ pub async fn serve(request: Request<'_>) -> Done {
         settled::wait(&api, operation, &named).await;
     }
 
+    let delivery = injected.map_or(Delivery::Sent, |it| it.finish(&attempt, &reply));
     match reply {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
@@ -122,7 +123,7 @@ pub async fn serve(request: Request<'_>) -> Done {
                     .headers_mut()
                     .insert("x-tristream-stale", HeaderValue::from_static("true"));
             }
-            if injected.is_some_and(|it| it.loses_response()) {
+            if delivery == Delivery::Lost {
                 response.extensions_mut().insert(LostResponse);
             }
             Done::new(response, name, "ok")

@@ -52,6 +52,14 @@ pub trait Streams: Send + Sync + 'static {
         records: Vec<Record>,
         deadline: Duration,
     ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>>;
+    /// See [`Router::put_again`].
+    fn put_again<'a>(
+        &'a self,
+        stream: &'a Stream,
+        records: Vec<Record>,
+        deadline: Duration,
+        throttles_new: bool,
+    ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>>;
     /// See [`Router::split_shard`].
     fn split_shard<'a>(
         &'a self,
@@ -206,6 +214,16 @@ impl Streams for Router {
         deadline: Duration,
     ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>> {
         Box::pin(Router::put(self, stream, records, deadline))
+    }
+
+    fn put_again<'a>(
+        &'a self,
+        stream: &'a Stream,
+        records: Vec<Record>,
+        deadline: Duration,
+        throttles_new: bool,
+    ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>> {
+        Box::pin(Router::put_again(self, stream, records, deadline, throttles_new))
     }
 
     fn split_shard<'a>(
