@@ -1,24 +1,30 @@
-//! `Subscription`: reads one shard, and reconnects to other nodes when a connection breaks.
+//! `Subscription`: reads one shard, and moves to another node when its connection breaks or its
+//! node is stale. Consumers and groups read through it.
 //!
-//! Invariant: it returns every record from the start on once and in order, from whichever nodes
+//! Invariants: it returns every record from the start on once and in order, from whichever nodes
 //! they come. A new connection asks for the position after the last event, and records that come
-//! again are dropped. Must not know what is read after the shard's end.
+//! again are dropped. It returns a stale event only if every replica is stale or has failed. Must
+//! not know what is read after the shard's end.
+
+mod connection;
+mod search;
 
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
-use tokio::time::{Instant, timeout};
-use tonic::Streaming;
+use tokio::time::Instant;
 use tristream_proto::domain::{
-    HashKeyRange, MapVersion, NodeId, Retry, SequenceNumber, Shard, ShardId, StoredRecord,
-    StreamName, Timestamp,
+    HashKeyRange, MapVersion, Retry, SequenceNumber, Shard, ShardId, StoredRecord, StreamName,
+    Timestamp,
 };
 use tristream_proto::wire::{self, subscribe_request::From as WireFrom};
 
+use self::connection::Connection;
+use self::search::{Received, Search};
 use crate::aggregate::UnpackedEvent;
 use crate::asked::Asked;
-use crate::client::{Client, answer};
-use crate::error::{Error, accepted};
+use crate::client::Client;
+use crate::error::Error;
 use crate::gap::Gap;
 use crate::retry::{Policy, Retries, Step};
 use crate::successor::follow_moves;
@@ -47,7 +53,7 @@ pub struct Event {
     pub records: Vec<StoredRecord>,
     /// Age of the newest record in milliseconds; 0 at the tip.
     pub millis_behind: u64,
-    /// The node has no quorum, so newer records may be missing.
+    /// No reachable replica can confirm the tip, so newer records may be missing.
     pub stale: bool,
     /// The position after this event. There may be no record there yet.
     pub next: Option<SequenceNumber>,
@@ -74,7 +80,12 @@ pub struct Subscription {
     stream: StreamName,
     shard: Shard,
     place: Place,
-    open: Option<(Option<NodeId>, Streaming<wire::SubscribeEvent>)>,
+    open: Option<Connection>,
+    /// How far the reader is behind the node of `open`, by that node's last stale event.
+    millis_behind: u64,
+    search: Search,
+    /// The last stale event without its records, until the search has heard of every replica.
+    withheld: Option<Box<Event>>,
     retries: Retries,
     attempt: usize,
     failing_since: Option<Instant>,
@@ -97,6 +108,9 @@ impl Subscription {
             shard: shard.clone(),
             place: Place { start, last: None, next: None },
             open: None,
+            millis_behind: 0,
+            search: Search::default(),
+            withheld: None,
             was_parked: false,
             retries,
             attempt: 0,
@@ -136,21 +150,17 @@ impl Subscription {
             return Ok(None);
         }
         loop {
-            let error = match self.attempt().await {
-                Ok(event) => match self.place.take(self.shard.id, event) {
-                    Ok(event) => {
-                        self.succeeded();
-                        self.ended = event.end.is_some();
-                        if self.ended {
-                            self.park();
-                        }
-                        return Ok(Some(event));
+            match self.attempt().await {
+                Ok(Some(event)) => {
+                    self.ended = event.end.is_some();
+                    if self.ended {
+                        self.park();
                     }
-                    Err(error) => error,
-                },
-                Err(error) => error,
-            };
-            self.failed(&error).await?;
+                    return Ok(Some(event));
+                }
+                Ok(None) => {}
+                Err(error) => self.failed(&error).await?,
+            }
         }
     }
 
@@ -177,7 +187,9 @@ impl Subscription {
     /// for `next`. Closes the connection unless `stays_open`.
     pub(crate) async fn fix_position(&mut self, stays_open: bool) {
         self.read_ahead = Some(Box::new(self.next().await));
-        self.open.take_if(|_| !stays_open);
+        if !stays_open {
+            self.close();
+        }
     }
 
     /// The records that were skipped since the last call because they had expired. Call it after
@@ -191,59 +203,120 @@ impl Subscription {
     /// Closes the connection and keeps the position. The next call opens another connection.
     pub(crate) fn park(&mut self) {
         self.was_parked = true;
+        self.close();
+    }
+
+    fn close(&mut self) {
         self.open = None;
+        self.end_search();
     }
 
-    /// Closes the connection and keeps the position. The next call asks another node.
-    pub(crate) fn switch_node(&mut self) {
-        if let Some((node, _)) = self.open.take() {
-            self.client.learn_leader(&self.shard, node, &Error::Unavailable(String::new()));
-            self.attempt += 1;
-        }
+    fn end_search(&mut self) {
+        self.search.end();
+        self.withheld = None;
     }
 
-    /// One event from the connection, which is opened first if there is none.
-    async fn attempt(&mut self) -> Result<wire::SubscribeEvent, Error> {
+    /// Waits for the connection, which is opened first if there is none, and for the search.
+    /// Returns an event if there is one for the caller.
+    async fn attempt(&mut self) -> Result<Option<Event>, Error> {
         if self.open.is_none() {
             self.open = Some(self.connect().await?);
         }
-        let Some((_, stream)) = &mut self.open else { unreachable!("just opened") };
-        let silence = self.client.options().silence_max;
-        match timeout(silence, stream.message()).await {
-            Ok(Ok(Some(event))) => {
-                accepted(event.refusal.clone())?;
-                self.gap = Gap::reported(&event.expired_unread).or(self.gap);
-                Ok(event)
+        let Some(connection) = &mut self.open else { unreachable!("just opened") };
+
+        // The search comes first, so that the backlog of a stale node cannot starve it.
+        let event = tokio::select! {
+            biased;
+            received = self.search.next() => received.and_then(|it| self.take_from_other(it)),
+            event = connection.next() => Some(self.take_from_own(event?)?),
+        };
+
+        match event {
+            Some(event) if !event.stale => {
+                self.end_search();
+                Ok(Some(event))
             }
-            Ok(Ok(None)) => Err(Error::Unavailable("the node ended the subscription".to_owned())),
-            Ok(Err(status)) => Err(Error::from_status(&status)),
-            Err(_) => Err(Error::from_silence(silence)),
+            stale => Ok(self.judge_stale(stale)),
         }
     }
 
-    async fn connect(
-        &mut self,
-    ) -> Result<(Option<NodeId>, Streaming<wire::SubscribeEvent>), Error> {
-        let (node, route) = self.client.target(&self.shard, self.attempt)?;
-        let mut stub = crate::connections::stub(route);
-        let request = wire::SubscribeRequest {
+    /// Accepts an event of the subscription's own node. A stale one starts the search.
+    fn take_from_own(&mut self, event: wire::SubscribeEvent) -> Result<Event, Error> {
+        let event = self.take(event)?;
+        if event.stale {
+            self.millis_behind = event.millis_behind;
+            let own = self.open.as_ref().and_then(|connection| connection.node);
+            let request = self.request();
+            self.search.widen(&self.client, &self.stream, &self.shard, own, &request);
+        }
+        Ok(event)
+    }
+
+    /// Accepts an event of another replica, and moves there if it is not stale.
+    fn take_from_other(&mut self, (connection, event): Received) -> Option<Event> {
+        let event = self.take(event).ok()?;
+        if event.stale {
+            self.search.keep(connection, event.millis_behind);
+            return Some(event);
+        }
+
+        // Further connections should not begin at the stale node.
+        let maps = self.client.maps();
+        let left = self.open.as_ref().and_then(|connection| connection.node);
+        let is_hint_useless = maps.leader(self.shard.group).is_none_or(|hint| Some(hint) == left);
+        if is_hint_useless && let Some(node) = connection.node {
+            maps.set_leader(self.shard.group, node);
+        }
+
+        self.open = Some(connection);
+        Some(event)
+    }
+
+    /// Advances the position by an event of any replica.
+    fn take(&mut self, event: wire::SubscribeEvent) -> Result<Event, Error> {
+        // Another replica may have sent the records that have expired at this one.
+        let gap = Gap::reported(&event.expired_unread).filter(|gap| gap.last > self.place.last);
+        let event = self.place.take(self.shard.id, event)?;
+        self.gap = gap.or(self.gap);
+        self.succeeded();
+        Ok(event)
+    }
+
+    /// What the caller gets after a stale event, or after the failure of another replica.
+    fn judge_stale(&mut self, event: Option<Event>) -> Option<Event> {
+        let withheld = self.withheld.take().map(|event| *event);
+        let mut event = event.or(withheld)?;
+        event.millis_behind = self.millis_behind.max(self.search.millis_behind());
+        if self.search.has_heard_all() {
+            return Some(event);
+        }
+
+        // The records are committed, so they need not wait. A replica that has not responded yet
+        // may have more, so the reader is not at the tip.
+        let records = std::mem::take(&mut event.records);
+        self.withheld = Some(Box::new(event.clone()));
+        if records.is_empty() {
+            return None;
+        }
+        Some(Event { records, stale: false, millis_behind: event.millis_behind.max(1), ..event })
+    }
+
+    fn request(&self) -> wire::SubscribeRequest {
+        wire::SubscribeRequest {
             stream: self.stream.to_string(),
             shard_index: self.shard.id.index(),
             from: Some(self.place.ask_from()),
-        };
-        let time = self.client.options().attempt_timeout;
-        let opened = match timeout(time, stub.subscribe(request)).await {
-            Ok(response) => answer(response),
-            Err(_) => Err(Error::from_silence(time)),
-        };
-        match opened {
-            Ok(stream) => Ok((node, stream)),
-            Err(error) => {
-                self.client.learn_leader(&self.shard, node, &error);
-                self.client.note(&mut self.asked, node, &error);
-                Err(error)
-            }
         }
+    }
+
+    async fn connect(&mut self) -> Result<Connection, Error> {
+        let (node, route) = self.client.target(&self.shard, self.attempt)?;
+        let opened = Connection::open(node, route, self.request(), self.client.options()).await;
+        if let Err(error) = &opened {
+            self.client.learn_leader(&self.shard, node, error);
+            self.client.note(&mut self.asked, node, error);
+        }
+        opened
     }
 
     fn succeeded(&mut self) {
@@ -253,7 +326,7 @@ impl Subscription {
     }
 
     async fn failed(&mut self, error: &Error) -> Result<(), Error> {
-        if let Some((node, _)) = self.open.take() {
+        if let Some(Connection { node, .. }) = self.open.take() {
             self.client.learn_leader(&self.shard, node, error);
             self.client.note(&mut self.asked, node, error);
         }
@@ -335,7 +408,8 @@ impl Place {
             (known, next) => next.or(known.filter(|known| after(*known, last))),
         };
         let millis_behind = event.millis_behind;
-        let stale = event.stale;
+        // Nothing can be missing after the end of a shard.
+        let stale = event.stale && end.is_none();
         Ok(Event { shard, records, millis_behind, stale, next: self.next, end })
     }
 }
@@ -365,7 +439,7 @@ fn after(place: SequenceNumber, last: Option<SequenceNumber>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tristream_proto::domain::{GroupId, HashKeyRange, PartitionKey};
+    use tristream_proto::domain::{GroupId, HashKeyRange, NodeId, PartitionKey};
 
     fn number(counter: u64) -> SequenceNumber {
         SequenceNumber {

@@ -8,3 +8,4 @@ mod reads;
 mod resharding;
 mod secured;
 mod small_puts;
+mod stale;

@@ -359,7 +359,11 @@ impl Warned {
     fn event(&mut self, event: &Event) {
         self.trouble = false;
         if self.is_news(event) {
-            screen::say("tristream: a shard has no leader: newer records may be missing");
+            screen::say(format!(
+                "tristream: no reachable node can confirm that {} is up to date: newer records \
+                 may be missing",
+                event.shard
+            ));
         }
     }
 

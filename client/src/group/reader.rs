@@ -20,7 +20,7 @@ use crate::subscription::Subscription;
 /// How long a shard is read before another one takes its turn, if there are more than
 /// `Options::subscriptions_max`.
 const TURN: Duration = Duration::from_secs(1);
-/// The pause after a node has refused the shard, or has had no leader for it.
+/// The pause after a node has refused the shard.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Nodes refuse an expired shard until its lease is removed, so an error is reported only after
 /// this many refusals in a row.
@@ -92,13 +92,6 @@ impl Reader {
                 self.skipped = gap.and_then(|gap| gap.last).or(self.skipped);
                 shared.outlets.report_gap(gap);
                 self.turn_end.get_or_insert(now + TURN);
-
-                if event.stale && event.records.is_empty() {
-                    // The node has no quorum. Switch to another one, because no other member may
-                    // read this shard in our place.
-                    self.subscription.switch_node();
-                    self.paused_until = Some(now + PAUSE);
-                }
 
                 let catches_up = !self.has_caught_up && event.millis_behind == 0;
                 self.buffer.add(event, now);

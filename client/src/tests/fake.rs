@@ -67,6 +67,8 @@ pub(super) struct State {
     pub(super) puts: VecDeque<Says>,
     /// Each subscription takes the first of these.
     pub(super) feeds: VecDeque<Feed>,
+    /// The next subscription at one of these nodes gets what a test sends, instead of a feed.
+    pushed: BTreeMap<u64, mpsc::Receiver<Result<wire::SubscribeEvent, Status>>>,
     pub(super) stored: BTreeMap<ShardId, Vec<String>>,
     /// (node asked, shard, records) of every put that came in.
     pub(super) asked: Vec<(u64, u32, usize)>,
@@ -158,6 +160,13 @@ impl Fake {
         let mut state = self.state.lock();
         state.shards.iter_mut().for_each(|shard| shard.replicas = nodes.map(NodeId).to_vec());
         state.leaders.values_mut().for_each(|leader| *leader = nodes[0]);
+    }
+
+    /// The sender of the events of the next subscription at `node`.
+    pub(super) fn pusher(&self, node: u64) -> mpsc::Sender<Result<wire::SubscribeEvent, Status>> {
+        let (sender, receiver) = mpsc::channel(16);
+        self.state.lock().pushed.insert(node, receiver);
+        sender
     }
 
     pub(super) fn address(&self, node: u64) -> String {
@@ -479,6 +488,9 @@ impl Tristream for Node {
         let feed = {
             let mut state = self.state.lock();
             state.subscribed.push((self.id, request.from.clone()));
+            if let Some(events) = state.pushed.remove(&self.id) {
+                return Ok(Response::new(ReceiverStream::new(events)));
+            }
             if state.live {
                 drop(state);
                 return Ok(Response::new(self.serve(request)));

@@ -14,7 +14,7 @@ fn orders() -> StreamName {
     "orders".parse().expect("a name")
 }
 
-fn event(shard: u32, counters: &[u64], next: u64) -> SubscribeEvent {
+pub(super) fn event(shard: u32, counters: &[u64], next: u64) -> SubscribeEvent {
     let record = |&counter: &u64| wire::StoredRecord {
         sequence_number: number(shard, counter).to_string(),
         arrival_ms: 1,
@@ -28,7 +28,7 @@ fn event(shard: u32, counters: &[u64], next: u64) -> SubscribeEvent {
     }
 }
 
-async fn subscribe(client: &Client, start: Start) -> Subscription {
+pub(super) async fn subscribe(client: &Client, start: Start) -> Subscription {
     client.subscribe(&orders(), ShardId::from(0), start).await.expect("a shard")
 }
 

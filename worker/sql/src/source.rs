@@ -161,24 +161,23 @@ impl<'a> Remote<'a> {
         event.ok_or_else(|| Error::Protocol(format!("{shard} was read beyond its end")))
     }
 
-    /// A range query accepts the tip of a node without a quorum, with a warning. A window waits for
-    /// a leader.
-    async fn judge(&mut self, mut event: Event) -> anyhow::Result<Event> {
-        let is_stale = event.stale && event.millis_behind == 0 && event.end.is_none();
+    /// A range query accepts a tip that no quorum has confirmed, with a warning. A window waits for
+    /// a quorum.
+    fn judge(&mut self, mut event: Event) -> Event {
+        let is_stale = event.stale && event.millis_behind == 0;
         let is_news = !std::mem::replace(&mut self.is_stale, is_stale);
-        if is_stale && self.patience.is_patient {
-            if is_news {
-                notice(format!("{} has no leader: its windows wait for one", event.shard));
-            }
-            // This node may be cut off. A new description names the leader.
-            self.close();
-            sleep(RETRY_PAUSE).await;
-            self.map().await?;
-        } else if is_stale {
-            notice(format!("{} has no leader: newer records may be missing", event.shard));
-            event.stale = false;
+        if !is_stale {
+            return event;
         }
-        Ok(event)
+
+        let cause = format!("no reachable node can confirm that {} is up to date", event.shard);
+        if !self.patience.is_patient {
+            notice(format!("{cause}: newer records may be missing"));
+            event.stale = false;
+        } else if is_news {
+            notice(format!("{cause}: its windows wait"));
+        }
+        event
     }
 }
 
@@ -210,7 +209,7 @@ impl Source for Remote<'_> {
                 }
                 result => {
                     if let Some(event) = self.patience.check(result).await? {
-                        return self.judge(event).await.map(Some);
+                        return Ok(Some(self.judge(event)));
                     }
                 }
             }

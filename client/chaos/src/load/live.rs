@@ -28,7 +28,8 @@ const SHARDS_PER_PAUSE: usize = 32;
 pub const LIVE: &str = "live";
 /// The name of the one that does so through the endpoint.
 pub(crate) const POLLER: &str = "endpoint-poller";
-const NATIVE: &str = "live-native";
+/// The name of the reader that uses the native client.
+pub(crate) const NATIVE: &str = "live-native";
 
 /// Readers at work.
 pub struct Live(JoinSet<anyhow::Result<()>>);

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use tristream_checker::history::{Event, History, Position, with};
 
 use crate::cluster::{Cluster, Node, within};
-use crate::load::live::{Live, POLLER};
+use crate::load::live::{LIVE, NATIVE, POLLER};
 use crate::load::native::Native;
 use crate::load::producers::{Experience, Producers};
 use crate::load::raw::Raw;
@@ -28,7 +28,7 @@ pub(crate) fn uses_endpoint(words: &str) -> bool {
 }
 
 pub(crate) fn is_producer(client: &str) -> bool {
-    ![POLLER, subscriber::NAME].contains(&client)
+    ![NATIVE, POLLER, subscriber::NAME].contains(&client)
 }
 
 impl Cluster {
@@ -75,7 +75,7 @@ impl Run<'_> {
         .await?;
 
         self.progress.begin("waiting for every reader to catch up");
-        let readers = Vec::from_iter(Live::READERS.into_iter().chain(self.consumers()));
+        let readers = Vec::from_iter(self.consumers().chain([LIVE]));
         let calm = begun..self.now_ms();
         within(self.served_again_within(), async || {
             let is_due = |wait: &Span| wait.end == OPEN && calm.contains(&wait.start);
@@ -135,12 +135,13 @@ impl Run<'_> {
         }
     }
 
-    /// The readers whose waits count: the subscriber unless it was skipped, and the poller if there
-    /// is an endpoint.
+    /// The readers whose waits count: the native one, the subscriber unless it was skipped, and the
+    /// poller if there is an endpoint.
     fn consumers(&self) -> impl Iterator<Item = &'static str> + use<> {
         let subscriber =
             Some(subscriber::NAME).filter(|name| !self.skipped.borrow().contains_key(name));
-        subscriber.into_iter().chain(self.cluster.endpoint.as_ref().map(|_| POLLER))
+        let poller = self.cluster.endpoint.as_ref().map(|_| POLLER);
+        [NATIVE].into_iter().chain(subscriber).chain(poller)
     }
 }
 

@@ -27,7 +27,7 @@ impl Backlog {
         let rest = StopAt::find(client, args).await?;
         if let Some(shard) = rest.stale.first() {
             return Err(Error::Unavailable(format!(
-                "{shard} has no leader, so its end is unknown"
+                "no reachable node can confirm the last record of {shard}"
             )));
         }
         let stream = client.describe_stream(&args.stream).await?.name.clone();

@@ -8,6 +8,7 @@ mod published;
 mod reads;
 mod remote;
 mod responses;
+mod stale_readers;
 mod zone_delay;
 
 use std::time::Duration;

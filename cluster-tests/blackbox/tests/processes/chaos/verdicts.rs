@@ -229,3 +229,18 @@ async fn a_fault_that_is_healed_early_or_spares_a_node_proves_nothing() -> anyho
         &["serves_during_faults     not tested", "acks_are_durable         not tested"],
     )
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn the_native_reader_is_checked_and_served_while_a_leader_is_cut_off() -> anyhow::Result<()> {
+    let script = json!([{"at": 2_000, "fault": "isolate", "node": "leader", "lasts": 25_000}]);
+    let cluster = start_with_endpoint("", script).await?;
+    let [out, _] = run(&cluster, "chaos --scenario script.json --json", 0).await?;
+    let result: Value = serde_json::from_str(&out)?;
+
+    // Two native producers, three at the endpoint, two at healthy nodes, and three readers.
+    let promises = result["promises"].as_array().context("no promises")?;
+    let serves = promises.iter().find(|it| it["promise"] == "serves_during_faults");
+    ensure!(serves.context("not tested")?["checked"] == 10, "{out}");
+    Ok(())
+}
