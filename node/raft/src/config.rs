@@ -11,8 +11,9 @@ use openraft::SnapshotPolicy;
 use tristream_base::planted;
 use tristream_proto::domain::GroupId;
 
-/// openraft's lease in a group without heartbeats. A leader accepts no proposals after its lease,
-/// so this one must never expire. `leader_status` tracks the effective lease.
+/// openraft's election timeout and lease. Neither may expire: a leader accepts no proposals after
+/// its lease, and a candidate waits for a vote no longer than the timeout, although the voter's
+/// disk may need longer. `leader_status` tracks the effective lease.
 const ENDLESS_MS: u64 = 20 * 365 * 24 * 3_600_000;
 
 /// How long a replica may take to receive and install a checkpoint.
@@ -52,13 +53,19 @@ impl Config {
         self.election_timeout_max
     }
 
-    /// Whether a group has openraft's own heartbeats and elections.
+    /// Whether a group has openraft's own heartbeats. Those of the metadata group tell each node
+    /// how far its view is behind.
     pub(super) fn ticks(&self, id: GroupId) -> bool {
         id.is_meta() || !self.knows_pulses
     }
 
+    /// Whether openraft starts elections by its own timer, in addition to those of `takeover`.
+    pub(super) fn has_election_timers(&self) -> bool {
+        !self.knows_pulses
+    }
+
     pub(super) fn openraft(&self, id: GroupId) -> anyhow::Result<Arc<openraft::Config>> {
-        let config = openraft::Config {
+        let mut config = openraft::Config {
             cluster_name: "tristream".to_owned(),
             heartbeat_interval: self.heartbeat.as_millis() as u64,
             election_timeout_min: self.election_timeout_min.as_millis() as u64,
@@ -80,20 +87,17 @@ impl Config {
             ..Default::default()
         };
 
-        let config = if self.ticks(id) {
-            config
-        } else {
-            openraft::Config {
-                enable_tick: false,
-                // `takeover` starts the elections of these groups.
-                enable_elect: false,
-                // Without ticks, this is only the time that the response to a heartbeat may take.
-                heartbeat_interval: config.election_timeout_max,
-                election_timeout_min: ENDLESS_MS,
-                election_timeout_max: ENDLESS_MS + 1,
-                ..config
-            }
-        };
+        if !self.ticks(id) {
+            config.enable_tick = false;
+            // Without ticks, this is only the time that the response to a heartbeat may take.
+            config.heartbeat_interval = config.election_timeout_max;
+        }
+
+        if !self.has_election_timers() {
+            config.enable_elect = false;
+            config.election_timeout_min = ENDLESS_MS;
+            config.election_timeout_max = ENDLESS_MS + 1;
+        }
 
         Ok(Arc::new(config.validate().context("settings of Raft")?))
     }

@@ -1,11 +1,11 @@
 //! Failover: one task per node, which finds the groups without a leader and runs their elections.
 //!
-//! A shard's group has no election timer of its own. The task examines a group after an event in
-//! that group, when a peer goes down or returns, and for as long as no leadership claim (`pulse`)
-//! covers the group. An idle cluster therefore costs the same with any number of groups. The task
-//! also maintains this node's own claims. Invariant: it only requests votes, and a candidate that
-//! lacks a committed entry does not get them, so a mistake here costs time but never a record. Must
-//! not know what a group is for.
+//! No group has an election timer of its own. The task examines a group after an event in that
+//! group, when a peer goes down or returns, and for as long as no leadership claim (`pulse`) covers
+//! the group. An idle cluster therefore costs the same with any number of groups. The task also
+//! maintains this node's own claims. Invariant: it only requests votes, and a candidate that lacks
+//! a committed entry does not get them, so a mistake here costs time but never a record. Must not
+//! know what a group is for.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

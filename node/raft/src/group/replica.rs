@@ -200,7 +200,7 @@ impl Replica for Inner {
     }
 
     fn allow_candidacy(&self, may: bool) {
-        self.raft.runtime_config().elect(may && self.config.ticks(self.id));
+        self.raft.runtime_config().elect(may && self.config.has_election_timers());
     }
 
     /// openraft has no call by which a leader steps down without naming a successor. The leader

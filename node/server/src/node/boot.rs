@@ -46,7 +46,7 @@ use crate::config::Config;
 use crate::rpc;
 
 /// How often the first founder campaigns in the new metadata group, in addition to the elections
-/// that Raft starts by itself.
+/// that the replicas start in turn.
 const FIRST_CAMPAIGNS_MAX: u32 = 10;
 const FIRST_CAMPAIGN_PAUSE: Duration = Duration::from_millis(250);
 
