@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from . import disks, http2, networks, pairwise, strain, sweeps
+from . import disks, http2, networks, pairwise, shared_disks, strain, sweeps
 from .faults import EXITS, Fault, Injected, backlog, cut
 from .offered import GRACE, HEALTHY
 
@@ -32,6 +32,8 @@ class Cell:
     # `{shared}` is an empty directory. Fault injection buffers 4 MiB for each connection, which
     # hides a blocked write, so the cells of narrow and blocked links in the kernel run without it.
     node_flags: tuple[str, ...] = ("--enable-faults",)
+    # Lines of `node.toml`, in place of `node_flags`. Only for three nodes.
+    settings: str = ""
     # The calls per second of each operation through each balancer, at most.
     rate: float = 2
     record_bytes: int = 100
@@ -40,8 +42,10 @@ class Cell:
     # For how many random links the fault is repeated. With 0, it is aimed at a zone.
     links: int = 0
     may_exit: bool = False
-    # Turns the binary into the program that the node `one` runs.
-    wrap: Callable[[Path], Path] | None = None
+    # Turns the binary into the program that a zone runs.
+    wrap: Callable[[Path, str], Path] | None = None
+    # How many zones do so, beginning with those of `one` and `other`.
+    wrapped: int = 1
     # In a sweep, the value from each of its lists. The first part of the name is the sweep.
     values: tuple[str, ...] = ()
     # It needs the cores to itself.
@@ -50,6 +54,10 @@ class Cell:
     @property
     def is_of_up(self) -> bool:
         return "up" in self.balancers
+
+    @property
+    def has_short_retention(self) -> bool:
+        return "retention_override_seconds" in self.settings
 
 
 # The subcommands of `tristream fault` that inject nothing.
@@ -73,6 +81,18 @@ OF_ZONES = {
     "clock-jump": "clock-jump --by 20s",
     "clock-drift": "clock-drift --ppm 300000",
 }
+# The faults of disks that several nodes can have at once. `flip-bit` and `wipe` refuse that.
+OF_DISKS = {
+    "failed-reads": "failed-reads",
+    "slow-disk": "slow-disk --by 800ms",
+    "stalled-disk": "stalled-disk",
+    "full-disk": "full-disk",
+    "failed-sync": "failed-sync",
+    "torn-write": "torn-write",
+    "power-loss": "power-loss",
+}
+SHIMMED = [f"{calls}-{how}" for calls in ("reads", "writes", "syncs") for how in ("fail", "hang")]
+SHIMMED += ["filesystem-readonly"]
 # Smaller records would pass these faults.
 RECORD_BYTES = {"narrow-link": 100_000, "gray-link": 2000}
 OF_CALLS = [
@@ -231,10 +251,45 @@ def of_disks() -> Iterator[Cell]:
         cell.wrap = disks.with_shim
         yield cell
 
+    for how in disks.COPY_COMMANDS:
+        copied = swept("disk", ("directory", how), partial(disks.replaced_by_copies, how))
+        copied.may_exit = True
+        copied.wrap = disks.with_shim
+        # There is less to copy.
+        copied.settings = "log.segment_bytes = 16777216\n"
+        yield copied
+
     stalled = swept("disk", ("queue", "full"), disks.full_queue)
     stalled.node_flags = ("--enable-faults",)
     stalled.is_heavy = True
     yield stalled
+
+
+def of_shared_disks() -> Iterator[Cell]:
+    for zones, count in (("all", 3), ("two", 2)):
+        faults: dict[str, Fault] = {}
+        for name, command in OF_DISKS.items():
+            faults[name] = Injected(f"{command} --az {{{zones}}}")
+        for name in SHIMMED:
+            faults[name] = partial(shared_disks.shimmed_for, name.replace("-", " "))
+
+        for name, fault in faults.items():
+            cell = Cell(
+                f"disks/{name}-{zones}",
+                partial(shared_disks.while_expiring, fault),
+                balancers=("haproxy",),
+                flawless=(),
+                serving=(),
+                seconds=6,
+                settings=shared_disks.SETTINGS,
+                may_exit=True,
+                wrapped=count,
+            )
+            if name in SHIMMED:
+                cell.wrap = disks.with_shim
+            if name == "full-disk":
+                cell.excused = ("InternalFailure",)
+            yield cell
 
 
 def of_clients() -> Iterator[Cell]:
@@ -263,6 +318,7 @@ GROUPS = (
     firewalls,
     bandwidths,
     of_disks,
+    of_shared_disks,
     of_clients,
 )
 CELLS = {cell.name: cell for group in GROUPS for cell in group()}

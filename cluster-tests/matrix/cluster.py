@@ -83,7 +83,7 @@ class Node:
         self.api, self.peer = f"{self.ip}:{4567 + offset}", f"{self.ip}:{5567 + offset}"
         self.log, self.port = home / f"{self.name}.log", f"v{number}"
 
-    def start(self, command: Sequence[object]) -> None:
+    def start(self, command: Sequence[object], settings: str) -> None:
         """Starts it in a namespace, whose `eth0` is connected to the device `port` of the bridge."""
         holder = start(self.log, "unshare", "--net", "sleep", "1d")
         own = os.readlink("/proc/self/ns/net")
@@ -96,10 +96,24 @@ class Node:
             run(*self.inside, "ip", "link", "set", device, "up")
         founders = (f"{az}=10.59.0.{at}:5567/10.59.0.{at}:4567" for at, az in enumerate(ZONES, 11))
         flags = [f"--az={self.zone}", f"--nodes={','.join(founders)}", f"--data-dir={self.name}"]
+        if settings:
+            flags = [f"--config={self.write_settings(settings)}"]
         flags += [f"--proxy-listen={self.ip}:4560", f"--proxy-from={BALANCERS['haproxy']}"]
         if self.number >= 3:
             flags += ["--join", f"--name={self.name}", f"--advertise={self.peer}/{self.api}"]
         start(self.log, *self.inside, "sh", "-c", SUPERVISOR, "sh", *command, *flags)
+
+    def write_settings(self, settings: str) -> Path:
+        """The settings file of one of the first three nodes. It replaces most flags."""
+        token = os.environ["TRISTREAM_FAULT_TOKEN"]
+        text = f'az = "{self.zone}"\ndata_dir = "{self.name}"\nfault_token = "{token}"\n{settings}'
+        for at, az in enumerate(ZONES, 11):
+            text += f'[[nodes]]\naz = "{az}"\n'
+            text += f'peer = "10.59.0.{at}:5567"\nkinesis = "10.59.0.{at}:4567"\n'
+
+        path = Path(f"{self.name}.toml")
+        path.write_text(text)
+        return path
 
     def get(self, path: str, seconds: float = 10) -> str:
         return get(self.api, path, seconds)
@@ -140,7 +154,7 @@ class Cluster:
         for node in self.nodes:
             start(node.log, "tail", "--lines=+1", "--follow", f"up/{node.name}/node.log")
 
-    def start(self, flags: Sequence[str], binaries: Mapping[str, Path]) -> None:
+    def start(self, flags: Sequence[str], binaries: Mapping[str, Path], settings: str) -> None:
         """Starts the nodes and two balancers. `binaries` names the zones that run another one."""
         addresses = [BALANCERS["haproxy"], BALANCERS["keeping"]]
         run("ip", "link", "add", "bridge0", "address", "02:00:00:00:00:01", "up", "type", "bridge")
@@ -148,7 +162,7 @@ class Cluster:
             run("ip", "address", "add", f"{address}/24", "dev", "bridge0")
         for nodes in (self.nodes[:3], self.nodes[3:]):
             for it in nodes:
-                it.start([binaries.get(it.zone, self.binary), "node", *flags])
+                it.start([binaries.get(it.zone, self.binary), "node", *flags], settings)
             self.wait_until_ready(nodes)
         self.wait_until_ready()
         keeping = KEEPING + "".join(f"    server {it.name} {it.ip}:4567\n" for it in self.nodes)

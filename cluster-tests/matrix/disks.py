@@ -24,22 +24,31 @@ from .networks import create, delay_between, sdk_at
 FAULT = Path("disk-fault")
 # While this file exists, the node starts with `--join`.
 JOINS = Path("disk-joins")
+# While this file exists, the node does not start.
+STAYS_DOWN = Path("disk-stays-down")
 # The stream for the cells' own calls.
 STREAM = "disk"
 SHARD = {"StreamName": STREAM, "ShardId": "shardId-000000000000"}
 RECORDS = [f"record {number}".encode() for number in range(20)]
-# A node must stop within so many seconds after its files are deleted.
+# A node must stop within so many seconds after its files are deleted or replaced.
 STOP_TIME = 5
+# Shell commands that replace the files of the directory `$1` by copies. Creating the archive ends
+# with status 1 if a file changes meanwhile.
+COPY_COMMANDS = {
+    "extracted": 'tar -cf copy.tar "$1"; [ $? -le 1 ] && tar -xf copy.tar',
+    "moved": 'mkdir other && mount -t tmpfs none other && mv "$1" other && ln -s "other/$1" "$1"',
+}
 
 
-def with_shim(binary: Path) -> Path:
+def with_shim(binary: Path, zone: str) -> Path:
     """A program that runs the binary on top of disk_shim.c."""
-    shim, program = Path("disk_shim.so").resolve(), Path("with-shim").resolve()
+    shim, program = Path("disk_shim.so").resolve(), Path(f"with-shim-{zone}").resolve()
     run("cc", "-shared", "-fPIC", "-o", shim, Path(__file__).with_name("disk_shim.c"))
     # The supervisor gives up after 20 starts, so a node on a bad disk pauses before each.
     program.write_text(
         "#!/bin/sh\n"
         f"[ -e {FAULT} ] && sleep 3\n"
+        f"while [ -e {STAYS_DOWN} ]; do sleep 0.2; done\n"
         f'[ -e {JOINS} ] && set -- "$@" --join\n'
         f'LD_PRELOAD={shlex.quote(str(shim))} exec {shlex.quote(str(binary))} "$@"\n'
     )
@@ -219,6 +228,33 @@ def deleted(what: str, scene: Scene) -> Iterator[None]:
         shutil.rmtree(directory, ignore_errors=True)
         JOINS.touch()
 
+    scene.cluster.wait_until_ready()
+    scene.cluster.command("moves", "--wait")
+
+
+@contextmanager
+def replaced_by_copies(how: str, scene: Scene) -> Iterator[None]:
+    """The node stops and says why, counts as no copy, and is replaced with `--join`."""
+    node = scene.one
+    create(sdk_at(scene.other), STREAM, 1)
+
+    # A node that restarted on the copies could rightly confirm a put.
+    STAYS_DOWN.touch()
+    run("sh", "-c", COPY_COMMANDS[how], "sh", node.name)
+
+    problems = []
+    if not within(STOP_TIME, lambda: exits(node)):
+        problems.append(f"{node.name} does not stop")
+    if "while the node ran" not in node.log.read_text():
+        problems.append(f"{node.name} does not say what has happened to its files")
+    yield
+    if acknowledges_alone(scene):
+        problems.append("a put was acknowledged with one copy")
+    demand(problems)
+
+    run("rm", "-r", node.name)
+    JOINS.touch()
+    STAYS_DOWN.unlink()
     scene.cluster.wait_until_ready()
     scene.cluster.command("moves", "--wait")
 

@@ -46,6 +46,7 @@ class Injected:
     def __call__(self, scene: Scene) -> Iterator[None]:
         cluster, one, other = scene.cluster, scene.one, scene.other
         names = {"one": scene.zones(one), "two": scene.zones(one, other), "stream": STREAM}
+        names["all"] = scene.zones(*cluster.nodes)
         for command in self.commands:
             words = command.format(node=one.name, other=other.zone, **names).split()
             cluster.command("fault", *words, *([] if words[0] in DAMAGE else ["--for=10m"]))

@@ -11,12 +11,13 @@ from pathlib import Path
 
 from . import sdks
 from .cells import Cell
-from .clients import Load
+from .clients import STREAM, Load
 from .cluster import EXITED, ZONES, Cluster, wait, within
 from .faults import Scene
 from .history import Call, Error, History
 from .judge import Judge, has_failed
 from .offered import GRACE, HEALTHY, OfferedLoad, median_poll_ms, shortfalls
+from .shared_disks import retain
 
 # How much longer a fault lasts if some client has not been served, or has not left its node.
 PATIENCE = 20
@@ -132,6 +133,16 @@ def score(row: Row, history: History, judge: Judge, is_flawless: bool) -> None:
         row.problems.append(f"nobody has put these records: {sorted(judge.never_put)}")
 
 
+def binaries_of(cell: Cell, binary: Path, older: dict[str, Path], first: str) -> dict[str, Path]:
+    """The program of each zone. `first` is the zone of the node `one`."""
+    binaries = dict.fromkeys(ZONES, binary) | older
+    if cell.wrap:
+        for offset in range(cell.wrapped):
+            zone = ZONES[(ZONES.index(first) + offset) % 3]
+            binaries[zone] = cell.wrap(binaries[zone], zone)
+    return binaries
+
+
 def run_cell(
     cell: Cell, binary: Path, older: dict[str, Path], zone: str, all_links: bool, logs: Path
 ) -> list[Row]:
@@ -142,10 +153,8 @@ def run_cell(
     cluster = Cluster(binary, cell.nodes, logs, cell.is_of_up)
     if cell.is_of_up:
         cluster.start_up(flags)
-    elif cell.wrap:
-        cluster.start(flags, older | {zone: cell.wrap(older.get(zone, binary))})
     else:
-        cluster.start(flags, older)
+        cluster.start(flags, binaries_of(cell, binary, older, zone), cell.settings)
     note("Starting the clients.")
     nodes = cluster.nodes
     load: Load
@@ -153,6 +162,8 @@ def run_cell(
         load = OfferedLoad([it for it in nodes[:3] if it.zone != zone], cell.nodes)
     else:
         load = Load(cell.balancers, cell.nodes, cell.visitors, cell.rate, cell.record_bytes)
+    if cell.has_short_retention:
+        retain(load.connect(load.first), STREAM)
     if cell.has_javascript:
         load.add_javascript()
     if cell.has_sdks:
