@@ -36,6 +36,7 @@ mod rot;
 mod security;
 mod shared_flags;
 mod shortened_log;
+mod slow_disks;
 mod small_disks;
 mod stale_directories;
 mod subscribers;

@@ -2,7 +2,8 @@
 //!
 //! Owns opening and closing groups, and the tasks that serve all of them. Invariants: consensus
 //! starts only once every entry that may be uncommitted can be read; a group that was destroyed is
-//! never opened again. Must not know which group is for what.
+//! never opened again, and none opens once the node closes its groups. Must not know which group is
+//! for what.
 
 mod background_repair;
 mod drain;
@@ -66,6 +67,8 @@ const TRANSFERS_AT_ONCE: usize = 64;
 /// How long a stopping node spends on checkpoints, which shorten its next start.
 const CHECKPOINT_ALL_TIMEOUT: Duration = Duration::from_secs(1);
 
+const NODE_STOPS: &str = "the node is stopping";
+
 /// For how many leases after a read a replica expects another one.
 const READER_LEASES: u32 = 10;
 
@@ -99,6 +102,8 @@ struct Registry {
     open: RwLock<BTreeMap<GroupId, Arc<dyn Replica>>>,
     /// Groups that are being opened. The token of each ends its waits for repairs.
     opening: Mutex<BTreeMap<GroupId, CancellationToken>>,
+    /// Whether `close_all` has begun. It changes only under the lock of `open`.
+    is_closing: AtomicBool,
     /// Counts the groups whose consensus has ended.
     ends: watch::Sender<u64>,
     retired: Arc<Retired>,
@@ -112,6 +117,25 @@ struct Registry {
 struct Opening<'a> {
     registry: &'a Registry,
     id: GroupId,
+}
+
+impl Registry {
+    /// Adds a group to the open ones. Returns `false` if it is too late for that.
+    fn register(&self, group: &Arc<Inner>) -> bool {
+        let mut open = self.open.write();
+        if self.is_closing.load(Ordering::Relaxed) {
+            return false;
+        }
+        open.insert(group.id, group.clone());
+        true
+    }
+
+    /// Ends the registration of groups, and returns the open ones.
+    fn begin_closing(&self) -> Vec<GroupId> {
+        let open = self.open.write();
+        self.is_closing.store(true, Ordering::Relaxed);
+        open.keys().copied().collect()
+    }
 }
 
 impl Drop for Opening<'_> {
@@ -133,6 +157,9 @@ impl Groups {
 
     /// Opens a group on this node: restores `machine` from its newest checkpoint, and applies the
     /// entries after it that are known to be committed.
+    ///
+    /// Never returns once [`Groups::close_all`] has begun, because a failure would then be none to
+    /// report or to retry. The caller's task ends with the node.
     pub async fn open_from<M: Machine>(
         &self,
         id: GroupId,
@@ -140,8 +167,11 @@ impl Groups {
         seed: Seed<'_>,
     ) -> anyhow::Result<Group<M>> {
         let shared = Shared::new(machine);
-        let inner = self.start(id, shared.clone(), M::stamp_ms, M::is_for_readers, seed).await?;
-        Ok(Group { inner, shared })
+        let started = self.start(id, shared.clone(), M::stamp_ms, M::is_for_readers, seed).await;
+        if self.inner.is_closing.load(Ordering::Relaxed) {
+            return std::future::pending().await;
+        }
+        Ok(Group { inner: started?, shared })
     }
 
     /// Boxed and not generic, so that openraft is compiled here and not in each crate that opens a
@@ -162,6 +192,7 @@ impl Groups {
         };
 
         let registry = &self.inner;
+        anyhow::ensure!(!registry.is_closing.load(Ordering::Relaxed), NODE_STOPS);
         anyhow::ensure!(!registry.open.read().contains_key(&id), "group {id} is already open");
         let closing = CancellationToken::new();
         registry.opening.lock().insert(id, closing.clone());
@@ -242,7 +273,10 @@ impl Groups {
         });
 
         inner.allow_candidacy(!inner.log.is_damaged());
-        registry.open.write().insert(id, inner.clone());
+        if !registry.register(&inner) {
+            inner.shutdown().await;
+            anyhow::bail!(NODE_STOPS);
+        }
         self.spawn_leadership(&inner);
         tracing::debug!(group = %id, "group is open");
         Ok(inner)
@@ -364,11 +398,12 @@ impl Groups {
         self.inner.retired.woken().await
     }
 
-    /// Closes all groups. First transfers the leaderships of this node to the peers with the
-    /// longest logs, so that the cluster need not wait for election timeouts.
+    /// Closes all groups, and lets no further one open. First transfers the leaderships of this
+    /// node to the peers with the longest logs, so that the cluster need not wait for election
+    /// timeouts.
     #[boxed]
     pub async fn close_all(&self) {
-        let ids = self.ids();
+        let ids = self.inner.begin_closing();
         let me = self.inner.me;
         let transfers = futures::stream::iter(&ids);
         let transfers = transfers

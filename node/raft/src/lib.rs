@@ -75,6 +75,7 @@ pub use quorum::Voters;
 pub use replication::ack_tracker::{Copies, Levels, RECEIPTS_MAX};
 #[doc(hidden)]
 pub use replication::ballots::{Ballot, Decision};
+pub use replication::transfers::Transfer;
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for
 /// each group.

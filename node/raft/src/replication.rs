@@ -7,6 +7,7 @@
 //! | `pieces` | splits large checkpoints into messages |
 //! | `ack_tracker` | which nodes have an entry, for receipts and lower durability levels |
 //! | `ballots` | the votes in the groups that the console watches |
+//! | `transfers` | the leadership transfers that have begun |
 //! | `intake` | limits the rate at which moved replicas arrive |
 //! | `lost_memory` | detects a peer that has lost entries which it had acknowledged |
 //! | `divergence` | detects a leader that lacks committed entries |
@@ -21,3 +22,4 @@ pub(crate) mod lost_memory;
 pub(crate) mod network;
 pub(crate) mod peer_stream;
 pub(crate) mod pieces;
+pub(crate) mod transfers;

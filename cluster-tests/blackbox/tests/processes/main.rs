@@ -26,9 +26,11 @@ mod kill_all;
 mod lag;
 mod memory;
 mod operations;
+mod orderly_stop;
 mod placement;
 mod replacement;
 mod reshard_soak;
+mod slow_disks;
 #[cfg(target_os = "linux")]
 mod slow_readers;
 mod stored;

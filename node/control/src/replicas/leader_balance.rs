@@ -2,9 +2,12 @@
 //! spread again after a restart.
 //!
 //! The group's present leader acts, by leader transfer, once the preferred leader has kept up for a
-//! while without a break. Invariant: a node moves a small batch of its groups at a time, and only
-//! after the first group of the previous batch has moved. If transfers to a node fail, the next one
-//! waits longer each time. Must not know what the groups are for.
+//! while without a break. A transfer has succeeded only if its target leads. Every voter judges the
+//! transfers of its groups, because any of them may lead after one has failed.
+//!
+//! Invariants: a node moves a small batch of its groups at a time, and only after the first group
+//! of the previous batch has moved or failed to. If transfers to a node fail, the next one waits
+//! longer each time. Must not know what the groups are for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_base::tasks::{Tasks, pause_between_passes};
 use tristream_proto::domain::{GroupId, NodeId};
-use tristream_raft::{Groups, Status};
+use tristream_raft::{Groups, Leadership, Status, Transfer};
 use tristream_state::metadata::{self, Stream, StreamStatus, View};
 
 use super::retries::Retries;
@@ -21,7 +24,7 @@ use super::retries::Retries;
 const TICK: Duration = Duration::from_millis(500);
 /// A replica that has not answered for this long may be down.
 const SILENCE_MS_MAX: u64 = 2_000;
-/// A transfer that takes longer than this has failed.
+/// A transfer has succeeded if its target leads after this time.
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(3);
 /// A transfer includes one additional group per this many misplaced groups, up to `COMPANIONS_MAX`.
 const MISPLACED_PER_COMPANION: usize = 4;
@@ -41,9 +44,13 @@ pub(super) struct Misplaced {
 pub(super) struct Balance {
     after: Duration,
     kept_up: BTreeMap<GroupId, KeptUp>,
-    /// The transfer under way, and its deadline.
-    under_way: Option<(GroupId, NodeId, Instant)>,
+    /// The transfers whose outcome is not known yet, whichever node began them.
+    undecided: BTreeMap<GroupId, Transfer>,
+    /// The group that `look` has chosen, until its transfer's target leads or has failed to.
+    under_way: Option<GroupId>,
     nodes: Retries<NodeId>,
+    /// When the last failure of each node was counted.
+    failed_at: BTreeMap<NodeId, Instant>,
 }
 
 /// How long a group's preferred leader has kept up.
@@ -61,8 +68,45 @@ impl Balance {
         Balance {
             after,
             kept_up: BTreeMap::new(),
+            undecided: BTreeMap::new(),
             under_way: None,
             nodes: Retries::new(NODE_PAUSE_MIN, NODE_PAUSE_MAX),
+            failed_at: BTreeMap::new(),
+        }
+    }
+
+    /// Judges the transfers that have `begun` since the last call, and the earlier ones that are
+    /// undecided. `leadership` is `None` for a group that needs no leader here any more.
+    pub(super) fn judge(
+        &mut self,
+        begun: BTreeMap<GroupId, Transfer>,
+        leadership: impl Fn(GroupId) -> Option<Leadership>,
+        now: Instant,
+    ) {
+        let mut transfers = std::mem::take(&mut self.undecided);
+        transfers.extend(begun);
+        let mut awaits_leader = false;
+
+        for (group, transfer) in transfers {
+            let Some(Leadership { leader, term, .. }) = leadership(group) else { continue };
+            let successor = if term > transfer.term { leader } else { None };
+            let target_leads = successor == Some(transfer.to);
+            let another_leads = successor.is_some() && !target_leads;
+            // A slow target may win its election, and lose to one that has begun meanwhile.
+            let is_time_up = now >= transfer.began + TRANSFER_DEADLINE;
+
+            if target_leads && is_time_up {
+                self.count_success(transfer);
+            } else if another_leads || is_time_up {
+                self.count_failure(group, transfer, now);
+            } else {
+                self.undecided.insert(group, transfer);
+                awaits_leader |= self.under_way == Some(group) && !target_leads;
+            }
+        }
+
+        if !awaits_leader {
+            self.under_way = None;
         }
     }
 
@@ -78,27 +122,25 @@ impl Balance {
             let old = before.get(&led.group).filter(|old| old.term == led.status.term);
             self.kept_up.insert(led.group, observe(led, old, now));
         }
-        if let Some((group, node, until)) = self.under_way {
-            if !self.kept_up.contains_key(&group) {
-                self.nodes.succeeded(node);
-            } else if now < until {
-                return None;
-            } else {
-                self.failed(now);
-            }
-            self.under_way = None;
+        if self.under_way.is_some() {
+            return None;
         }
+
         let ripe = |led: &&Misplaced| self.is_ripe(led, now);
         // A group whose transfer failed has a new `since`, so it comes after the others.
         let since = |led: &&Misplaced| self.kept_up.get(&led.group).and_then(|kept| kept.since);
         let led = misplaced.iter().filter(ripe).min_by_key(|led| (since(led), led.group))?;
-        self.under_way = Some((led.group, led.preferred, now + TRANSFER_DEADLINE));
+
+        let transfer = Transfer { to: led.preferred, term: led.status.term, began: now };
+        self.undecided.insert(led.group, transfer);
+        self.under_way = Some(led.group);
         Some((led.group, led.preferred))
     }
 
     /// The groups that go to the same node together with the one that `look` has chosen.
     pub(super) fn companions(&self, misplaced: &[Misplaced], now: Instant) -> Vec<GroupId> {
-        let Some((first, to, _)) = self.under_way else { return Vec::new() };
+        let Some(first) = self.under_way else { return Vec::new() };
+        let Some(&Transfer { to, .. }) = self.undecided.get(&first) else { return Vec::new() };
         let goes_along =
             |led: &&Misplaced| led.group != first && led.preferred == to && self.is_ripe(led, now);
         let count = (misplaced.len() / MISPLACED_PER_COMPANION).min(COMPANIONS_MAX);
@@ -111,15 +153,39 @@ impl Balance {
             && self.nodes.is_due(led.preferred, now)
     }
 
-    /// Notes that the transfer under way has failed.
-    pub(super) fn failed(&mut self, now: Instant) {
-        if let Some((group, node, _)) = self.under_way.take() {
-            let times = self.nodes.failed(node, now);
-            tracing::info!(%group, %node, times, "a leader transfer failed: delaying the next transfer to this node");
-            if let Some(kept) = self.kept_up.get_mut(&group) {
-                kept.since = None;
-            }
+    /// Notes that the target of the transfer under way has refused it.
+    pub(super) fn refused(&mut self, now: Instant) {
+        let Some(group) = self.under_way.take() else { return };
+        if let Some(transfer) = self.undecided.remove(&group) {
+            self.count_failure(group, transfer, now);
         }
+    }
+
+    fn count_success(&mut self, transfer: Transfer) {
+        if !self.predates_failure(transfer) {
+            self.nodes.succeeded(transfer.to);
+            self.failed_at.remove(&transfer.to);
+        }
+    }
+
+    fn count_failure(&mut self, group: GroupId, transfer: Transfer, now: Instant) {
+        if let Some(kept) = self.kept_up.get_mut(&group) {
+            kept.since = None;
+        }
+        if self.predates_failure(transfer) {
+            return;
+        }
+
+        let node = transfer.to;
+        let times = self.nodes.failed(node, now);
+        self.failed_at.insert(node, now);
+        tracing::info!(%group, %node, times, "a leader transfer failed: delaying the next transfer to this node");
+    }
+
+    /// Whether the transfer began before its target's last failure was counted. The transfers of a
+    /// batch thus count as one failure if any of them fails.
+    fn predates_failure(&self, transfer: Transfer) -> bool {
+        self.failed_at.get(&transfer.to).is_some_and(|failed_at| transfer.began <= *failed_at)
     }
 }
 
@@ -165,18 +231,23 @@ async fn run(
 ) {
     let mut balance = Balance::new(after);
     loop {
-        let has_work = balance.kept_up.values().any(|kept| kept.since.is_some());
-        if has_work {
+        let has_candidates = balance.kept_up.values().any(|kept| kept.since.is_some());
+        if has_candidates || !balance.undecided.is_empty() {
             sleep(TICK).await
         } else {
             tasks.tick(pause_between_passes(TICK, groups.count())).await
         }
+
+        let begun = groups.take_transfers();
+        balance.judge(begun, |group| leadership(&groups, group), Instant::now());
+
         let mut misplaced = misplaced(me, &metadata.view(), |group| {
             let leads = groups.leadership(group)?.borrow().leader == Some(me);
             leads.then(|| groups.status(group))?
         });
         misplaced.retain(|led| !groups.room().is_low_at(led.preferred));
         let Some((group, to)) = balance.look(&misplaced, Instant::now()) else { continue };
+
         let transfer = |group| timeout(TRANSFER_DEADLINE, groups.transfer_leadership(group, to));
         match transfer(group).await {
             Ok(Ok(())) => {
@@ -187,12 +258,20 @@ async fn run(
             }
             Ok(Err(error)) => {
                 tracing::info!(%group, %to, error = format!("{error:#}"), "a leader transfer was refused");
-                balance.failed(Instant::now());
+                balance.refused(Instant::now());
             }
-            // The next call of `look` finds out whether the transfer succeeded.
+            // `judge` finds out whether the transfer succeeded.
             Err(_) => {}
         }
     }
+}
+
+/// A group's leader as this node knows it, unless the group is closed or dormant here.
+fn leadership(groups: &Groups, group: GroupId) -> Option<Leadership> {
+    if groups.is_dormant(group) {
+        return None;
+    }
+    groups.leadership(group).map(|leadership| *leadership.borrow())
 }
 
 /// The open shards that this node leads although they prefer another leader. Excludes the shards of

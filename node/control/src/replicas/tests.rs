@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tristream_proto::domain::{
     GroupId, HashKeyRange, Incarnation, MapVersion, NodeId, Shard, ShardId, ShardMap, Timestamp,
 };
-use tristream_raft::Status;
+use tristream_raft::{Leadership, Status, Transfer};
 use tristream_state::metadata::{Command, Reshard, Stream, StreamMode, StreamStatus, View};
 
 use super::first_leader::{unled, was_never_led};
@@ -257,6 +257,22 @@ impl Clock {
     }
 }
 
+/// Every group has this leader.
+fn led(node: u64, term: u64) -> impl Fn(GroupId) -> Option<Leadership> {
+    move |_| Some(Leadership { leader: Some(NodeId(node)), term, ready_here: false })
+}
+
+/// Transfers of these groups to node 2, which the leader of term 4 has begun.
+fn begun(groups: std::ops::Range<u64>, began: Instant) -> BTreeMap<GroupId, Transfer> {
+    groups.map(|group| (GroupId(group), Transfer { to: NodeId(2), term: 4, began })).collect()
+}
+
+/// When this node hands a group to node 2, if it leads the group from `from_ms` on.
+fn next_attempt(balance: &mut Balance, clock: &Clock, from_ms: u64) -> Option<u64> {
+    let mut times = (from_ms..600_000).step_by(500);
+    times.find(|&ms| balance.look(&[led_here(4)], clock.at(ms)).is_some())
+}
+
 fn balance() -> (Balance, Clock) {
     (Balance::new(Duration::from_millis(5_000)), Clock(Instant::now()))
 }
@@ -316,7 +332,9 @@ async fn one_group_moves_at_a_time() {
     let both = [led_here(9), led_here(4)];
     assert_eq!(balance.look(&both, clock.at(0)), None);
     assert_eq!(balance.look(&both, clock.at(6_000)), Some((GroupId(4), NodeId(2))));
+    balance.judge(BTreeMap::new(), led(1, 5), clock.at(6_500));
     assert_eq!(balance.look(&both, clock.at(6_500)), None, "4 is still on its way");
+    balance.judge(BTreeMap::new(), led(2, 6), clock.at(7_000));
     assert_eq!(balance.look(&[led_here(9)], clock.at(7_000)), Some((GroupId(9), NodeId(2))));
 }
 
@@ -325,6 +343,7 @@ async fn a_node_that_does_not_take_over_is_left_in_peace_longer_and_longer() {
     let (mut balance, clock) = balance();
     let mut attempts = Vec::new();
     for ms in (0..60_000).step_by(500) {
+        balance.judge(BTreeMap::new(), led(1, 5), clock.at(ms));
         if balance.look(&[led_here(4)], clock.at(ms)).is_some() {
             attempts.push(ms);
         }
@@ -335,11 +354,63 @@ async fn a_node_that_does_not_take_over_is_left_in_peace_longer_and_longer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transfer_has_failed_if_another_node_than_its_target_leads() {
+    for winner in [1, 3] {
+        let (mut balance, clock) = balance();
+        let mut attempts = Vec::new();
+        let mut ms = 0;
+        for _ in 0..4 {
+            ms = next_attempt(&mut balance, &clock, ms).unwrap();
+            attempts.push(ms);
+            ms += 1_000;
+            balance.judge(BTreeMap::new(), led(winner, 6), clock.at(ms));
+            assert_eq!(balance.look(&[], clock.at(ms)), None);
+        }
+        assert_eq!(attempts, [5_000, 16_000, 37_000, 78_000], "node {winner} wins");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_leads_only_for_a_moment_has_failed() {
+    let (mut balance, clock) = balance();
+    assert_eq!(next_attempt(&mut balance, &clock, 0), Some(5_000));
+    balance.judge(BTreeMap::new(), led(2, 6), clock.at(5_500));
+    balance.judge(BTreeMap::new(), led(1, 7), clock.at(6_000));
+    assert_eq!(next_attempt(&mut balance, &clock, 6_000), Some(16_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_failed_transfers_of_other_leaders_count_once_for_each_batch() {
+    let (mut balance, clock) = balance();
+    balance.judge(begun(4..40, clock.at(0)), led(3, 5), clock.at(1_000));
+    balance.judge(begun(4..40, clock.at(11_000)), led(1, 5), clock.at(12_000));
+    assert_eq!(next_attempt(&mut balance, &clock, 12_000), Some(32_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_transfer_that_began_after_a_failure_ends_its_delay() {
+    for (began_ms, attempt_ms) in [(0, 11_000), (1_500, 10_000)] {
+        let (mut balance, clock) = balance();
+        balance.judge(begun(4..5, clock.at(0)), led(1, 5), clock.at(1_000));
+        balance.judge(begun(9..10, clock.at(began_ms)), led(2, 5), clock.at(5_000));
+        assert_eq!(next_attempt(&mut balance, &clock, 5_000), Some(attempt_ms));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_transfer_of_a_group_that_was_closed_has_not_failed() {
+    let (mut balance, clock) = balance();
+    assert_eq!(next_attempt(&mut balance, &clock, 0), Some(5_000));
+    balance.judge(BTreeMap::new(), |_| None, clock.at(9_000));
+    assert_eq!(next_attempt(&mut balance, &clock, 9_000), Some(9_000));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_hand_over_counts_as_a_failure() {
     let (mut balance, clock) = balance();
     balance.look(&[led_here(4)], clock.at(0));
     assert!(balance.look(&[led_here(4), led_here(5)], clock.at(5_000)).is_some());
-    balance.failed(clock.at(5_000));
+    balance.refused(clock.at(5_000));
     assert_eq!(balance.look(&[led_here(4), led_here(5)], clock.at(14_999)), None);
     assert!(balance.look(&[led_here(4), led_here(5)], clock.at(15_000)).is_some());
 }
@@ -351,7 +422,7 @@ async fn a_group_that_was_refused_comes_after_the_others() {
     for ms in (0..30_000).step_by(500) {
         if let Some((group, _)) = balance.look(&[led_here(4), led_here(9)], clock.at(ms)) {
             asked.push(group.0);
-            balance.failed(clock.at(ms));
+            balance.refused(clock.at(ms));
         }
     }
     assert_eq!(asked, [4, 9]);

@@ -230,10 +230,12 @@ impl Replica for Inner {
         request: TransferLeaderRequest<Types>,
     ) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(async move {
+            let term = request.from_leader().leader_id().term;
+            self.transport.transfers.record(self.id, term, NodeId(*request.to_node_id()));
             if !self.may_take_over(None) {
                 return Ok(false);
             }
-            self.leader_contact.record_transfer(request.from_leader().leader_id().term);
+            self.leader_contact.record_transfer(term);
             // openraft waits for the leader's last entry as long as its election timeout, which may
             // be endless.
             let response = self.raft.handle_transfer_leader(request);
@@ -268,6 +270,7 @@ impl Replica for Inner {
             if now.leader != Some(self.me) {
                 return Ok(());
             }
+            self.transport.transfers.record(self.id, now.term, NodeId(to));
             // Without the claim, the others elect a leader even if the transfer fails.
             self.transfer_started_in.store(now.term, atomic::Ordering::Relaxed);
             self.events.changed(self.id);

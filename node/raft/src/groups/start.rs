@@ -61,6 +61,7 @@ impl Groups {
                 events: Arc::default(),
                 open: RwLock::default(),
                 opening: Mutex::default(),
+                is_closing: AtomicBool::new(false),
                 ends: watch::channel(0).0,
                 retired: Arc::default(),
                 drained_until: watch::channel(None).0,

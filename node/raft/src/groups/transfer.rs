@@ -4,6 +4,7 @@
 //! moves.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tristream_boxed::boxed;
@@ -12,6 +13,7 @@ use tristream_proto::domain::{GroupId, NodeId};
 
 use super::Groups;
 use crate::replication::network::Connection;
+use crate::replication::transfers::Transfer;
 
 /// How long to wait for a peer to say whether it would take over leadership.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -27,6 +29,12 @@ impl Groups {
     #[boxed]
     pub async fn transfer_leadership(&self, id: GroupId, to: NodeId) -> anyhow::Result<()> {
         self.transfer_leadership_if_it_has(id, to, None).await
+    }
+
+    /// The newest transfer that has begun in each group since the last call, whether this node or a
+    /// peer was the leader. For one caller.
+    pub fn take_transfers(&self) -> BTreeMap<GroupId, Transfer> {
+        self.inner.transport.transfers.take()
     }
 
     async fn transfer_leadership_if_it_has(

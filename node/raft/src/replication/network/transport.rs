@@ -29,6 +29,7 @@ use crate::replication::divergence::Diverged;
 use crate::replication::intake::Intake;
 use crate::replication::lost_memory::Acknowledgments;
 use crate::replication::peer_stream::{FORMAT, Lane, PeerStream, Session};
+use crate::replication::transfers::Transfers;
 
 /// The connections to all peers, shared by all groups of the node.
 pub(crate) struct Transport {
@@ -41,6 +42,7 @@ pub(crate) struct Transport {
     pub(crate) witness: Witness,
     pub(crate) intake: Intake,
     pub(crate) ballots: Ballots,
+    pub(crate) transfers: Transfers,
     pub(crate) diverged: Diverged,
     pub(crate) liveness: Neighbours,
     pub(crate) channels: Peers,
@@ -180,6 +182,7 @@ impl Transport {
             peers: PerPeer::new(&roster, move |peer| streams.link_to(peer)),
             commit_delay,
             ballots: Ballots::default(),
+            transfers: Transfers::default(),
             diverged: Diverged::default(),
             liveness: Neighbours::new(&roster, limits),
             channels: peers.clone(),
