@@ -142,6 +142,13 @@ groups:
           summary: "{{ $labels.instance }} found damaged entries"
           description: "It fetches them from the other nodes. Replace the disk."
           action: "Replace the disk (docs/operating/troubleshooting.md#corruption)."
+      - alert: TristreamDiskReadsFail
+        expr: increase(tristream_log_failed_reads_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has failed to read"
+          description: "The node gets those records from the other nodes."
+          action: "Check the disk (docs/operating/troubleshooting.md#failed-reads)."
       - alert: TristreamDiskSlow
         expr: histogram_quantile(0.99, rate(tristream_fsync_seconds_bucket[5m])) > 0.1
         for: 10m

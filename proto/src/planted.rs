@@ -106,6 +106,8 @@ mod table {
             "The log does not check the checksums of entries.",
         TruncationAtRot "truncation-at-bit-rot"
             "A replica takes a damaged entry for a torn tail, and cuts it and all later entries.",
+        FailedReadIsDamage "failed-read-is-damage"
+            "The log takes a failed read for damage, and forgets the checkpoints that it cannot read.",
         SnapshotPastTrim "snapshot-past-the-trim-point"
             "A replica that lags starts from the newest checkpoint, and lacks retained records before it.",
         PurgeTooFar "purge-too-far"

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tristream_base::disk::{Damage, Disk, SimulatedDisk};
+use tristream_base::disk::{Damage, SimulatedDisk};
 use tristream_base::faults::{Faults, Host, LocalKind};
 use tristream_base::identity::Identity;
 use tristream_base::metrics::Metrics;
@@ -223,10 +223,7 @@ impl Place {
     /// Sets the free space of the disk.
     pub(super) fn leave_room(&self, bytes: u64) {
         let disk = self.disk();
-        // The disk fails only if its process is gone.
-        let space = disk.restarted().space(Path::new("/"));
-        let used = space.map_or(0, |space| space.total_bytes - space.free_bytes);
-        disk.set_capacity(used + bytes);
+        disk.set_capacity(disk.used_bytes() + bytes);
     }
 
     /// Whether another disk is in the place of the node's own.

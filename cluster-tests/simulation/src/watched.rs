@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tristream_base::disk::{Disk, File, Open, SimulatedDisk, Space};
+use tristream_base::disk::{Disk, File, FileId, Open, SimulatedDisk, Space};
 
 use super::blocks::{self, Copy};
 use super::encryption::SECRET_FILE;
@@ -156,8 +156,12 @@ impl Disk for WatchedDisk {
         self.disk.sync_dir(dir)
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Space>> {
         self.disk.space(dir)
+    }
+
+    fn file_id<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<FileId>>> {
+        self.disk.file_id(path)
     }
 
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>> {
@@ -221,6 +225,14 @@ impl File for WatchedFile {
             covered.iter().for_each(|copy| (self.tell)(copy));
             Ok(())
         })
+    }
+
+    fn links(&self) -> BoxFuture<'_, Option<u64>> {
+        self.file.links()
+    }
+
+    fn expect_name(&self, path: &Path) {
+        self.file.expect_name(path);
     }
 
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {

@@ -8,6 +8,7 @@
 #[macro_use]
 pub mod planted;
 
+pub mod backoff;
 pub mod clock;
 pub mod disk;
 pub mod entropy;

@@ -115,7 +115,7 @@ impl Disk for BenchDisk {
         }
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
+    fn space<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Space>> {
         RealDisk.space(dir)
     }
 

@@ -2,14 +2,15 @@
 //!
 //! Batching comes from the sync itself: while one runs, the next batch gathers. Invariants: the
 //! committer writes and syncs one block before it begins the next; it calls callbacks in the order
-//! of the queue, each exactly once; after a failed write or sync it never writes again. Must not
-//! read files.
+//! of the queue, each exactly once; after a failed write or sync it never writes again. A sync
+//! also fails if the segment has lost its name (see `Writer::name`). Must not read files.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
+use tristream_base::disk::LostFile;
 use tristream_base::entropy::Entropy;
 use tristream_base::invariant;
 use tristream_base::tasks::Kind;
@@ -18,7 +19,7 @@ use super::Shared;
 use super::frame::{Frame, Head};
 use super::group::Place;
 use super::pool;
-use super::segment::{HEADER_BYTES, Header, block};
+use super::segment::{self, HEADER_BYTES, Header, block};
 use super::state::{Segment, Stage, Stop, Write};
 use super::write::BATCH_BYTES_MAX;
 use super::writer::{Way, Writer};
@@ -29,6 +30,8 @@ pub(super) struct Committer {
     active: Option<Writer>,
     /// The next block's number.
     next_batch: u64,
+    /// Whether a segment has shown that the file system counts links.
+    counts_links: bool,
 }
 
 /// What woke the committer.
@@ -58,7 +61,8 @@ impl super::Log {
 
 impl Committer {
     pub(super) fn new(shared: Arc<Shared>, active: Option<Writer>, next_batch: u64) -> Committer {
-        Committer { shared, active, next_batch }
+        let counts_links = active.as_ref().is_some_and(Writer::counts_links);
+        Committer { shared, active, next_batch, counts_links }
     }
 
     /// Commits batches until the log is closed or the node stops. Writes that were already queued
@@ -257,11 +261,19 @@ impl Committer {
 
         // Sync the header before the file gets its name, so that every segment has a whole header.
         let taken = self.shared.pool.take(HEADER_BYTES + block_bytes)?;
-        let writer = Writer::begin(taken.file, header).await?;
+        let dir = &self.shared.config.dir;
+        let mut writer = Writer::begin(taken.file, header).await?;
         writer.file.sync().await?;
-        writer.name(&*self.shared.disk, &self.shared.config.dir, &taken.path).await?;
+        let file = writer.name(&*self.shared.disk, dir, &taken.path).await?;
 
-        self.shared.state.lock().segments.insert(header.sequence, Segment::new(header));
+        // The pool keeps its files open, so the name may have gone to a copy of this one.
+        if self.counts_links && writer.links == Some(0) {
+            return Err(LostFile::at(&segment::path(dir, header.sequence)).into());
+        }
+        self.counts_links |= writer.counts_links();
+
+        let account = Segment { file, ..Segment::new(header) };
+        self.shared.state.lock().segments.insert(header.sequence, account);
         self.shared.sealer.notify_one();
         Ok(writer)
     }

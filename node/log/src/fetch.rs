@@ -1,15 +1,17 @@
 //! Reads frames at known offsets from one segment, and combines nearby frames into a single disk
 //! read.
 //!
-//! Invariant: a frame that it returns as intact matches both its checksums. Callers check that it
-//! is the frame they want. Must not know the index.
+//! Invariants: a frame that it returns as intact matches both its checksums. One that it returns as
+//! damaged was read and fails them, or lies beyond the end of the file. Callers check that it is
+//! the frame they want. Must not know the index.
 
 use std::io;
 
 use bytes::Bytes;
 use tristream_base::disk::File;
+use tristream_base::planted;
 
-use super::frame::{HEAD_BYTES, Head};
+use super::frame::{Frame, HEAD_BYTES, Head};
 
 /// Two byte ranges are read in one call only if the gap between them is at most this large.
 const GAP_BYTES_MAX: u64 = 64 << 10;
@@ -36,14 +38,16 @@ pub(super) struct Wanted {
 pub(super) enum Fetched {
     /// The head and the payload are intact.
     Frame(Head, Bytes),
-    /// The head is intact, the payload is damaged or cannot be read.
+    /// The head is intact, and the payload is damaged.
     Payload(Head),
-    /// Not even the head is intact.
+    /// The head is damaged.
     Nothing,
+    /// The disk has failed, so nothing is known about the frame.
+    Failed(io::Error),
 }
 
 /// Reads frames from a segment whose checksums start from `salt`. The results have the order of
-/// `wanted`.
+/// `wanted`, and end with the first one that has `Failed`, because a failing read can be slow.
 pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<Fetched> {
     let head_of = |want: &Wanted| {
         let near = u64::from(want.len).min(NEAR_BYTES_MAX);
@@ -51,14 +55,21 @@ pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<
     };
     let ahead = Buffers::read(file, wanted.iter().map(head_of).collect()).await;
 
+    // What a combined read lacks is read alone, so that one bad sector does not fail its neighbors.
     let mut heads = Vec::with_capacity(wanted.len());
     let mut missing = Vec::new();
+    let mut failure = None;
     for want in wanted {
-        let bytes = match ahead.get(want.offset, HEAD_BYTES as u64) {
-            Some(bytes) => Ok(bytes),
-            None => file.read_at(want.offset, HEAD_BYTES).await,
+        let head = match ahead.get(want.offset, HEAD_BYTES as u64) {
+            Some(bytes) => Head::decode(&bytes, salt).ok(),
+            None => match fetch_head(file, salt, want.offset).await {
+                Ok(head) => head,
+                Err(error) => {
+                    failure = Some(Fetched::Failed(error));
+                    break;
+                }
+            },
         };
-        let head = bytes.ok().and_then(|bytes| Head::decode(&bytes, salt).ok());
         if let Some(head) = &head {
             let (from, to) = payload_of(want, head);
             if ahead.get(from, to - from).is_none() {
@@ -78,33 +89,63 @@ pub(super) async fn fetch(file: &dyn File, salt: u32, wanted: &[Wanted]) -> Vec<
 
         let (from, to) = payload_of(want, &head);
         let payload = match ahead.get(from, to - from).or_else(|| more.get(from, to - from)) {
-            Some(payload) => Ok(payload),
-            // The combined read failed. Read this payload alone, so that one bad sector does not
-            // fail its neighbors.
-            None => file.read_at(from, (to - from) as usize).await,
+            Some(payload) => Ok(head.fits(&payload).then_some(payload)),
+            None => fetch_payload(file, want.offset, &head).await,
         };
-        fetched.push(match payload {
-            Ok(payload) if head.fits(&payload) => Fetched::Frame(head, payload),
-            _ => Fetched::Payload(head),
-        });
+        match payload {
+            Ok(Some(payload)) => fetched.push(Fetched::Frame(head, payload)),
+            Ok(None) => fetched.push(Fetched::Payload(head)),
+            Err(error) => {
+                failure = Some(Fetched::Failed(error));
+                break;
+            }
+        }
     }
+
+    fetched.extend(failure);
     fetched
 }
 
-/// Reads the head of one frame; `None` when it is not intact.
-pub(super) async fn fetch_head(file: &dyn File, salt: u32, offset: u64) -> Option<Head> {
-    let bytes = file.read_at(offset, HEAD_BYTES).await.ok()?;
-    Head::decode(&bytes, salt).ok()
+/// Reads one frame; `None` when it is damaged.
+pub(super) async fn fetch_one(
+    file: &dyn File,
+    salt: u32,
+    offset: u64,
+) -> io::Result<Option<Frame>> {
+    let Some(head) = fetch_head(file, salt, offset).await? else { return Ok(None) };
+    let payload = fetch_payload(file, offset, &head).await?;
+    Ok(payload.map(|payload| Frame { head, payload }))
 }
 
-/// Reads the payload of a frame whose head is known.
+/// Reads the head of one frame; `None` when it is damaged.
+pub(super) async fn fetch_head(
+    file: &dyn File,
+    salt: u32,
+    offset: u64,
+) -> io::Result<Option<Head>> {
+    let bytes = unless_cut_off(file.read_at(offset, HEAD_BYTES).await)?;
+    Ok(bytes.and_then(|bytes| Head::decode(&bytes, salt).ok()))
+}
+
+/// Reads the payload of a frame whose head is known; `None` when it is damaged.
 pub(super) async fn fetch_payload(
     file: &dyn File,
     offset: u64,
     head: &Head,
 ) -> io::Result<Option<Bytes>> {
-    let bytes = file.read_at(offset + u64::from(head.payload_at), head.len as usize).await?;
-    Ok(head.fits(&bytes).then_some(bytes))
+    let read = file.read_at(offset + u64::from(head.payload_at), head.len as usize).await;
+    Ok(unless_cut_off(read)?.filter(|bytes| head.fits(bytes)))
+}
+
+/// The result of a read, or `None` if the file is too short for it. That is the only error that
+/// shows damage.
+pub(super) fn unless_cut_off<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(_) if planted!(FailedReadIsDamage) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 fn payload_of(want: &Wanted, head: &Head) -> (u64, u64) {
@@ -158,9 +199,9 @@ mod tests {
     use tristream_proto::domain::GroupId;
 
     use super::*;
-    use crate::frame::{Frame, What};
+    use crate::frame::What;
     use crate::segment::block::{self, Position};
-    use tristream_base::disk::{Disk, Open, SimulatedDisk};
+    use tristream_base::disk::{Disk, Lasting, Open, SimulatedDisk};
 
     #[test]
     fn near_pieces_are_joined() {
@@ -202,11 +243,18 @@ mod tests {
                 Fetched::Frame(_, found) => assert_eq!(*found, payload(at as u8)),
                 Fetched::Payload(_) => assert_eq!(at, 1),
                 Fetched::Nothing => assert_eq!(at, 3),
+                Fetched::Failed(error) => panic!("{error}"),
             }
         }
         // A place beyond the end of the file does not fail the others.
         let beyond = Wanted { offset: encoded.len + 64, len: 10 };
         let fetched = fetch(&*file, 3, &[wanted[4], beyond]).await;
         assert!(matches!(fetched[..], [Fetched::Frame(..), Fetched::Nothing]));
+
+        // A failed read is no damage, and ends the results.
+        let (begins, _) = encoded.heads[2];
+        disk.fail_reads_of(&path, begins..begins + 1, Lasting::ForEver).unwrap();
+        let fetched = fetch(&*file, 3, &[wanted[4], wanted[2], wanted[0]]).await;
+        assert!(matches!(fetched[..], [Fetched::Frame(..), Fetched::Failed(_)]));
     }
 }

@@ -2,7 +2,8 @@
 //! recently used first.
 //!
 //! Invariant: once compaction has taken the file of a segment it removes, no reader gets that file,
-//! so that none reads while the pool overwrites it. Must not know what files hold.
+//! so that none reads while the pool overwrites it. No file is opened under the lock, because that
+//! can hang. Must not know what files hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,6 +34,8 @@ struct State {
     lent: BTreeMap<u64, Weak<dyn File>>,
     /// Segments that compaction is removing.
     leaving: BTreeSet<u64>,
+    /// How many segments have left.
+    departures: u64,
     uses: u64,
 }
 
@@ -46,50 +49,80 @@ impl Files {
     /// # Errors
     /// `NotFound`: it is removed or being removed. Others: the disk's.
     pub(super) fn get(&self, sequence: u64) -> io::Result<Arc<dyn File>> {
-        let mut state = self.state.lock();
-        if state.leaving.contains(&sequence) {
-            return Err(io::ErrorKind::NotFound.into());
+        loop {
+            let departures = {
+                let mut state = self.state.lock();
+                if let Some(file) = state.cached(sequence)? {
+                    return Ok(file);
+                }
+                state.departures
+            };
+
+            let opened = self.open(sequence)?;
+
+            let mut state = self.state.lock();
+            if let Some(file) = state.cached(sequence)? {
+                return Ok(file);
+            }
+            // Otherwise the pool may have this file by now.
+            if state.departures == departures {
+                state.insert(sequence, Arc::clone(&opened));
+                return Ok(opened);
+            }
         }
-        state.uses += 1;
-        let now = state.uses;
-        if let Some((file, used)) = state.open.get_mut(&sequence) {
-            *used = now;
-            return Ok(Arc::clone(file));
-        }
-        let file = self.handle(&mut state, sequence)?;
-        state.open.insert(sequence, (Arc::clone(&file), now));
-        if state.open.len() > OPEN_MAX {
-            state.close_oldest();
-        }
-        Ok(file)
     }
 
-    /// The handle that a reader still holds, or a new one.
-    fn handle(&self, state: &mut State, sequence: u64) -> io::Result<Arc<dyn File>> {
-        match state.lent.remove(&sequence).and_then(|file| file.upgrade()) {
-            Some(file) => Ok(file),
-            None => self.disk.open(&segment::path(&self.dir, sequence), Open::Existing),
-        }
+    fn open(&self, sequence: u64) -> io::Result<Arc<dyn File>> {
+        self.disk.open(&segment::path(&self.dir, sequence), Open::Existing)
     }
 
     /// Takes the file of a segment that is going to be removed. Readers no longer get it.
     pub(super) fn take(&self, sequence: u64) -> io::Result<Arc<dyn File>> {
-        let mut state = self.state.lock();
-        state.leaving.insert(sequence);
-        match state.open.remove(&sequence) {
-            Some((file, _)) => Ok(file),
-            None => self.handle(&mut state, sequence),
-        }
+        let known = {
+            let mut state = self.state.lock();
+            state.leaving.insert(sequence);
+            state.take(sequence)
+        };
+        known.map_or_else(|| self.open(sequence), Ok)
     }
 
     /// Ends the effect of `take`, which makes `get` fail for this segment. Call it once the removal
     /// has succeeded or failed.
     pub(super) fn left(&self, sequence: u64) {
-        self.state.lock().leaving.remove(&sequence);
+        let mut state = self.state.lock();
+        state.leaving.remove(&sequence);
+        state.departures += 1;
     }
 }
 
 impl State {
+    /// The file of a segment, if it is open. It becomes the most recently used one.
+    fn cached(&mut self, sequence: u64) -> io::Result<Option<Arc<dyn File>>> {
+        if self.leaving.contains(&sequence) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+
+        let Some(file) = self.take(sequence) else { return Ok(None) };
+        self.insert(sequence, Arc::clone(&file));
+        Ok(Some(file))
+    }
+
+    /// Removes and returns the handle that is kept open, or that a reader still holds.
+    fn take(&mut self, sequence: u64) -> Option<Arc<dyn File>> {
+        match self.open.remove(&sequence) {
+            Some((file, _)) => Some(file),
+            None => self.lent.remove(&sequence)?.upgrade(),
+        }
+    }
+
+    fn insert(&mut self, sequence: u64, file: Arc<dyn File>) {
+        self.uses += 1;
+        self.open.insert(sequence, (file, self.uses));
+        if self.open.len() > OPEN_MAX {
+            self.close_oldest();
+        }
+    }
+
     fn close_oldest(&mut self) {
         let oldest = self.open.iter().min_by_key(|(_, (_, used))| *used);
         let Some(oldest) = oldest.map(|(sequence, _)| *sequence) else { return };

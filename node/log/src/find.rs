@@ -6,10 +6,12 @@
 
 use std::io;
 
+use tristream_base::disk::File;
 use tristream_proto::domain::GroupId;
 
 use super::Shared;
 use super::fetch::fetch_head;
+use super::frame::Head;
 use super::group::Run;
 use super::segment::footer::{Trailer, offset_of};
 use super::state::{State, Stop, removed};
@@ -44,7 +46,7 @@ impl Shared {
                 Candidate::Index(index) => return Ok(Some(index)),
                 Candidate::Run { run, trailer, salt } => (run, trailer, salt),
             };
-            match self.search(&run, &trailer, salt, stamp_ms).await? {
+            match self.search(group, &run, &trailer, salt, stamp_ms).await? {
                 Some(Some(index)) => return Ok(Some(index)),
                 // The run matched only because its `stamp_max` came from an entry that was since
                 // removed. Continue after the run.
@@ -64,6 +66,7 @@ impl Shared {
     /// removed the segment, and `Some(None)` if all entries of the run are older than `stamp_ms`.
     async fn search(
         &self,
+        group: GroupId,
         run: &Run,
         trailer: &Trailer,
         salt: u32,
@@ -80,11 +83,9 @@ impl Shared {
                 if at == high {
                     break None;
                 }
-                let position = trailer.read_positions(&*file, run.table_at + at, 1).await?;
-                let head = match position.first() {
-                    Some(&position) => fetch_head(&*file, salt, offset_of(position)).await,
-                    None => None,
-                };
+                let head = read_head(&*file, trailer, run.table_at + at, salt).await;
+                let head =
+                    head.or_else(|error| self.skip_if_repaired(group, run.first + at, error))?;
                 match head.map_or(0, |head| head.stamp_ms) {
                     0 => at += 1,
                     stamp => break Some(stamp),
@@ -97,6 +98,32 @@ impl Shared {
         }
         Ok(Some((low < run.count).then_some(run.first + low)))
     }
+
+    /// A search fails at an entry that cannot be read, until a repair has replaced that entry. Then
+    /// it skips the entry like one with a damaged head.
+    fn skip_if_repaired(
+        &self,
+        group: GroupId,
+        index: u64,
+        error: io::Error,
+    ) -> io::Result<Option<Head>> {
+        let is_repaired = {
+            let state = self.state.lock();
+            state.groups.get(&group).is_some_and(|known| known.repairs.contains_key(&index))
+        };
+        if is_repaired { Ok(None) } else { Err(self.blame(group, index, error)) }
+    }
+}
+
+/// The head of the entry in this `row` of a footer's table; `None` when it is damaged.
+async fn read_head(
+    file: &dyn File,
+    trailer: &Trailer,
+    row: u64,
+    salt: u32,
+) -> io::Result<Option<Head>> {
+    let Some(position) = trailer.read_positions(file, row, 1).await?.pop() else { return Ok(None) };
+    fetch_head(file, salt, offset_of(position)).await
 }
 
 fn candidate(state: &State, group: GroupId, stamp_ms: u64, from: u64) -> io::Result<Candidate> {

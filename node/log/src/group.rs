@@ -98,6 +98,10 @@ pub(super) struct Group {
     pub(super) committed: Option<Kept<Option<EntryId>>>,
     /// The checkpoints, sorted by index: all above the purge point, and the newest at or below it.
     pub(super) checkpoints: Vec<Checkpoint>,
+    /// The indexes of the checkpoints whose last read has failed, or has found damage.
+    bad_checkpoints: BTreeSet<u64>,
+    /// The entries whose read has failed, and has not been repeated with success.
+    pub(super) unreadable: BTreeSet<u64>,
     /// The damaged entries, each with its frame's head if that is intact.
     pub(super) faulty: BTreeMap<u64, Option<Head>>,
     /// The places of the repair frames that replace damaged entries, by entry index.
@@ -294,8 +298,10 @@ impl Group {
         self.term_index.truncate_from(from);
         self.durable_next = self.durable_next.min(from);
         self.faulty.split_off(&from);
+        self.unreadable.split_off(&from);
         self.repairs.split_off(&from);
         self.checkpoints.retain(|kept| kept.id.index < index);
+        self.bad_checkpoints.split_off(&index);
         self.check_bounds();
         gone
     }
@@ -322,6 +328,8 @@ impl Group {
         }
         self.durable_next = self.durable_next.max(to);
         self.faulty = self.faulty.split_off(&to);
+        self.unreadable = self.unreadable.split_off(&to);
+        self.bad_checkpoints = self.bad_checkpoints.split_off(&upto.index);
         self.repairs = self.repairs.split_off(&to);
         keep(&mut self.purged, upto);
         self.drop_old_checkpoints();
@@ -350,6 +358,12 @@ impl Group {
             || self.young_slots().any(|(_, slot)| slot.place.as_ref().is_some_and(here))
             || self.mark_places().any(|place| here(&place))
             || self.repairs.values().any(here)
+    }
+
+    /// See [`crate::GroupLog::has_failed_reads`].
+    pub(super) fn has_failed_reads(&self) -> bool {
+        let has_bad_checkpoint = self.bad_checkpoints().next().is_some();
+        self.lacks_first_checkpoint() || has_bad_checkpoint || !self.unreadable.is_empty()
     }
 
     /// The last entry, or the purge point.

@@ -31,6 +31,9 @@
 //! entries of that group (a hundred-thousandth of the data), and about 120 bytes for each entry of
 //! the newest segment.
 //!
+//! A read that fails changes nothing that is stored (`read/failed.rs`). Only bytes that were read
+//! and fail their check are damage.
+//!
 //! A write or sync of the committer that fails stops the log: every pending and every later call
 //! gets an error, and the log tries nothing again. Only the next `open` shows which of the failed
 //! writes are on disk.
@@ -72,7 +75,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
-use tristream_base::disk::Disk;
+use tristream_base::disk::{Disk, FileId};
 use tristream_base::entropy::Entropy;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
@@ -80,13 +83,14 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};
 
 pub use frame::PAYLOAD_BYTES_MAX;
+pub use read::failed::Unreadable;
 pub use watermark::{Shortened, Watermark};
 
 use committer::Committer;
 use files::Files;
 use group::Group;
 use pool::Pool;
-use state::{Done, State, Stop};
+use state::{Done, Stage, State, Stop};
 
 /// Identity of an entry: Raft's log id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -422,6 +426,12 @@ impl Log {
         is_live.then(|| segment::path(&self.shared.config.dir, sequence))
     }
 
+    /// The file to which the committer appends, if that is this segment's and the disk can tell.
+    pub fn open_file_of(&self, sequence: u64) -> Option<FileId> {
+        let state = self.shared.state.lock();
+        state.segments.get(&sequence).filter(|segment| segment.stage == Stage::Active)?.file
+    }
+
     /// Makes everything accepted so far durable and closes the segment. The node is stopping.
     #[boxed]
     pub async fn close(&self) -> io::Result<()> {
@@ -535,7 +545,7 @@ impl GroupLog {
     }
 
     /// Lists the checkpoints at or above the purge point in index order, each as the id of the last
-    /// entry that it covers.
+    /// entry that it covers. It leaves out the [bad ones](GroupLog::bad_checkpoints).
     pub fn checkpoints(&self) -> Vec<EntryId> {
         let state = self.shared.state.lock();
         state.groups.get(&self.group).map(|group| group.checkpoints().collect()).unwrap_or_default()
@@ -544,17 +554,6 @@ impl GroupLog {
     /// The newest of [`GroupLog::checkpoints`] that covers no entry after `index`.
     pub fn checkpoint_upto(&self, index: u64) -> Option<EntryId> {
         self.shared.state.lock().groups.get(&self.group)?.checkpoint_upto(index)
-    }
-
-    /// The state of the checkpoint that covers exactly up to `applied`; `None` when the log has
-    /// none.
-    ///
-    /// # Errors
-    /// `InvalidData`: the checkpoint is damaged on disk; the log drops it from its list. Any other
-    /// error comes from the disk. Retrying is safe.
-    #[boxed]
-    pub async fn read_checkpoint(&self, applied: EntryId) -> io::Result<Option<Bytes>> {
-        self.shared.read_checkpoint(self.group, applied).await
     }
 
     /// Returns the index of the first entry whose stamp is at least `stamp_ms`, or `None` if there
@@ -568,8 +567,8 @@ impl GroupLog {
         self.shared.find_stamp(self.group, stamp_ms).await
     }
 
-    /// Repairs an entry that is damaged here with `entry`, the copy of a replica. Durable when it
-    /// returns. Does nothing if the entry is not known to be damaged.
+    /// Repairs an entry that is damaged or unreadable here with `entry`, the copy of a replica.
+    /// Durable when it returns. Does nothing if the entry is not known to be either.
     ///
     /// # Errors
     /// `InvalidInput`: `entry` is not the one that was damaged. Others: the log stopped. In both
@@ -586,11 +585,12 @@ impl GroupLog {
     }
 
     /// The first entries of `range`, about `bytes_max` bytes of them, at least one when there is
-    /// one. Ends early at the end of the log, and before a damaged entry.
+    /// one. Ends early at the end of the log, and before a damaged or unreadable entry.
     ///
     /// # Errors
     /// `InvalidInput`: `range` begins below the purge point. `InvalidData` with `Faulty` inside:
-    /// the first entry is damaged on disk.
+    /// the first entry is damaged on disk. With `Unreadable` inside: the disk has failed to read
+    /// it, and retrying is safe.
     pub async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         self.shared.read(self.group, range, bytes_max).await
     }

@@ -132,7 +132,7 @@ impl Pool {
         let work = fill_when_wanted(Arc::clone(&shared), ended.clone());
         tasks.spawn(Kind::LogMaintenance, work);
         let pool = Pool { shared, _ends: ended.drop_guard() };
-        pool.make_room_to_start();
+        pool.make_room_to_start().await;
         Ok(pool)
     }
 
@@ -269,8 +269,8 @@ impl Shared {
     }
 
     /// Whether the disk has room for a file of zeros.
-    fn has_room(&self) -> io::Result<bool> {
-        let space = self.disk.space(&self.dir)?;
+    async fn has_room(&self) -> io::Result<bool> {
+        let space = self.disk.space(&self.dir).await?;
         let reserve = self.state.lock().storage.map_or(0, |storage| storage.reserve_bytes);
         let spared = reserve.max(space.total_bytes / SPARE_PART);
         Ok(space.free_bytes >= spared.saturating_add(self.segment_bytes))
@@ -365,7 +365,7 @@ async fn fill_when_wanted(shared: Arc<Shared>, ended: CancellationToken) {
             () = ended.cancelled() => return,
             () = shared.wanted.notified() => {}
         }
-        match shared.has_room() {
+        match shared.has_room().await {
             Ok(true) => {}
             Ok(false) => continue,
             Err(error) => {

@@ -1,11 +1,13 @@
 //! Reading entries: from the hot cache, else from their segments.
 //!
 //! Invariant: a returned entry has the group and id that the caller asked for, and matches its
-//! checksums. Otherwise the read fails and the index marks the entry as faulty. Must not change
-//! which entries there are.
+//! checksums. Otherwise the read fails, and the index marks the entry as faulty or as unreadable.
+//! Must not change which entries there are.
 
 mod again;
 pub(super) mod ahead;
+mod checkpoint;
+pub(super) mod failed;
 mod flip;
 pub(super) mod watched;
 
@@ -147,7 +149,16 @@ impl Shared {
     async fn step(&self, group: GroupId, progress: &mut Progress) -> io::Result<bool> {
         let range = progress.next..progress.end;
         let chunk = plan(&self.state.lock(), group, range, progress.bytes_left)?;
+        let read = self.read_chunk(group, chunk, progress).await;
+        read.map_err(|error| self.blame(group, progress.next, error))
+    }
 
+    async fn read_chunk(
+        &self,
+        group: GroupId,
+        chunk: Chunk,
+        progress: &mut Progress,
+    ) -> io::Result<bool> {
         match chunk {
             Chunk::End => Ok(false),
             Chunk::Memory(entries) => {
@@ -207,6 +218,7 @@ impl Shared {
                     let Some((id, kind)) = head.entry() else { continue };
                     progress.push(Entry { id, kind, stamp_ms: head.stamp_ms, payload });
                 }
+                Fetched::Failed(error) => return Err(error),
                 fetched => {
                     let place = Place { segment, offset: wanted.offset };
                     let head = match fetched {
@@ -229,7 +241,8 @@ impl Shared {
         match self.files.get(segment) {
             Ok(file) => {
                 let health = self.read_health.clone();
-                Ok(Some(std::sync::Arc::new(watched::Watched { file, segment, health })))
+                let metrics = self.metrics.clone();
+                Ok(Some(std::sync::Arc::new(watched::Watched { file, segment, health, metrics })))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if self.state.lock().segments.contains_key(&segment) {

@@ -375,7 +375,7 @@ impl Survey {
         if !planted!(UnprovenTailDurable) {
             writer.file.sync().await?;
         }
-        writer.name(disk, dir, &taken.path).await?;
+        account.file = writer.name(disk, dir, &taken.path).await?;
 
         account.len = writer.len;
         account.last_batch = header.whole_upto;

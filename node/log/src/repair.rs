@@ -1,5 +1,5 @@
-//! Handles corruption that is found while the log runs: marks entries as faulty, and stores their
-//! repairs.
+//! Handles corruption that is found while the log runs: marks entries as faulty, and stores the
+//! repairs of faulty and of unreadable entries.
 //!
 //! Invariants: an entry is marked as faulty only if the index still points to the damaged place. A
 //! repair never changes an entry; it restores bytes that match the entry's checksum. A damaged
@@ -8,15 +8,13 @@
 
 use std::io;
 
-use bytes::Bytes;
 use tokio::sync::oneshot;
 use tristream_base::disk::File;
 use tristream_boxed::boxed;
 use tristream_proto::domain::GroupId;
 
-use super::fetch::fetch_head;
-use super::fetch::fetch_payload;
-use super::frame::{Frame, Head, What};
+use super::fetch::unless_cut_off;
+use super::frame::{Frame, Head};
 use super::group::{Dying, Place};
 use super::scan::{Next, Scanner};
 use super::segment::directory::Position;
@@ -49,15 +47,28 @@ impl Shared {
             return Ok(());
         }
         let index = id.index;
-        if let Some(known) = state.groups.get_mut(&group)
-            && known.faulty.insert(index, head).is_none()
-        {
+        if self.mark_faulty(&mut state, group, index, head) {
             drop(state);
-            self.metrics.observe_faulty();
             let segment = name(place.segment);
             tracing::warn!(%group, index, segment, at = place.offset, "log entry is damaged on disk");
         }
         Err(Faulty { group, index }.error())
+    }
+
+    /// Marks an entry as faulty, if the log still has it. Returns whether the mark is new.
+    pub(super) fn mark_faulty(
+        &self,
+        state: &mut State,
+        group: GroupId,
+        index: u64,
+        head: Option<Head>,
+    ) -> bool {
+        let known = state.groups.get_mut(&group).filter(|known| known.id(index).is_some());
+        let is_new = known.is_some_and(|known| known.faulty.insert(index, head).is_none());
+        if is_new {
+            self.metrics.observe_faulty();
+        }
+        is_new
     }
 
     /// Whether the footer now gives the entry an offset other than `place`. That happens if another
@@ -102,50 +113,10 @@ impl Shared {
         self.work.notify_one();
         answer.await.unwrap_or_else(|_| Err(self.stopped()))?;
         self.metrics.observe_repaired();
+
+        // The entry may have kept its segment from being rewritten.
+        self.compaction.notify_one();
         Ok(())
-    }
-
-    pub(super) async fn read_checkpoint(
-        &self,
-        group: GroupId,
-        applied: EntryId,
-    ) -> io::Result<Option<Bytes>> {
-        loop {
-            let (place, salt) = {
-                let state = self.state.lock();
-                let Some(known) = state.groups.get(&group) else { return Ok(None) };
-                let Some(kept) = known.checkpoint(applied) else { return Ok(None) };
-                if !known.holds(applied) {
-                    return Ok(None);
-                }
-                if let Some(bytes) = &kept.state {
-                    return Ok(Some(bytes.clone()));
-                }
-                let Some(place) = kept.place else { return Ok(None) };
-                let Some(segment) = state.segments.get(&place.segment) else { return Ok(None) };
-                (place, segment.header.salt)
-            };
-
-            let Some(file) = self.file(place.segment)? else { continue };
-            let head = fetch_head(&*file, salt, place.offset).await;
-            let head = head
-                .filter(|head| head.group == group && head.what == What::Checkpoint { applied });
-            let bytes = match &head {
-                Some(head) => fetch_payload(&*file, place.offset, head).await?,
-                None => None,
-            };
-            if bytes.is_some() {
-                return Ok(bytes);
-            }
-
-            if self.forget_checkpoint(group, applied, place) {
-                let index = applied.index;
-                let segment = name(place.segment);
-                return Err(super::segment::damaged(format!(
-                    "group {group}: the checkpoint at {index} is damaged, in segment {segment}"
-                )));
-            }
-        }
     }
 
     /// Forgets a repair that is itself damaged, and marks its entry as faulty again.
@@ -159,21 +130,9 @@ impl Shared {
         }
     }
 
-    /// Forgets a damaged checkpoint. Returns `false` if it has moved or been replaced meanwhile.
-    pub(super) fn forget_checkpoint(&self, group: GroupId, applied: EntryId, place: Place) -> bool {
-        let mut state = self.state.lock();
-        let Some(known) = state.groups.get_mut(&group) else { return true };
-        let before = known.checkpoints.len();
-        known
-            .checkpoints
-            .retain(|kept| kept.id != applied || kept.place != Some(place) || kept.state.is_some());
-        let forgotten = known.checkpoints.len() < before;
-        forgotten || known.checkpoint(applied).is_none()
-    }
-
-    /// Checks the footer of a sealed segment, and rebuilds it from the blocks if it is damaged.
-    /// Returns `true` if the caller must repeat its lookup, because the footer was rebuilt or the
-    /// segment was removed.
+    /// Checks the footer of a sealed segment, and rebuilds it from the blocks if it is damaged or
+    /// unreadable. Returns `true` if the caller must repeat its lookup, because the footer was
+    /// rebuilt or the segment was removed.
     #[boxed]
     pub(super) async fn repair_footer(&self, sequence: u64) -> io::Result<bool> {
         let Ok(_alone) = self.footer_repair.acquire().await else { return Err(self.stopped()) };
@@ -185,11 +144,13 @@ impl Shared {
         };
         let Some((header, trailer, len, last_batch)) = known else { return Ok(false) };
         let Some(file) = self.file(sequence)? else { return Ok(true) };
-        let intact = is_intact(&*file, &header, trailer).await;
-        if let Ok(true) = intact {
+
+        let intact = unless_cut_off(is_intact(&*file, &header, trailer).await);
+        if let Ok(Some(true)) = intact {
             return Ok(false);
         }
-        let Some(directory) = self.scan_again(&header, len).await? else {
+
+        let Some(directory) = unless_cut_off(self.scan_again(&header, len).await)?.flatten() else {
             // If the footer could not be read, report the disk's error.
             intact?;
             return Err(footer::lost(&header));
@@ -202,6 +163,7 @@ impl Shared {
         // entry keeps its row in the table.
         if let Some(segment) = self.state.lock().segments.get_mut(&sequence) {
             segment.stage = Stage::Sealed(encoded.trailer);
+            segment.is_footer_rebuilt = true;
         }
         self.metrics.observe_footer_repaired();
         tracing::warn!(segment = name(sequence), "rewrote the damaged footer of a log segment");
@@ -219,11 +181,11 @@ impl Shared {
         at: u64,
         count: u64,
     ) -> io::Result<Option<Vec<Position>>> {
-        match trailer.read_positions(file, at, count).await {
-            Ok(positions) => Ok(Some(positions)),
-            Err(_) if self.repair_footer(segment).await? => Ok(None),
-            Err(error) => Err(error),
+        let positions = unless_cut_off(trailer.read_positions(file, at, count).await)?;
+        if positions.is_none() {
+            self.repair_footer(segment).await?;
         }
+        Ok(positions)
     }
 
     /// Rebuilds a segment's directory from its blocks. Returns `None` if a block is damaged.
@@ -241,7 +203,7 @@ impl Shared {
     }
 
     /// Reads the entries of a sealed segment whose heads lie in `from..to`, one by one, so that
-    /// damaged ones are marked as faulty.
+    /// damaged and unreadable ones are marked.
     pub(super) async fn check_entries(&self, sequence: u64, from: u64, to: u64) -> io::Result<()> {
         let runs: Vec<_> = {
             let state = self.state.lock();
@@ -257,8 +219,7 @@ impl Shared {
             let positions = trailer.read_positions(&*file, run.table_at, run.count).await?;
             for (index, position) in (run.first..).zip(positions) {
                 if (from..to).contains(&offset_of(position)) {
-                    // The read marks a damaged entry as faulty. Other errors are left for real
-                    // readers to report.
+                    // The read marks the entry, so its error says nothing more.
                     let _ = self.read(group, index..index + 1, 1).await;
                 }
             }
@@ -292,7 +253,8 @@ pub(super) fn lies_at(state: &State, group: GroupId, id: EntryId, place: Place) 
     }
 }
 
-/// Whether the entry in this frame is faulty here; an error when the frame holds another entry.
+/// Whether the entry in this frame is faulty or unreadable here; an error when the frame holds
+/// another entry.
 fn check_repair(state: &mut State, group: GroupId, frame: &Frame) -> io::Result<bool> {
     if let Some(stop) = &state.stop {
         return Err(stop.error());
@@ -302,9 +264,14 @@ fn check_repair(state: &mut State, group: GroupId, frame: &Frame) -> io::Result<
     if known.removed {
         return Err(removed(group));
     }
-    let Some(faulty) = known.faulty.get(&id.index) else { return Ok(false) };
+    let faulty = known.faulty.get(&id.index);
+    if faulty.is_none() && !known.unreadable.contains(&id.index) {
+        return Ok(false);
+    }
+
+    let damaged_head = faulty.copied().flatten();
     let same = known.id(id.index) == Some(id)
-        && faulty.is_none_or(|head| is_same(&head, id, kind, &frame.head));
+        && damaged_head.is_none_or(|head| is_same(&head, id, kind, &frame.head));
     if same {
         Ok(true)
     } else {

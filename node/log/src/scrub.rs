@@ -1,8 +1,9 @@
 //! The scrubber: searches sealed segments for corruption while peers can still repair it.
 //!
-//! It marks damaged entries as faulty, rewrites damaged marks from memory, and rebuilds damaged
-//! footers from the blocks. It ignores damage in dead frames. Invariant: it stays within its rate
-//! limit, and never prevents compaction from dropping a segment. Must not fetch from peers.
+//! It marks damaged and unreadable entries, rewrites damaged marks from memory, and rebuilds
+//! damaged footers from the blocks. It ignores damage in dead frames. Invariant: it stays within
+//! its rate limit, and never prevents compaction from dropping a segment. Must not fetch from
+//! peers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -124,5 +125,6 @@ async fn relocate_marks(shared: &Arc<Shared>, sequence: u64) -> io::Result<()> {
         };
         state.groups.iter().filter(|(_, group)| here(group)).map(|(id, _)| *id).collect()
     };
-    compaction::relocate(shared, &BTreeSet::from([sequence]), &tombstones).await
+    compaction::relocate(shared, &BTreeSet::from([sequence]), &tombstones).await?;
+    Ok(())
 }

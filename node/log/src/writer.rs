@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use tristream_base::disk::{Disk, File, Note};
+use tristream_base::disk::{Disk, File, FileId, Note};
 use tristream_base::planted;
 
 use super::frame::Frame;
@@ -37,6 +37,8 @@ pub(super) enum Way {
 pub(super) struct Writer {
     pub(super) file: Arc<dyn File>,
     pub(super) header: Header,
+    /// The file's link count when it got its name, if that is known.
+    pub(super) links: Option<u64>,
     /// End of the blocks: where the next one begins.
     pub(super) len: u64,
     prev_crc: u32,
@@ -57,13 +59,34 @@ impl Writer {
         file.write_at(0, vec![room.freeze()]).await?;
 
         let filled = file.len()?;
-        Ok(Writer { file, header, len: HEADER_BYTES, prev_crc, filled })
+        Ok(Writer { file, header, links: None, len: HEADER_BYTES, prev_crc, filled })
     }
 
-    /// Gives the file, which must be synced, its segment name, durably.
-    pub(super) async fn name(&self, disk: &dyn Disk, dir: &Path, from: &Path) -> io::Result<()> {
-        disk.rename(from, &segment::path(dir, self.header.sequence))?;
-        disk.sync_dir(dir).await
+    /// Gives the file, which must be synced, its segment name, durably. From then on, a sync fails
+    /// if the file has lost its name, unless the file system counts no links. Returns the file that
+    /// the name leads to, if the disk can tell.
+    pub(super) async fn name(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        from: &Path,
+    ) -> io::Result<Option<FileId>> {
+        let path = segment::path(dir, self.header.sequence);
+        disk.rename(from, &path)?;
+        disk.sync_dir(dir).await?;
+
+        self.links = self.file.links().await;
+        if self.counts_links() {
+            self.file.expect_name(&path);
+        }
+
+        // A failed look must not stop the log.
+        Ok(disk.file_id(&path).await.unwrap_or(None))
+    }
+
+    /// Whether the file system has shown that it counts the names of a file.
+    pub(super) fn counts_links(&self) -> bool {
+        self.links > Some(0)
     }
 
     /// Encodes `frames` as the segment's next block.

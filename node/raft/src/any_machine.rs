@@ -5,6 +5,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tristream_log::EntryId;
 
 use crate::{Machine, MachineError};
@@ -17,6 +18,7 @@ pub(crate) trait AnyMachine: Send {
     fn restore(&mut self, checkpoint: Bytes) -> Result<(), MachineError>;
     fn checkpoint_every_bytes(&self) -> u64;
     fn purgeable(&self) -> Option<u64>;
+    fn initial(&self) -> Option<Box<Mutex<dyn AnyMachine>>>;
 }
 
 impl<M: Machine> AnyMachine for M {
@@ -42,5 +44,9 @@ impl<M: Machine> AnyMachine for M {
 
     fn purgeable(&self) -> Option<u64> {
         Machine::purgeable(self)
+    }
+
+    fn initial(&self) -> Option<Box<Mutex<dyn AnyMachine>>> {
+        Some(Box::new(Mutex::new(Machine::initial(self)?)))
     }
 }

@@ -4,12 +4,14 @@
 //! Invariant: a read shows only applied entries, and a quorum confirms every read barrier. Must not
 //! know other groups, or what a command means.
 
+mod bad_checkpoints;
 pub(crate) mod dormancy;
 pub(crate) mod events;
 mod full_disk;
 pub(crate) mod leader_status;
 pub(crate) mod membership;
 pub(crate) mod prevote_lock;
+mod purge;
 pub(crate) mod readers;
 pub(crate) mod replica;
 pub(crate) mod sample;
@@ -45,6 +47,7 @@ use crate::group::leader_status::LeaderContact;
 use crate::group::prevote_lock::PreVoteLock;
 use crate::group::readers::{Reader, Readers};
 use crate::repair::checkpoint_recovery;
+use crate::repair::failed_reads::has_unreadable_tail;
 use crate::repair::repairing_log::{READER_TIMEOUT, RepairingLog};
 use crate::replication::ack_tracker::Copies;
 use crate::replication::network::Transport;
@@ -333,36 +336,10 @@ impl<M: Machine> Group<M> {
     /// that is sending some of these entries to a replica purges them later.
     ///
     /// # Errors
-    /// The group has stopped, or did not respond within `deadline`. Trying again is safe.
+    /// The checkpoint cannot be read, the group has stopped, or it did not respond within
+    /// `deadline`. Trying again is safe.
     pub async fn purge_trimmed(&self, deadline: Duration) -> io::Result<Option<u64>> {
-        let Inner { raft, log, shared, .. } = &*self.inner;
-        let purgeable = shared.purgeable();
-        let Some(upto) = crate::snapshot::choose(log, purgeable).map(|id| id.index) else {
-            return Ok(None);
-        };
-        if log.state().purged.is_some_and(|purged| purged.index >= upto) {
-            return Ok(None);
-        }
-        self.inner.check_awake()?;
-        // openraft purges only what a snapshot covers. The snapshot is this checkpoint, and not a
-        // newer one, so that a replica that installs it still gets all retained entries.
-        let is_built =
-            |now: &RaftDataMetrics<Types>| now.snapshot.as_ref().map(|id| id.index()) >= Some(upto);
-        if !is_built(&raft.data_metrics().borrow_watched()) {
-            raft.trigger().snapshot().await.map_err(io::Error::other)?;
-        }
-        tokio::time::timeout(deadline, self.inner.wait_until(is_built)).await??;
-        raft.trigger().purge_log(upto).await.map_err(io::Error::other)?;
-        // openraft purges nothing that it is sending, so a slow learner would fill this disk with
-        // expired records.
-        let Status { members, matched, .. } = self.status();
-        let is_behind_purge =
-            |(node, at): &(NodeId, _)| !members.contains(node) && *at < Some(upto);
-        let expired = matched.into_iter().filter(is_behind_purge);
-        for backlog in expired.filter_map(|(node, _)| self.inner.transport.backlog(node)) {
-            backlog.mark_expired(self.inner.id);
-        }
-        Ok(Some(upto))
+        self.inner.purge_trimmed(deadline).await
     }
 }
 
@@ -511,12 +488,17 @@ impl Inner {
     /// Whether this replica may start an election.
     ///
     /// # Errors
-    /// Its log has damaged entries, which it could not send to the others, or lacks entries that it
-    /// once had.
+    /// Its log has entries that it could not send to the others, or lacks entries that it once had.
     pub(super) fn check_candidacy(&self) -> Result<(), String> {
         if floor::is_below(&self.log, self.floor) {
             return Err("it has yet to receive the entries that it had before".to_owned());
         }
-        if self.log.is_damaged() { Err("its log is being repaired".to_owned()) } else { Ok(()) }
+        if self.log.is_damaged() {
+            return Err("its log is being repaired".to_owned());
+        }
+        if has_unreadable_tail(&self.log) {
+            return Err("it cannot read the end of its log".to_owned());
+        }
+        Ok(())
     }
 }

@@ -1,12 +1,13 @@
 //! `Groups`: all Raft groups that are open on this node.
 //!
 //! Owns opening and closing groups, and the tasks that serve all of them. Invariants: consensus
-//! starts only once every entry that may be uncommitted can be read; a group that was destroyed is
-//! never opened again, and none opens once the node closes its groups. Must not know which group is
-//! for what.
+//! starts only once every entry that may be uncommitted can be read, here or at a peer; a group
+//! that was destroyed is never opened again, and none opens once the node closes its groups. Must
+//! not know which group is for what.
 
 mod background_repair;
 mod drain;
+mod failed_reads;
 mod leadership;
 mod moves;
 mod observer;
@@ -516,6 +517,11 @@ impl Groups {
     /// The group and index of each damaged entry that has not been repaired yet.
     pub fn damaged(&self) -> Vec<(GroupId, u64)> {
         self.inner.log.faulty()
+    }
+
+    /// Whether the disk has failed to read something of a group, which is not replaced yet.
+    pub fn has_failed_reads(&self, id: GroupId) -> bool {
+        self.log(id).has_failed_reads()
     }
 
     /// What an operator must know if the history of any group here differs from its leader's.

@@ -29,7 +29,7 @@ use crate::repair::checkpoint_recovery;
 use crate::replication::ballots::{Ballot, Decision};
 use crate::replication::peer_stream::{FORMAT, NO_SESSION};
 use crate::replication::pieces;
-use crate::snapshot::{SnapshotMetaOf, SnapshotOf};
+use crate::snapshot::{SnapshotMetaOf, SnapshotOf, State};
 use crate::{convert, health, repair};
 use sessions::Sessions;
 
@@ -382,7 +382,7 @@ impl Inbound {
         let (last_membership, _) =
             convert::decode_checkpoint(message.state.clone()).map_err(bad)?;
         let meta = SnapshotMetaOf { last_log_id: Some(last), last_membership };
-        let snapshot = SnapshotOf { meta, snapshot: message.state };
+        let snapshot = SnapshotOf { meta, snapshot: State::Received(message.state) };
         let group = self.group(message.group)?;
         let vote = group.install_snapshot(vote, snapshot).await.map_err(Status::unavailable)?;
         Ok(wire::SnapshotAnswer { vote: Some(convert::to_wire_vote(&vote)) })

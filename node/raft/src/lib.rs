@@ -23,7 +23,7 @@
 //! | `snapshot`, `floor` | the checkpoint that serves as a snapshot; what a discarded replica keeps |
 //! | `health` | which peers are down or relayed, and whether this node is in service |
 //! | `replication` | sending entries, votes and checkpoints to peers |
-//! | `repair` | replacing damaged entries with those of peers |
+//! | `repair` | replacing damaged and unreadable entries with those of peers |
 //! | `storage` | writing entries to the log, and applying committed ones |
 //! | `group` | one open group: proposals, reads, its leader's lease, membership, dormancy |
 //! | `groups` | all groups of the node: opening, closing, leadership transfers, drains, moves |
@@ -121,6 +121,15 @@ pub trait Machine: Send + 'static {
     /// The last entry that no reader and no replica needs any more; `None` while every entry is
     /// needed. The group purges its log up to the newest checkpoint at or before it.
     fn purgeable(&self) -> Option<u64> {
+        None
+    }
+
+    /// Another machine of this group, before its first entry. A machine that retains applied
+    /// entries needs it, so that the checkpoint at its purge point can be rebuilt while it runs.
+    fn initial(&self) -> Option<Self>
+    where
+        Self: Sized,
+    {
         None
     }
 }

@@ -5,6 +5,7 @@
 //! does no harm. Must not know what is in an entry, nor who waits for it (`repairing_log`).
 
 pub(crate) mod checkpoint_recovery;
+pub(crate) mod failed_reads;
 pub(crate) mod repairing_log;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +13,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tristream_boxed::boxed;
-use tristream_log::{Entry, EntryId, GroupLog, Log};
+use tristream_log::{Entry, EntryId, GroupLog, Log, Unreadable};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
@@ -86,7 +88,7 @@ impl Repair {
         }
         let mut repaired = asked - indexes.len();
 
-        // If reads have failed on every replica for a while, each takes its copy for damaged.
+        // A disk that all replicas share may have returned wrong bytes to each of them.
         if repaired == 0 {
             for index in indexes {
                 repaired += usize::from(self.log.group(group).read_again(index).await);
@@ -182,18 +184,29 @@ impl Repair {
         purged: EntryId,
         replay: &Replay<'_>,
     ) -> io::Result<bool> {
+        let Some((peer, state)) = self.replay_a_peers_log(group, purged, replay).await else {
+            return Ok(false);
+        };
+        checkpoint_recovery::restart_at(&self.log.group(group), purged, state).await?;
+        tracing::warn!(%group, at = ?purged, from = %peer, "rebuilt a damaged checkpoint from a peer's log");
+        Ok(true)
+    }
+
+    /// The checkpoint that covers exactly the entries up to `end`, and the peer that had them.
+    async fn replay_a_peers_log(
+        &self,
+        group: GroupId,
+        end: EntryId,
+        replay: &Replay<'_>,
+    ) -> Option<(NodeId, Bytes)> {
         for peer in self.others() {
             let connection = Connection::new(self.transport.clone(), group, peer);
-            match replay.checkpoint(&connection, purged).await {
-                Ok(state) => {
-                    checkpoint_recovery::restart_at(&self.log.group(group), purged, state).await?;
-                    tracing::warn!(%group, at = ?purged, from = %peer, "rebuilt a damaged checkpoint from a peer's log");
-                    return Ok(true);
-                }
+            match replay.checkpoint(&connection, end).await {
+                Ok(state) => return Some((peer, state)),
                 Err(error) => tracing::debug!(%group, %peer, %error, "cannot replay a peer's log"),
             }
         }
-        Ok(false)
+        None
     }
 
     /// Asks one peer for these entries. `None`: it did not respond.
@@ -268,8 +281,13 @@ pub(super) async fn serve(log: &GroupLog, indexes: &[u64]) -> wire::GroupEntries
     let mut entries = Vec::new();
     let mut bytes = 0;
     for &index in indexes.iter().take(ENTRIES_MAX) {
-        // The entry is purged, not there yet, or damaged here too. The peer asks another replica.
-        let Ok(read) = log.read(index..index.saturating_add(1), 1).await else { continue };
+        // The entry is purged, not there yet, or unusable here too. The peer asks another replica.
+        let read = match log.read(index..index.saturating_add(1), 1).await {
+            Ok(read) => read,
+            // A failing read can be slow.
+            Err(error) if Unreadable::of(&error).is_some() => break,
+            Err(_) => continue,
+        };
         for entry in read {
             bytes += entry.payload.len();
             entries.push(convert::to_wire_log_entry(entry));

@@ -15,10 +15,34 @@ use tristream_base::planted;
 use tristream_log::{EntryId, GroupLog};
 
 use crate::convert;
-use crate::types::Types;
+use crate::types::{RaftMembership, Types};
 
 pub(super) type SnapshotMetaOf = openraft::alias::SnapshotMetaOf<Types>;
-pub(super) type SnapshotOf = openraft::alias::SnapshotOf<Types, Bytes>;
+pub(super) type SnapshotOf = openraft::alias::SnapshotOf<Types, State>;
+
+/// The content of a snapshot.
+#[derive(Clone)]
+pub(crate) enum State {
+    /// A checkpoint in this node's log. It is read only when it is sent, because openraft stops a
+    /// group whose storage returns an error.
+    Stored(GroupLog, EntryId),
+    /// A leader's checkpoint.
+    Received(Bytes),
+}
+
+impl State {
+    /// # Errors
+    /// The checkpoint cannot be read, or has been purged. Another one may be chosen.
+    pub(super) async fn read(self) -> io::Result<Bytes> {
+        match self {
+            State::Received(bytes) => Ok(bytes),
+            State::Stored(log, id) => {
+                let bytes = log.read_checkpoint(id).await?;
+                bytes.ok_or_else(|| io::Error::other("the log no longer has this checkpoint"))
+            }
+        }
+    }
+}
 
 /// A purge may remove the chosen checkpoint before it is read. Another one is then chosen, up to
 /// this many times.
@@ -32,21 +56,33 @@ pub(super) fn choose(log: &GroupLog, purgeable: Option<u64>) -> Option<EntryId> 
     log.checkpoint_upto(upto)
 }
 
-/// The chosen checkpoint as a snapshot; `None` when there is none to choose.
-pub(super) async fn read(log: &GroupLog, purgeable: Option<u64>) -> io::Result<Option<SnapshotOf>> {
+/// The snapshot for openraft; `None` when the log is not purged and has no checkpoint to choose.
+/// openraft requires one for a purged log, even while no checkpoint can be read.
+pub(super) fn current(log: &GroupLog, purgeable: Option<u64>) -> Option<SnapshotOf> {
     let purgeable = if planted!(SnapshotPastTrim) { Some(u64::MAX) } else { purgeable };
+    let id = choose(log, purgeable).or(log.state().purged)?;
+
+    // Only a receiver uses the membership, and takes it from the checkpoint.
+    let last_membership = RaftMembership::default();
+    let meta = SnapshotMetaOf { last_log_id: Some(convert::log_id(id)), last_membership };
+    Some(SnapshotOf { meta, snapshot: State::Stored(log.clone(), id) })
+}
+
+/// The chosen checkpoint and its last entry; `None` when there is none to choose.
+pub(super) async fn read(
+    log: &GroupLog,
+    purgeable: Option<u64>,
+) -> io::Result<Option<(EntryId, Bytes)>> {
     for _ in 0..TRIES {
         let Some(id) = choose(log, purgeable) else { return Ok(None) };
-        let Some(bytes) = log.read_checkpoint(id).await? else { continue };
-        let (last_membership, _) = convert::decode_checkpoint(bytes.clone())?;
-        let last_log_id = Some(convert::log_id(id));
-        let meta = SnapshotMetaOf { last_log_id, last_membership };
-        return Ok(Some(SnapshotOf { meta, snapshot: bytes }));
+        if let Some(bytes) = log.read_checkpoint(id).await? {
+            return Ok(Some((id, bytes)));
+        }
     }
     Err(io::Error::other("the log is purged faster than its checkpoints can be read"))
 }
 
-/// Whether there is a checkpoint to choose that can be read. The log forgets damaged ones.
+/// Whether there is a checkpoint to choose that can be read. The log stops listing damaged ones.
 pub(super) async fn is_readable(log: &GroupLog, purgeable: Option<u64>) -> io::Result<bool> {
     while let Some(id) = choose(log, purgeable) {
         match log.read_checkpoint(id).await {

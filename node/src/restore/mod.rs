@@ -155,9 +155,13 @@ pub(crate) async fn stored_settings(
 /// Refuses a directory that holds a log or belongs to a cluster. One whose restore was interrupted
 /// does neither.
 pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
-    let identity = std::fs::read_to_string(dir.join(IDENTITY)).ok();
+    let unreadable = || format!("cannot read {}", dir.display());
+    let identity = unless_missing(std::fs::read_to_string(dir.join(IDENTITY)));
+    let identity = identity.with_context(unreadable)?;
     let identity = identity.map(|text| tristream_base::identity::parse(&text, dir)).transpose()?;
-    let has_log = RealDisk.list(&dir.join(LOG)).is_ok_and(|names| !names.is_empty());
+
+    let log_files = unless_missing(RealDisk.list(&dir.join(LOG))).with_context(unreadable)?;
+    let has_log = log_files.is_some_and(|names| !names.is_empty());
     if has_log || identity.is_some_and(|identity| identity.founding.is_some()) {
         bail!(
             "{} already holds a node's data: move it away, or choose another --data-dir",
@@ -165,6 +169,14 @@ pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// The result of a call, or `None` if its file does not exist.
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 async fn write_directory(
@@ -221,11 +233,12 @@ async fn write_directory(
 
     let draft = dir.join(LOG_DRAFT);
     let unwritable = || format!("cannot write {}", draft.display());
-    if draft.exists() {
-        std::fs::remove_dir_all(&draft).with_context(unwritable)?;
-    }
+    unless_missing(std::fs::remove_dir_all(&draft)).with_context(unwritable)?;
+
     // An interrupted restore may have left the ages of another source.
-    let _ = disk.remove(&dir.join("ages"));
+    let ages_path = dir.join("ages");
+    let removed = unless_missing(disk.remove(&ages_path));
+    removed.with_context(|| format!("cannot remove {}", ages_path.display()))?;
     let ages = Ages::open(disk.clone(), dir).await;
     let log = open_log(draft.clone(), disk.clone(), tasks).await.with_context(unwritable)?;
 

@@ -86,8 +86,8 @@ impl Disk for Overlay {
     }
 
     /// There is none, so the log prepares no files for later segments.
-    fn space(&self, _: &Path) -> io::Result<Space> {
-        Ok(Space { free_bytes: 0, total_bytes: 0 })
+    fn space<'a>(&'a self, _: &'a Path) -> BoxFuture<'a, io::Result<Space>> {
+        ready(Ok(Space { free_bytes: 0, total_bytes: 0 })).boxed()
     }
 
     fn lock(&self, _: &Path) -> io::Result<Box<dyn Send + Sync>> {

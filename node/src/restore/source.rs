@@ -17,7 +17,7 @@ use tristream_base::identity::{self, Identity};
 use tristream_base::tasks::Tasks;
 use tristream_cli::backup::{Backup, Part, lock_for_reading};
 use tristream_log::ages::{Aged, Ages};
-use tristream_log::{Faulty, GroupLog, Log};
+use tristream_log::{Faulty, GroupLog, Log, Unreadable};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, Shard};
 use tristream_raft::{Piece, Pieces};
@@ -28,6 +28,10 @@ use super::archived::Point;
 use super::overlay::Overlay;
 use super::takeover::Takeover;
 use super::{IDENTITY, LOG, open_log};
+
+/// What to do if the disk of a node's directory fails to read an entry.
+const READ_ADVICE: &str = "Try again. If the error lasts, copy the files with a tool that skips bad \
+    sectors, such as ddrescue, and restore the copy";
 
 /// An open source.
 pub(super) enum Source {
@@ -284,6 +288,9 @@ async fn read((log, next): (GroupLog, u64)) -> io::Result<Option<(Piece, (GroupL
         Ok(entries) => {
             let count = entries.len() as u64;
             (Piece::Entries(entries), count)
+        }
+        Err(error) if Unreadable::of(&error).is_some() => {
+            return Err(io::Error::other(format!("{error}. {READ_ADVICE}")));
         }
         Err(error) => (Piece::Damaged(Faulty::of(&error).and(log.id(next)).ok_or(error)?), 1),
     };

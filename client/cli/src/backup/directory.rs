@@ -143,6 +143,12 @@ fn read(dir: &Path, file: &DataFile) -> anyhow::Result<Bytes> {
     Ok(content.into())
 }
 
+/// Whether `read` has failed without showing that the file is missing or damaged.
+fn is_failed_read(error: &anyhow::Error) -> bool {
+    let cause = error.downcast_ref::<io::Error>();
+    cause.is_some_and(|cause| cause.kind() != io::ErrorKind::NotFound)
+}
+
 /// Keeps writers out by a shared lock on `path`, if that file exists. `advice` says what to do if
 /// one is at work.
 pub fn lock_for_reading(path: &Path, advice: &str) -> anyhow::Result<Option<File>> {
@@ -188,9 +194,11 @@ impl Writer {
         let lock = lock.with_context(|| format!("cannot open {}", path.display()))?;
         let advice = "wait until the other backup or restore has finished";
         lock.try_lock().map_err(|error| not_locked(error, &path, advice))?;
-        let complete = newest_manifest(dir, &list(dir)?)?;
+
+        let names = list(dir)?;
+        let complete = newest_manifest(dir, &names)?;
         let partial = manifest::partial_name(next_run(complete.as_ref()));
-        let partial = dir.join(&partial).exists().then(|| read_manifest(dir, &partial));
+        let partial = names.contains(&partial).then(|| read_manifest(dir, &partial));
         let previous = partial.transpose()?.or_else(|| complete.clone());
         let writer = Writer { dir: dir.to_owned(), complete, _lock: lock };
         writer.remove_all_but(previous.as_ref())?;
@@ -198,8 +206,34 @@ impl Writer {
     }
 
     /// Whether the file is still there with its size.
-    pub(super) fn has(&self, file: &DataFile) -> bool {
-        fs::metadata(self.dir.join(&file.name)).is_ok_and(|found| found.len() == file.bytes)
+    fn has(&self, file: &DataFile) -> anyhow::Result<bool> {
+        let path = self.dir.join(&file.name);
+        match fs::metadata(&path) {
+            Ok(found) => Ok(found.len() == file.bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+        }
+    }
+
+    /// Whether all these files are still there with their sizes.
+    pub(super) fn has_all<'a>(
+        &self,
+        files: impl Iterator<Item = &'a DataFile>,
+    ) -> anyhow::Result<bool> {
+        for file in files {
+            if !self.has(file)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The content of a file of an earlier run, or `None` if it is missing or damaged.
+    pub(super) fn read_if_intact(&self, file: &DataFile) -> anyhow::Result<Option<Bytes>> {
+        match self.read(file) {
+            Err(error) if is_failed_read(&error) => Err(error),
+            read => Ok(read.ok()),
+        }
     }
 
     /// The content of a file of an earlier run.

@@ -152,7 +152,7 @@ fn check_continues(
         held.cluster
     );
     // The run may repair a damaged file, but only for a cluster that has never been recovered.
-    let earlier = writer.read(&held.metadata).ok().map(|file| History::decode(&file));
+    let earlier = writer.read_if_intact(&held.metadata)?.map(|file| History::decode(&file));
     let earlier = earlier.transpose().context(UNREADABLE)?.unwrap_or_default();
     let why = match History::decode(&begun.metadata).context(UNREADABLE)?.break_from(&earlier) {
         None => return Ok(()),
@@ -188,7 +188,7 @@ impl Run<'_> {
         let known = previous.and_then(|previous| previous.shards.get(&group));
         let mut log = ShardLog { name, ..known.cloned().unwrap_or_default() };
         // A shard of which a file was lost is copied again from its beginning.
-        if !log.files().all(|file| self.writer.has(file)) {
+        if !self.writer.has_all(log.files())? {
             log.checkpoint = None;
             log.entries = Vec::new();
         }
@@ -449,8 +449,10 @@ impl Nodes {
                 Err(error) => {
                     let Unavailable { why, .. } = error.downcast()?;
                     let best = self.best(async |node| copy(node, true).await).await;
-                    let older =
-                        previous.and_then(|it| it.tables.clone()).filter(|it| writer.has(it));
+                    let mut older = previous.and_then(|it| it.tables.clone());
+                    if !writer.has_all(older.iter())? {
+                        older = None;
+                    }
                     self.note_gap(GroupId::TABLES, &why, best.is_some(), older.is_some());
                     let Some(best) = best else { return Ok(older) };
                     best

@@ -3,6 +3,7 @@
 
 mod boto3;
 mod calls;
+mod failed_reads;
 mod power;
 mod published;
 mod reads;

@@ -28,6 +28,7 @@ mod memory;
 mod operations;
 mod orderly_stop;
 mod placement;
+mod replaced_files;
 mod replacement;
 mod reshard_soak;
 mod slow_disks;

@@ -299,6 +299,29 @@ async fn a_damaged_entry_that_cannot_be_repaired() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs promtool: .ci/run alerts"]
+async fn a_disk_whose_reads_fail() -> anyhow::Result<()> {
+    let (cluster, mut prometheus) =
+        start(Storage::Simulated, |config| config.log.tail_bytes = 1 << 20).await?;
+    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    for _ in 0..8 {
+        put(&client, STREAM, "k", Bytes::from(vec![7; 1 << 19])).await?;
+    }
+    prometheus.wait(&[Silent("TristreamDiskReadsFail")]).await?;
+
+    cluster.disk(1).fail_reads(u32::MAX);
+    let address = cluster.kinesis(1);
+    let oldest = json!({"StreamName": STREAM, "ShardId": "0", "ShardIteratorType": "TRIM_HORIZON"});
+    let read = async || {
+        let iterator = raw_http::kinesis(address, "GetShardIterator", &oldest, PATIENCE).await?;
+        raw_http::kinesis(address, "GetRecords", &iterator.json()?, PATIENCE).await.map(drop)
+    };
+    let node = instance(1);
+    let expected = [Fires("TristreamDiskReadsFail", &node), Silent("TristreamDiskRots")];
+    prometheus.during(read, &expected).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs promtool: .ci/run alerts"]
 async fn a_disk_that_is_slow_and_then_fills_up() -> anyhow::Result<()> {
     let (cluster, mut prometheus) =
         start(Storage::Simulated, |config| config.log.reserve_bytes = Some(GIB)).await?;

@@ -13,8 +13,9 @@ async fn every_disk(disk: &dyn Disk, root: &Path) {
     names(disk, &dir).await;
     files(disk, &dir).await;
     direct_writes(disk, &dir).await;
+    lost_names(disk, &dir).await;
     locks(disk, &dir);
-    let space = disk.space(&dir).unwrap();
+    let space = disk.space(&dir).await.unwrap();
     assert!(space.free_bytes <= space.total_bytes);
     assert!(space.total_bytes > 0);
 }
@@ -101,6 +102,31 @@ async fn direct_writes(disk: &dyn Disk, dir: &Path) {
         whole[offset..offset + len].copy_from_slice(&bytes);
         assert_eq!(reader.len().unwrap(), whole.len() as u64);
         assert!(reader.read_at(0, whole.len()).await.unwrap() == whole, "after write {turn}");
+    }
+}
+
+async fn lost_names(disk: &dyn Disk, dir: &Path) {
+    let path = dir.join("named");
+    let copy = dir.join("copy");
+    let file = disk.open(&path, Open::New).unwrap();
+    let other_handle = disk.open(&path, Open::Existing).unwrap();
+    let id = disk.file_id(&path).await.unwrap();
+    let parts = || vec![Bytes::from_static(b"bytes")];
+
+    file.expect_name(&path);
+    file.write_synced(0, parts()).await.unwrap();
+    assert_eq!(file.links().await, Some(1));
+    assert_eq!(disk.file_id(&path).await.unwrap(), id);
+
+    disk.open(&copy, Open::New).unwrap();
+    disk.rename(&copy, &path).unwrap();
+    assert_eq!(file.links().await, Some(0));
+    assert_ne!(disk.file_id(&path).await.unwrap(), id);
+    assert_eq!(disk.file_id(&copy).await.unwrap_err().kind(), io::ErrorKind::NotFound);
+
+    other_handle.sync().await.unwrap();
+    for call in [file.sync(), file.write_synced(0, parts()), file.write_direct(0, parts())] {
+        assert_eq!(call.await.unwrap_err().to_string(), LostFile::at(&path).to_string());
     }
 }
 

@@ -7,7 +7,7 @@
 mod reserve;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl FreeSpace {
     }
 
     /// Measures the disk that holds `dir` at once, and then several times a second.
-    pub fn watch(
+    pub async fn watch(
         &self,
         disk: Arc<dyn Disk>,
         dir: PathBuf,
@@ -75,30 +75,33 @@ impl FreeSpace {
         tasks: &Tasks,
         metrics: Arc<Metrics>,
     ) {
+        self.measure(&*disk, &dir, reserve, &metrics).await;
+
         let free_space = self.clone();
-        let look = move || match disk.space(&dir) {
-            Ok(space) => {
-                let is_low = reserve.is_low(free_space.is_low(), space);
-                let storage = Storage {
-                    free_bytes: space.free_bytes,
-                    total_bytes: space.total_bytes,
-                    reserve_bytes: reserve.bytes(space),
-                    is_low,
-                };
-                metrics.set_disk(storage.free_bytes, storage.reserve_bytes, is_low);
-                free_space.seen(storage);
-            }
-            // The last measurement stays valid.
-            Err(error) => tracing::warn!(%error, "cannot measure the free disk space"),
-        };
-        look();
         let ticks = tasks.clone();
         tasks.spawn(Kind::FreeSpace, async move {
             loop {
                 ticks.tick(LOOK_EVERY).await;
-                look();
+                free_space.measure(&*disk, &dir, reserve, &metrics).await;
             }
         });
+    }
+
+    async fn measure(&self, disk: &dyn Disk, dir: &Path, reserve: Reserve, metrics: &Metrics) {
+        let space = match disk.space(dir).await {
+            Ok(space) => space,
+            // The last measurement stays valid.
+            Err(error) => return tracing::warn!(%error, "cannot measure the free disk space"),
+        };
+
+        let storage = Storage {
+            free_bytes: space.free_bytes,
+            total_bytes: space.total_bytes,
+            reserve_bytes: reserve.bytes(space),
+            is_low: reserve.is_low(self.is_low(), space),
+        };
+        metrics.set_disk(storage.free_bytes, storage.reserve_bytes, storage.is_low);
+        self.seen(storage);
     }
 
     fn seen(&self, storage: Storage) {
@@ -194,7 +197,6 @@ mod tests {
     use super::*;
     use crate::disk::{Open, SimulatedDisk};
     use bytes::Bytes;
-    use std::path::Path;
 
     const PEER: NodeId = NodeId(2);
 
@@ -208,7 +210,7 @@ mod tests {
         let reserve = Reserve { configured: Some(400), segment_bytes: 1 };
         let watched = Arc::new(disk.clone());
         let metrics = Arc::new(Metrics::new());
-        free_space.watch(watched, "/d".into(), reserve, &tasks, metrics.clone());
+        free_space.watch(watched, "/d".into(), reserve, &tasks, metrics.clone()).await;
         assert_eq!(free_space.refusal(|_| true), None);
         let told = free_space.storage().unwrap();
         assert_eq!((told.free_bytes, told.total_bytes, told.reserve_bytes), (1000, 1000, 400));
@@ -236,7 +238,9 @@ mod tests {
         let tasks = Tasks::new();
         disk.set_capacity(0);
         let reserve = Reserve { configured: Some(1), segment_bytes: 1 };
-        free_space.watch(Arc::new(disk), "/d".into(), reserve, &tasks, Arc::new(Metrics::new()));
+        free_space
+            .watch(Arc::new(disk), "/d".into(), reserve, &tasks, Arc::new(Metrics::new()))
+            .await;
         assert!(free_space.is_low());
         tasks.shutdown().await;
     }

@@ -9,6 +9,7 @@ mod contract;
 mod direct;
 mod file_lock;
 mod free_space;
+mod names;
 mod real;
 mod rows;
 mod simulated;
@@ -25,6 +26,7 @@ use futures::future::BoxFuture;
 
 pub use file_lock::FileLock;
 pub use free_space::{FreeSpace, Reserve, Storage};
+pub use names::{FileId, LostFile};
 pub use real::RealDisk;
 pub use rows::RowStore;
 pub use simulated::{Call, Damage, Flip, Lasting, SimulatedDisk};
@@ -65,7 +67,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Makes names created, renamed or removed in `dir` durable.
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Bytes free for this node, and bytes in all.
-    fn space(&self, dir: &Path) -> io::Result<Space>;
+    fn space<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Space>>;
+    /// The file to which `path` leads now; `None` if the disk cannot tell files apart. Fails with
+    /// `NotFound` if there is no such file.
+    fn file_id<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<FileId>>> {
+        Box::pin(async move { self.open_to_read(path).map(|_| None) })
+    }
     /// Locks the directory for this process until the guard is dropped. Fails at once: with
     /// `WouldBlock` when somebody holds the lock, and only then.
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>>;
@@ -159,6 +166,14 @@ pub trait File: Send + Sync + 'static {
             file.write_at(offset, vec![bytes]).await
         })
     }
+    /// The file's link count, which is its number of names; `None` if that is not known. Some file
+    /// systems always report 0.
+    fn links(&self) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(std::future::ready(None))
+    }
+    /// From now on, a sync through this handle fails with a [`LostFile`] at `path` if the link
+    /// count is 0 afterward.
+    fn expect_name(&self, _path: &Path) {}
     /// The operating system's file, if this is one.
     fn as_std(&self) -> Option<&std::fs::File> {
         None

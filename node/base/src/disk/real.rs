@@ -1,20 +1,21 @@
 //! The operating system's files, and their fsync.
 //!
-//! Invariant: reads, writes and syncs run on tokio's blocking threads, and reads never take all of
-//! them. Must not know what the files hold.
+//! Invariants: no call waits for the file system on a thread that other tasks need, and reads never
+//! take all of tokio's blocking threads. Must not know what the files hold.
 
 use std::fs;
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-use super::{Disk, File, FileLock, Note, Open, Space, direct};
+use super::{Disk, File, FileId, FileLock, LostFile, Note, Open, Space, direct};
 
 /// Most slices that Linux takes in one call (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
@@ -33,16 +34,74 @@ const AHEAD_BYTES: u64 = 512 << 10;
 /// The real disk.
 pub struct RealDisk;
 
-struct RealFile(Arc<fs::File>, PathBuf);
+struct RealFile {
+    file: Arc<fs::File>,
+    /// The name under which it was opened.
+    path: PathBuf,
+    /// See [`File::expect_name`].
+    expected_name: OnceLock<Arc<Path>>,
+}
 
 impl RealFile {
+    fn open(path: &Path, options: &fs::OpenOptions) -> io::Result<Arc<dyn File>> {
+        let file = Arc::new(in_place(|| options.open(path))?);
+        Ok(Arc::new(RealFile { file, path: path.into(), expected_name: OnceLock::new() }))
+    }
+
     /// Adds the name under which the file was opened to the error of a read.
     fn named(&self, error: io::Error) -> io::Error {
         match error.raw_os_error() {
-            Some(_) => io::Error::new(error.kind(), format!("{}: {error}", self.1.display())),
+            Some(_) => io::Error::new(error.kind(), format!("{}: {error}", self.path.display())),
             None => error,
         }
     }
+}
+
+/// Runs a rare call whose caller cannot await it. This thread first passes its other tasks on to
+/// another one, because any call may hang on a network or a frozen file system.
+fn in_place<T>(call: impl FnOnce() -> T) -> T {
+    let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
+    if matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
+        tokio::task::block_in_place(call)
+    } else {
+        call()
+    }
+}
+
+/// Syncs a file, and checks that it still has a name if it is expected to.
+fn sync(file: &fs::File, expected_name: Option<&Path>) -> io::Result<()> {
+    file.sync_data()?;
+    match expected_name {
+        Some(path) if links(file) == Some(0) => Err(LostFile::at(path).into()),
+        _ => Ok(()),
+    }
+}
+
+fn links(file: &fs::File) -> Option<u64> {
+    file.metadata().ok().map(|metadata| metadata.nlink())
+}
+
+fn create_dir_all(dir: &Path) -> io::Result<()> {
+    let dir = Path::new(".").join(dir);
+    let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+    // A power loss could otherwise take a new directory away, with all that was synced in it.
+    dir.ancestors().skip(1).take(missing).try_for_each(|parent| match fs::File::open(parent) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        parent => parent?.sync_all(),
+    })
+}
+
+fn list(dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
 }
 
 async fn blocking<T: Send + 'static>(
@@ -121,50 +180,35 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        let dir = Path::new(".").join(dir);
-        let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        // A power loss could otherwise take a new directory away, with all that was synced in it.
-        dir.ancestors().skip(1).take(missing).try_for_each(|parent| match fs::File::open(parent) {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            parent => parent?.sync_all(),
-        })
+        in_place(|| create_dir_all(dir))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            if entry.file_type()?.is_file() {
-                names.push(entry.file_name().to_string_lossy().into_owned());
-            }
-        }
-        names.sort();
-        Ok(names)
+        in_place(|| list(dir))
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create_new(how == Open::New);
-        Ok(Arc::new(RealFile(Arc::new(options.open(path)?), path.into())))
+        RealFile::open(path, &options)
     }
 
     fn open_to_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(RealFile(Arc::new(fs::File::open(path)?), path.into())))
+        RealFile::open(path, fs::OpenOptions::new().read(true))
     }
 
     fn create_private(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
-        Ok(Arc::new(RealFile(Arc::new(options.open(path)?), path.into())))
+        RealFile::open(path, &options)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        in_place(|| fs::remove_file(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        in_place(|| fs::rename(from, to))
     }
 
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
@@ -172,12 +216,23 @@ impl Disk for RealDisk {
         Box::pin(blocking(move || fs::File::open(dir)?.sync_all()))
     }
 
-    fn space(&self, dir: &Path) -> io::Result<Space> {
-        let stat = rustix::fs::statvfs(dir)?;
-        Ok(Space {
-            free_bytes: stat.f_bavail * stat.f_frsize,
-            total_bytes: stat.f_blocks * stat.f_frsize,
-        })
+    fn space<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Space>> {
+        let dir = dir.to_owned();
+        Box::pin(blocking(move || {
+            let stat = rustix::fs::statvfs(dir)?;
+            Ok(Space {
+                free_bytes: stat.f_bavail * stat.f_frsize,
+                total_bytes: stat.f_blocks * stat.f_frsize,
+            })
+        }))
+    }
+
+    fn file_id<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<FileId>>> {
+        let path = path.to_owned();
+        Box::pin(blocking(move || {
+            let metadata = fs::metadata(path)?;
+            Ok(Some(FileId { device: metadata.dev(), inode: metadata.ino() }))
+        }))
     }
 
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>> {
@@ -187,11 +242,11 @@ impl Disk for RealDisk {
 
 impl File for RealFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(in_place(|| self.file.metadata())?.len())
     }
 
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        let file = self.0.clone();
+        let file = self.file.clone();
         let bytes = reading(len, move |mut buffer| read(&file, offset, len, &mut buffer));
         Box::pin(async move { bytes.await.map_err(|error| self.named(error)) })
     }
@@ -199,7 +254,7 @@ impl File for RealFile {
     // One switch to a blocking thread for all ranges, and the disk reads them in parallel: on a
     // disk that answers in 60 us, ten times as fast as one after the other.
     fn read_ranges(&self, ranges: Vec<Range<u64>>) -> BoxFuture<'_, Vec<io::Result<Bytes>>> {
-        let file = self.0.clone();
+        let file = self.file.clone();
         Box::pin(async move {
             let count = ranges.len();
             let len = |range: &Range<u64>| (range.end - range.start) as usize;
@@ -223,7 +278,7 @@ impl File for RealFile {
 
     // One piece is announced while the previous one is awaited, so a sync waits behind at most two.
     fn read_ahead(&self, range: Range<u64>) -> BoxFuture<'_, ()> {
-        let file = self.0.clone();
+        let file = self.file.clone();
         let work = reading(0, move |_| {
             for at in range.step_by(AHEAD_BYTES as usize) {
                 announce(&file, &[at..at + AHEAD_BYTES, at + AHEAD_BYTES..at + 2 * AHEAD_BYTES]);
@@ -235,7 +290,7 @@ impl File for RealFile {
     }
 
     fn write_at(&self, offset: u64, parts: Vec<Bytes>) -> BoxFuture<'_, io::Result<()>> {
-        let file = self.0.clone();
+        let file = self.file.clone();
         Box::pin(blocking(move || write_parts(&file, offset, &parts)))
     }
 
@@ -257,33 +312,44 @@ impl File for RealFile {
     ) -> BoxFuture<'_, io::Result<()>> {
         // Its buffer is made here, like that of a read.
         let direct = is_direct.then(|| direct::Write::of(offset, &parts)).flatten();
-        let file = self.0.clone();
+        let file = self.file.clone();
+        let expected_name = self.expected_name.get().cloned();
         Box::pin(blocking(move || {
             if !direct.map_or(Ok(false), |direct| direct.run(&file, offset, &parts))? {
                 write_parts(&file, offset, &parts)?;
             }
-            file.sync_data()?;
+            sync(&file, expected_name.as_deref())?;
             let Some(Note { file, offset, bytes }) = note else { return Ok(()) };
             file.as_std().ok_or(io::ErrorKind::Unsupported)?.write_all_at(&bytes, offset)
         }))
     }
 
     fn as_std(&self) -> Option<&fs::File> {
-        Some(&self.0)
+        Some(&self.file)
     }
 
     fn sync(&self) -> BoxFuture<'_, io::Result<()>> {
-        let file = self.0.clone();
-        Box::pin(blocking(move || file.sync_data()))
+        let file = self.file.clone();
+        let expected_name = self.expected_name.get().cloned();
+        Box::pin(blocking(move || sync(&file, expected_name.as_deref())))
+    }
+
+    fn links(&self) -> BoxFuture<'_, Option<u64>> {
+        let file = self.file.clone();
+        Box::pin(async { blocking(move || Ok(links(&file))).await.unwrap_or(None) })
+    }
+
+    fn expect_name(&self, path: &Path) {
+        self.expected_name.get_or_init(|| path.into());
     }
 
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
-        let file = self.0.clone();
+        let file = self.file.clone();
         Box::pin(blocking(move || file.set_len(len)))
     }
 
     fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
-        let file = self.0.clone();
+        let file = self.file.clone();
         Box::pin(blocking(move || {
             use rustix::fs::{FallocateFlags, fallocate};
             match fallocate(&*file, FallocateFlags::empty(), 0, len) {
@@ -326,10 +392,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn every_call_that_promises_durability_syncs() {
-        let file = RealFile(
-            Arc::new(fs::File::options().write(true).open("/dev/null").unwrap()),
-            PathBuf::new(),
-        );
+        let file = RealDisk.open(Path::new("/dev/null"), Open::Existing).unwrap();
         let parts = |len| vec![Bytes::from(vec![7; len])];
         file.write_at(0, parts(1)).await.unwrap();
         let small = file.write_direct(0, parts(1));
@@ -337,6 +400,31 @@ mod tests {
         for call in [file.sync(), file.write_synced(0, parts(1)), small, large] {
             assert_eq!(call.await.unwrap_err().kind(), io::ErrorKind::InvalidInput);
         }
+    }
+
+    /// The opening of a named pipe hangs until it has a writer.
+    #[test]
+    fn a_call_that_hangs_holds_up_no_other_task() {
+        use rustix::fs::{CWD, Mode, mkfifoat};
+        let dir = tempfile::tempdir().unwrap();
+        let pipe = dir.path().join("pipe");
+        mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).build().unwrap();
+
+        let (report, reports) = mpsc::channel();
+        let path = pipe.clone();
+        let begins = report.clone();
+        runtime.spawn(async move {
+            begins.send("opening").unwrap();
+            RealDisk.open_to_read(&path).map(drop)
+        });
+        assert_eq!(reports.recv(), Ok("opening"));
+        runtime.spawn(async move { report.send("another task") });
+        let next = reports.recv_timeout(Duration::from_secs(20));
+
+        fs::File::options().write(true).open(&pipe).unwrap();
+        assert_eq!(next, Ok("another task"));
     }
 
     #[test]

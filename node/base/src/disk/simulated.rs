@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use super::{Disk, File, Open, Space};
+use super::{Disk, File, FileId, Open, Space};
 use file::SimulatedFile;
 use state::{NameChange, State};
 
@@ -114,6 +114,11 @@ impl SimulatedDisk {
     /// Leaves this file out of `damage` and `unsynced_bytes`. It fails like any other.
     pub fn leave_uncounted(&self, path: &Path) {
         self.state().uncounted = Some(path.to_owned());
+    }
+
+    /// The bytes of all files, whatever the capacity is.
+    pub fn used_bytes(&self) -> u64 {
+        self.state().used_bytes()
     }
 
     /// How many syncs are held now.
@@ -255,9 +260,18 @@ impl Disk for SimulatedDisk {
         })
     }
 
-    fn space(&self, _dir: &Path) -> io::Result<Space> {
-        let state = self.alive()?;
-        Ok(Space { free_bytes: state.free_bytes(), total_bytes: state.capacity_bytes })
+    fn space<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, io::Result<Space>> {
+        Box::pin(async move {
+            let state = self.alive()?;
+            Ok(Space { free_bytes: state.free_bytes(), total_bytes: state.capacity_bytes })
+        })
+    }
+
+    fn file_id<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<FileId>>> {
+        Box::pin(async move {
+            let inode = *self.alive()?.names.get(path).ok_or(io::ErrorKind::NotFound)?;
+            Ok(Some(FileId { device: 0, inode }))
+        })
     }
 
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>> {

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use tokio::sync::RwLock;
 
 use super::{Faults, LocalKind};
-use crate::disk::{Disk, File, Note, Open, RowStore, Space, Unsynced};
+use crate::disk::{Disk, File, FileId, Note, Open, RowStore, Space, Unsynced};
 
 type Done<'a> = BoxFuture<'a, io::Result<()>>;
 
@@ -150,10 +150,15 @@ impl Disk for Faulty<dyn Disk> {
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> Done<'a> {
         self.syncing(|| self.0.sync_dir(dir))
     }
-    fn space(&self, dir: &Path) -> io::Result<Space> {
-        let space = self.0.space(dir)?;
-        let is_full = self.1.meet(LocalKind::FullDisk, |_| true).is_some();
-        Ok(if is_full { Space { free_bytes: 0, ..space } } else { space })
+    fn space<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Space>> {
+        Box::pin(async move {
+            let space = self.0.space(dir).await?;
+            let is_full = self.1.meet(LocalKind::FullDisk, |_| true).is_some();
+            Ok(if is_full { Space { free_bytes: 0, ..space } } else { space })
+        })
+    }
+    fn file_id<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<FileId>>> {
+        self.0.file_id(path)
     }
     fn lock(&self, dir: &Path) -> io::Result<Box<dyn Send + Sync>> {
         self.0.lock(dir)
@@ -210,6 +215,12 @@ impl File for Faulty<dyn File> {
             }
             self.0.write_noted(offset, parts, is_direct, note)
         })
+    }
+    fn links(&self) -> BoxFuture<'_, Option<u64>> {
+        self.0.links()
+    }
+    fn expect_name(&self, path: &Path) {
+        self.0.expect_name(path);
     }
     fn as_std(&self) -> Option<&std::fs::File> {
         self.0.as_std()

@@ -44,13 +44,18 @@ impl Metrics {
                 &self.log_scrubbed_bytes,
             ),
             (
+                "log_failed_reads",
+                "Reads of the shared log for which the disk returned an error",
+                &self.log_failed_reads,
+            ),
+            (
                 "log_faulty_entries",
                 "Entries of the shared log found damaged on disk",
                 &self.log_faulty_entries,
             ),
             (
                 "log_repaired_entries",
-                "Damaged entries of the shared log that were repaired from peers",
+                "Damaged or unreadable entries of the shared log that were repaired from peers",
                 &self.log_repaired_entries,
             ),
             (
@@ -133,6 +138,11 @@ impl Metrics {
     /// An entry was found damaged.
     pub fn observe_faulty(&self) {
         self.log_faulty_entries.inc();
+    }
+
+    /// The disk has failed to read from a segment.
+    pub fn observe_failed_read(&self) {
+        self.log_failed_reads.inc();
     }
 
     /// A damaged entry was repaired.

@@ -441,7 +441,8 @@ impl Reconciler {
                 let times = self.retries.failed(key, Instant::now());
                 let reason = format!("cannot {step} group {group}: {error:#}");
                 tracing::warn!(%group, times, reason, "a job failed: trying again after a pause");
-                if times >= FAILURES_MAX {
+                // A restart would not help while the disk fails, and would stop the other groups.
+                if times >= FAILURES_MAX && !self.groups.has_failed_reads(group) {
                     self.tasks.failed(Kind::Reconciler, reason);
                 }
                 true

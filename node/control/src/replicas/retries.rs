@@ -5,37 +5,30 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tristream_base::backoff::Backoff;
 
 /// Failures per key, each with a pause that doubles.
 pub struct Retries<K> {
-    pause_min: Duration,
-    pause_max: Duration,
-    failed: BTreeMap<K, Failed>,
-}
-
-struct Failed {
-    times: u32,
-    due: Instant,
+    first: Backoff,
+    failed: BTreeMap<K, Backoff>,
 }
 
 impl<K: Copy + Ord> Retries<K> {
     /// The first pause is `pause_min`; none is longer than `pause_max`.
     pub fn new(pause_min: Duration, pause_max: Duration) -> Retries<K> {
-        Retries { pause_min, pause_max, failed: BTreeMap::new() }
+        Retries { first: Backoff::new(pause_min, pause_max), failed: BTreeMap::new() }
     }
 
     /// Whether `key` may be tried.
     pub fn is_due(&self, key: K, now: Instant) -> bool {
-        self.failed.get(&key).is_none_or(|failed| failed.due <= now)
+        self.due(key).is_none_or(|due| due <= now)
     }
 
     /// Notes a failure. Returns how many there were in a row.
     pub fn failed(&mut self, key: K, now: Instant) -> u32 {
-        let failed = self.failed.entry(key).or_insert(Failed { times: 0, due: now });
-        let factor = 1u32.checked_shl(failed.times).unwrap_or(u32::MAX);
-        failed.due = now + self.pause_min.saturating_mul(factor).min(self.pause_max);
-        failed.times = failed.times.saturating_add(1);
-        failed.times
+        let backoff = self.failed.entry(key).or_insert(self.first);
+        backoff.failed_at(now);
+        backoff.failures()
     }
 
     /// Forgets the failures of `key`.
@@ -45,12 +38,12 @@ impl<K: Copy + Ord> Retries<K> {
 
     /// How often `key` failed in a row.
     pub fn times(&self, key: K) -> u32 {
-        self.failed.get(&key).map_or(0, |failed| failed.times)
+        self.failed.get(&key).map_or(0, Backoff::failures)
     }
 
     /// When `key` may be tried again; `None` when it did not fail.
     pub fn due(&self, key: K) -> Option<Instant> {
-        self.failed.get(&key).map(|failed| failed.due)
+        self.failed.get(&key)?.due()
     }
 
     /// Forgets the failures of all keys but those to `keep`.
@@ -61,7 +54,7 @@ impl<K: Copy + Ord> Retries<K> {
     /// When the next of the failed keys for which `counts` is true may be tried again.
     pub fn next_due(&self, counts: impl Fn(K) -> bool) -> Option<Instant> {
         let waiting = self.failed.iter().filter(|&(&key, _)| counts(key));
-        waiting.map(|(_, failed)| failed.due).min()
+        waiting.filter_map(|(_, backoff)| backoff.due()).min()
     }
 }
 

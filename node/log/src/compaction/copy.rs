@@ -3,7 +3,7 @@
 //! It works on one portion of entries at a time, which it reads in file order and writes sorted by
 //! group and index. Invariants: it keeps to the configured rate, pauses while commits wait, and
 //! syncs each block, so that a commit never waits for more than one block of the copy. Must not
-//! change the index, except to mark damage.
+//! change the index, except to mark what it cannot read.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -109,8 +109,8 @@ impl<'a> Copier<'a> {
 
     async fn marks(&mut self, group: GroupId, part: &Part) -> io::Result<()> {
         for &(what, place) in &part.marks {
-            // Leave out damaged checkpoints and repairs. Any other damaged mark makes the copy
-            // fail; the scrubber later rewrites that mark from memory.
+            // Leave out the checkpoints and repairs that the log has forgotten. Any other damaged
+            // mark makes the copy fail; the scrubber later rewrites that mark from memory.
             match read_mark(self.shared, group, what, place).await? {
                 Some(frame) => self.add(frame, Some(place)).await?,
                 None if matches!(what, What::Checkpoint { .. } | What::Repair { .. }) => {}
@@ -195,6 +195,7 @@ impl<'a> Copier<'a> {
                         frames.insert((*group, *index), Frame::entry(*group, entry));
                     }
                 }
+                Fetched::Failed(error) => return Err(self.shared.blame(*group, *index, error)),
                 fetched => {
                     let head = match fetched {
                         Fetched::Payload(head) => Some(head),

@@ -53,8 +53,8 @@ pub(super) struct Piece {
 }
 
 impl Plan {
-    /// Makes the list. Returns `None` while a source has damaged entries, or entries whose removal
-    /// is still queued.
+    /// Makes the list. Returns `None` while a source has damaged or unreadable entries, or entries
+    /// whose removal is still queued.
     pub(super) fn make(state: &mut State, sources: &[u64], shadows: Vec<Shadow>) -> Option<Plan> {
         let known: Vec<&Segment> =
             sources.iter().filter_map(|sequence| state.segments.get(sequence)).collect();
@@ -120,7 +120,9 @@ fn part(state: &State, group: &Group, sources: &[u64]) -> Option<Part> {
             count: run.count,
             bytes: run.bytes,
         });
-        if group.faulty.range(run.first..run.end()).next().is_some() {
+        let is_damaged = group.faulty.range(run.first..run.end()).next().is_some();
+        let is_unreadable = group.unreadable.range(run.first..run.end()).next().is_some();
+        if is_damaged || is_unreadable {
             return None;
         }
         let repairs = group.repairs.range(run.first..run.end());

@@ -1,7 +1,8 @@
 //! Compaction: frees the space of entries that are no longer live, in the background.
 //!
 //! ```text
-//!  pick        chooses which segments to drop and which to rewrite; runs the loop
+//!  schedule    runs the passes, and returns to segments that could not be read
+//!  pick        chooses which segments to drop and which to rewrite
 //!  pressure    chooses further segments while the disk is nearly full
 //!  rewrite     copies what is live in some segments into one new file, group by group
 //!  copy_list   lists the live entries and marks of those segments
@@ -19,7 +20,8 @@ pub(super) mod pick;
 mod pressure;
 pub(super) mod relocate;
 mod rewrite;
+mod schedule;
 
-pub(super) use pick::run;
 pub(super) use relocate::relocate;
 pub(super) use rewrite::rewrite;
+pub(super) use schedule::run;

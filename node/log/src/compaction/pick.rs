@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tristream_base::invariant;
-use tristream_base::tasks::Kind;
 use tristream_proto::domain::GroupId;
 
 use super::rewrite::rewrite_now;
@@ -38,19 +37,6 @@ const SOURCES_MAX: usize = 8;
 /// Dead segments are dropped only once they hold this many bytes together.
 pub(super) const DROPPED_BYTES_MIN: u64 = 8 * ALIGN_BYTES;
 
-/// Runs a compaction pass whenever entries may have become dead, until the node stops.
-pub(crate) async fn run(shared: Arc<Shared>) {
-    loop {
-        shared.compaction.notified().await;
-        if let Err(error) = compact(&shared).await {
-            if shared.state.lock().stop.is_none() {
-                shared.tasks.failed(Kind::LogMaintenance, &error);
-            }
-            return;
-        }
-    }
-}
-
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -60,7 +46,8 @@ pub(crate) enum Step {
     Rewrite(Vec<u64>),
 }
 
-async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
+/// Compacts until no step is left.
+pub(super) async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
     // A pass remembers the segments that it has handled, so that it does not pick them again and
     // again.
     let mut done = BTreeSet::new();
@@ -72,15 +59,20 @@ async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
         let step = plan(&shared.state.lock(), &done, &shared.config);
         match step {
             Some(Step::Drop(segments)) => {
-                done.extend(segments.iter().copied());
-                drop_segments(shared, segments).await?;
+                let unreadable = drop_segments(shared, &segments).await?;
+                if unreadable.is_empty() {
+                    done.extend(segments);
+                } else {
+                    // The next step drops the others without them.
+                    postpone(&mut shared.state.lock(), &unreadable);
+                }
             }
             Some(Step::Rewrite(segments)) if shared.pool.low().is_none() => {
                 done.extend(segments.iter().copied());
                 rewrite(shared, &segments).await?;
             }
             Some(Step::Rewrite(_)) | None => {
-                let Some(sequence) = pressure::next(shared, &pressed, end) else { break };
+                let Some(sequence) = pressure::next(shared, &pressed, end).await else { break };
                 pressed.insert(sequence);
                 rewrite_now(shared, &[sequence]).await?;
             }
@@ -99,6 +91,14 @@ async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
         shared.metrics.set_log_segments(kind, count);
     }
     Ok(())
+}
+
+fn postpone(state: &mut State, segments: &BTreeSet<u64>) {
+    for sequence in segments {
+        if let Some(known) = state.segments.get_mut(sequence) {
+            known.is_postponed = true;
+        }
+    }
 }
 
 fn kinds(state: &State) -> [(&'static str, usize); 4] {
@@ -123,6 +123,7 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
         matches!(known.stage, Stage::Sealed(_))
             && known.dying == 0
             && !known.stuck
+            && !known.is_postponed
             && !done.contains(&known.header.sequence)
     };
     let order = state.in_order();
@@ -215,12 +216,13 @@ fn gather(
     affordable.then(|| sources.iter().map(|known| known.header.sequence).collect())
 }
 
-/// Drops segments in which no entry is live.
-async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<()> {
+/// Drops segments in which no entry is live. If some have marks that cannot be read, it returns
+/// these and drops none, because the others may hide entries of them.
+async fn drop_segments(shared: &Arc<Shared>, segments: &[u64]) -> io::Result<BTreeSet<u64>> {
     let mut leaving = BTreeSet::new();
     let mut tombstones = BTreeSet::new();
-    for sequence in segments {
-        let shadows = needed_shadows(shared, &[sequence], &leaving).await?;
+    for &sequence in segments {
+        let shadows = needed_shadows(shared, &[sequence], &leaving).await;
         if shadows.iter().any(|shadow| shadow.from.is_some()) {
             // A truncation that hides older entries cannot be moved to the end of the log, where it
             // would also remove entries appended since. So the segment is not dropped, and at most
@@ -234,7 +236,12 @@ async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<(
         tombstones.extend(shadows.iter().map(|shadow| shadow.group));
         leaving.insert(sequence);
     }
-    relocate(shared, &leaving, &tombstones).await?;
+
+    let unreadable = relocate(shared, &leaving, &tombstones).await?;
+    if !unreadable.is_empty() {
+        return Ok(unreadable);
+    }
+
     let leaving = record_dropped(shared, &leaving, &tombstones).await?;
     for sequence in leaving {
         invariant!(
@@ -248,7 +255,7 @@ async fn drop_segments(shared: &Arc<Shared>, segments: Vec<u64>) -> io::Result<(
         state.segments.remove(&sequence);
         state.dropping.remove(&sequence);
     }
-    Ok(())
+    Ok(BTreeSet::new())
 }
 
 fn worth_shrinking(state: &State, sequence: u64) -> bool {
@@ -333,7 +340,7 @@ pub(super) async fn needed_shadows(
     shared: &Shared,
     sources: &[u64],
     leaving: &BTreeSet<u64>,
-) -> io::Result<Vec<Shadow>> {
+) -> Vec<Shadow> {
     let (mut shadows, older) = {
         let state = shared.state.lock();
         let known = sources.iter().filter_map(|sequence| state.segments.get(sequence));
@@ -347,19 +354,23 @@ pub(super) async fn needed_shadows(
         if shadows.is_empty() {
             break;
         }
-        let directory = directory_of(shared, sequence).await?;
+        let directory = directory_of(shared, sequence).await.unwrap_or_else(|error| {
+            tracing::debug!(segment = sequence, %error, "cannot read the footer of a log segment");
+            postpone(&mut shared.state.lock(), &sources.iter().copied().collect());
+            None
+        });
         let (here, rest) = shadows.into_iter().partition(|shadow| match &directory {
             Some(directory) => {
                 directory.parts.get(&shadow.group).is_some_and(|part| falls_on(shadow, part))
             }
-            // The directory in the segment's footer is damaged, so assume that the segment has
-            // entries that the shadow hides.
+            // The directory in the segment's footer is damaged or unreadable, so assume that the
+            // segment has entries that the shadow hides.
             None => true,
         });
         needed.extend::<Vec<Shadow>>(here);
         shadows = rest;
     }
-    Ok(needed)
+    needed
 }
 
 /// Whether `part`, a group's share of an older segment, has a frame that the shadow hides.

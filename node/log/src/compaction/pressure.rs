@@ -46,13 +46,13 @@ struct Candidate {
 /// Picks the segment to rewrite next, among those below `end` that were not `tried`. If the newest
 /// segment is worth rewriting, this asks the committer to end it, so that a later pass finds it
 /// sealed.
-pub(super) fn next(shared: &Shared, tried: &BTreeSet<u64>, end: u64) -> Option<u64> {
+pub(super) async fn next(shared: &Shared, tried: &BTreeSet<u64>, end: u64) -> Option<u64> {
     let storage = shared.pool.low()?;
     if shared.config.rewrite_bytes_per_second == 0 {
         return None;
     }
 
-    let free = shared.disk.space(&shared.config.dir).ok()?.free_bytes;
+    let free = shared.disk.space(&shared.config.dir).await.ok()?.free_bytes;
     let newest_min = storage.reserve_bytes.min(shared.config.segment_bytes) / NEWEST_PART;
     let mut best = None;
     for Candidate { sequence, is_newest, is_short, used, kept } in candidates(shared) {
@@ -80,7 +80,8 @@ fn candidates(shared: &Shared) -> Vec<Candidate> {
     let candidate = |(&sequence, known): (&u64, &Segment)| {
         let is_newest = !matches!(known.stage, Stage::Sealed(_));
         let awaits_footer = is_newest && state.has_successor(sequence);
-        let is_ready = known.dying == 0 && !known.stuck && !awaits_footer && state.stop.is_none();
+        let is_skipped = known.stuck || known.is_postponed;
+        let is_ready = known.dying == 0 && !is_skipped && !awaits_footer && state.stop.is_none();
         let shadows = (known.shadows.len() * HEAD_BYTES) as u64;
         is_ready.then(|| Candidate {
             sequence,

@@ -2,8 +2,8 @@
 //! purge point, committed id and checkpoints of every group, including idle groups, as well as
 //! repairs and tombstones.
 //!
-//! Invariant: when `relocate` returns, the new copies are durable and the index points to them.
-//! Must not remove anything.
+//! Invariant: when `relocate` returns, the new copies are durable and the index points to them. A
+//! mark that cannot be read stays where it is. Must not remove anything.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,19 +12,18 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tristream_proto::domain::GroupId;
 
-use crate::fetch::{Fetched, Wanted, fetch};
 use crate::frame::{Frame, What};
 use crate::group::{Dying, Group, Place};
 use crate::state::{Done, State, Write};
 use crate::{EntryId, Shared};
 
 /// Copies the live marks in `sources` to the end of the log, and writes new tombstones for
-/// `tombstones`.
+/// `tombstones`. Returns the segments that still have live marks, which could not be read.
 pub(crate) async fn relocate(
     shared: &Arc<Shared>,
     sources: &BTreeSet<u64>,
     tombstones: &BTreeSet<GroupId>,
-) -> io::Result<()> {
+) -> io::Result<BTreeSet<u64>> {
     let concerned: Vec<GroupId> = {
         let state = shared.state.lock();
         let groups = state
@@ -34,8 +33,9 @@ pub(crate) async fn relocate(
         groups.map(|(id, _)| *id).collect()
     };
     let mut answers = Vec::new();
+    let mut unreadable = BTreeSet::new();
     for group in concerned {
-        relocate_large(shared, group, sources, &mut answers).await?;
+        relocate_large(shared, group, sources, &mut answers, &mut unreadable).await?;
         let room = shared.room_for(small_bytes(shared, group, sources)).await?;
         let mut state = shared.state.lock();
         let mut frames = small(&state, group, sources);
@@ -51,7 +51,7 @@ pub(crate) async fn relocate(
     for answer in answers {
         answer.await.unwrap_or_else(|_| Err(shared.stopped()))?;
     }
-    Ok(())
+    Ok(unreadable)
 }
 
 type Answer = oneshot::Receiver<io::Result<()>>;
@@ -98,12 +98,14 @@ fn small(state: &State, id: GroupId, sources: &BTreeSet<u64>) -> Vec<Frame> {
     frames
 }
 
-/// Relocates a group's checkpoints and repairs, which must first be read from the disk.
+/// Relocates a group's checkpoints and repairs, which must first be read from the disk. Adds the
+/// segments where that fails to `unreadable`.
 async fn relocate_large(
     shared: &Arc<Shared>,
     id: GroupId,
     sources: &BTreeSet<u64>,
     answers: &mut Vec<Answer>,
+    unreadable: &mut BTreeSet<u64>,
 ) -> io::Result<()> {
     let places: Vec<(What, Place)> = {
         let state = shared.state.lock();
@@ -111,7 +113,21 @@ async fn relocate_large(
         large(group, sources)
     };
     for (what, place) in places {
-        let Some(frame) = read_mark(shared, id, what, place).await? else { continue };
+        // A failing read can be slow, and the segment has to stay anyway.
+        if unreadable.contains(&place.segment) {
+            continue;
+        }
+
+        let frame = match read_mark(shared, id, what, place).await {
+            Ok(Some(frame)) => frame,
+            Ok(None) => continue,
+            Err(error) => {
+                tracing::debug!(segment = place.segment, %error, "cannot relocate a mark");
+                unreadable.insert(place.segment);
+                continue;
+            }
+        };
+
         let room = shared.room_for(frame.payload.len()).await?;
         let mut state = shared.state.lock();
         // Skip the mark if a newer one has replaced it, or a purge has removed it, while it was
@@ -148,30 +164,51 @@ fn large(group: &Group, sources: &BTreeSet<u64>) -> Vec<(What, Place)> {
     checkpoints.chain(repairs).collect()
 }
 
-/// Reads a mark from its segment, or returns `None` if it is damaged. A damaged checkpoint is
-/// forgotten, and a damaged repair makes its entry faulty again.
+/// Reads a mark from its segment, or returns `None` if it is damaged. A damaged repair makes its
+/// entry faulty again.
+///
+/// # Errors
+/// The disk has failed, or the mark is a damaged checkpoint that the log has to keep.
 pub(super) async fn read_mark(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     id: GroupId,
     what: What,
     place: Place,
 ) -> io::Result<Option<Frame>> {
-    let salt = shared.state.lock().segments.get(&place.segment).map(|known| known.header.salt);
-    let (Some(salt), Some(file)) = (salt, shared.file(place.segment)?) else { return Ok(None) };
-    let fetched = fetch(&*file, salt, &[Wanted { offset: place.offset, len: 0 }]).await;
-    if let Some(Fetched::Frame(head, payload)) = fetched.into_iter().next()
-        && head.group == id
-    {
-        return Ok(Some(Frame { head, payload }));
+    if let What::Checkpoint { applied } = what {
+        return read_checkpoint(shared, id, applied, place).await;
     }
-    match what {
-        What::Checkpoint { applied } => {
-            shared.forget_checkpoint(id, applied, place);
-            tracing::warn!(group = %id, index = applied.index, "checkpoint in the log is damaged");
+
+    let read = shared.frame_at(place).await;
+    let read = read.map(|frame| frame.filter(|frame| frame.head.group == id));
+    if let What::Repair { id: entry, .. } = what {
+        match read {
+            Ok(Some(_)) => {}
+            Ok(None) => shared.forget_repair(id, entry.index, place),
+            Err(_) => shared.mark_unreadable(id, entry.index),
         }
-        What::Repair { id: entry, .. } => shared.forget_repair(id, entry.index, place),
-        _ => {}
     }
+    read
+}
+
+async fn read_checkpoint(
+    shared: &Shared,
+    id: GroupId,
+    applied: EntryId,
+    place: Place,
+) -> io::Result<Option<Frame>> {
+    let error = match shared.checkpoint_at(id, applied, place).await {
+        Ok(frame) => return Ok(frame),
+        Err(error) => error,
+    };
+
+    let state = shared.state.lock();
+    let is_kept = state.groups.get(&id).is_some_and(|group| group.checkpoint(applied).is_some());
+    if is_kept {
+        // The kind `InvalidData` would make compaction give up the segment for good.
+        return Err(io::Error::other(error.to_string()));
+    }
+    tracing::warn!(%error, "a checkpoint is left out");
     Ok(None)
 }
 

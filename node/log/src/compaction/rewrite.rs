@@ -55,7 +55,7 @@ const SPARED_PART: u64 = 16;
 /// Fails only during or after the rename, when it is unknown which files exist. The log must then
 /// stop.
 pub(crate) async fn rewrite(shared: &Arc<Shared>, sources: &[u64]) -> io::Result<()> {
-    match has_room(shared, sources) {
+    match has_room(shared, sources).await {
         Ok(true) => {}
         Ok(false) => {
             tracing::debug!(
@@ -71,10 +71,7 @@ pub(crate) async fn rewrite(shared: &Arc<Shared>, sources: &[u64]) -> io::Result
 
 /// Like [`rewrite`], for a caller that has found room for the copy.
 pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Result<()> {
-    let shadows = match pick::needed_shadows(shared, sources, &BTreeSet::new()).await {
-        Ok(shadows) => shadows,
-        Err(error) => return trouble(shared, sources, &error),
-    };
+    let shadows = pick::needed_shadows(shared, sources, &BTreeSet::new()).await;
     let Some(plan) = Plan::make(&mut shared.state.lock(), sources, shadows) else { return Ok(()) };
 
     let header = Header {
@@ -121,7 +118,7 @@ pub(super) async fn rewrite_now(shared: &Arc<Shared>, sources: &[u64]) -> io::Re
 
 /// Whether the copy fits on the disk. If it frees more than it copies, the pool's spare files may
 /// be deleted for it.
-fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
+async fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
     let mut kept = 0;
     let mut used = 0;
     {
@@ -132,14 +129,17 @@ fn has_room(shared: &Shared, sources: &[u64]) -> io::Result<bool> {
             used += pick::used_bytes(known);
         }
     }
-    let has = |bytes| shared.disk.space(&shared.config.dir).map(|it| it.free_bytes >= bytes);
     if kept * 2 >= used {
-        return has(kept + SEGMENTS_SPARED * shared.config.segment_bytes);
+        return has_free(shared, kept + SEGMENTS_SPARED * shared.config.segment_bytes).await;
     }
-    if !has(bytes_needed(shared, kept))? {
+    if !has_free(shared, bytes_needed(shared, kept)).await? {
         shared.pool.shed();
     }
-    has(bytes_needed(shared, kept))
+    has_free(shared, bytes_needed(shared, kept)).await
+}
+
+async fn has_free(shared: &Shared, bytes: u64) -> io::Result<bool> {
+    Ok(shared.disk.space(&shared.config.dir).await?.free_bytes >= bytes)
 }
 
 /// The free space that a copy of `kept` bytes needs, including its footer and concurrent writes.
@@ -176,13 +176,15 @@ fn trouble(shared: &Shared, sources: &[u64], error: &io::Error) -> io::Result<()
     if state.stop.is_some() || error.kind() == io::ErrorKind::Interrupted {
         return Ok(());
     }
+
     // A faulty entry will be repaired, but other damage is permanent, so do not try these segments
-    // again.
-    if error.kind() == io::ErrorKind::InvalidData && Faulty::of(error).is_none() {
-        for sequence in sources {
-            if let Some(known) = state.segments.get_mut(sequence) {
-                known.stuck = true;
-            }
+    // again. On a full disk, each measurement starts another attempt.
+    let is_permanent = error.kind() == io::ErrorKind::InvalidData && Faulty::of(error).is_none();
+    let is_disk_full = error.kind() == io::ErrorKind::StorageFull;
+    for sequence in sources {
+        if let Some(known) = state.segments.get_mut(sequence) {
+            known.stuck |= is_permanent;
+            known.is_postponed |= !is_permanent && !is_disk_full;
         }
     }
     tracing::warn!(?sources, %error, "log segments not rewritten");

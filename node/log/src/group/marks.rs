@@ -41,6 +41,8 @@ impl Group {
     /// place until the new frame is durable.
     pub(crate) fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
         let index = checkpoint.id.index;
+        self.bad_checkpoints.remove(&index);
+
         // A new checkpoint is usually the newest. This path avoids searching and sorting the list.
         if self.checkpoints.last().is_none_or(|newest| newest.id.index < checkpoint.id.index) {
             self.checkpoints.push(checkpoint);
@@ -62,10 +64,39 @@ impl Group {
         self.checkpoints.drain(..below.saturating_sub(1));
     }
 
-    /// Ids of the checkpoints whose entry is in the log or is the purge point, rising.
+    /// Ids of the checkpoints that are not bad, and whose entry is in the log or is the purge
+    /// point, rising.
     pub(crate) fn checkpoints(&self) -> impl DoubleEndedIterator<Item = EntryId> {
         let ids = self.checkpoints.iter().map(|kept| kept.id);
-        ids.filter(|&id| self.holds(id))
+        ids.filter(|&id| self.is_listed(id))
+    }
+
+    fn is_listed(&self, checkpoint: EntryId) -> bool {
+        self.holds(checkpoint) && !self.bad_checkpoints.contains(&checkpoint.index)
+    }
+
+    /// Ids of the checkpoints that would be listed if they were not bad, rising.
+    pub(crate) fn bad_checkpoints(&self) -> impl Iterator<Item = EntryId> {
+        let at = |index: &u64| self.checkpoints_upto(*index).last();
+        self.bad_checkpoints.iter().filter_map(at).map(|kept| kept.id).filter(|&id| self.holds(id))
+    }
+
+    /// Whether the group is purged, and the checkpoint at the purge point is bad or missing.
+    pub(crate) fn lacks_first_checkpoint(&self) -> bool {
+        self.purged.as_ref().is_some_and(|kept| self.checkpoint_upto(kept.value.index).is_none())
+    }
+
+    pub(crate) fn set_checkpoint_bad(&mut self, applied: EntryId, is_bad: bool) {
+        if is_bad {
+            self.bad_checkpoints.insert(applied.index);
+        } else {
+            self.bad_checkpoints.remove(&applied.index);
+        }
+    }
+
+    pub(crate) fn forget_checkpoint(&mut self, applied: EntryId) {
+        self.checkpoints.retain(|kept| kept.id != applied);
+        self.bad_checkpoints.remove(&applied.index);
     }
 
     /// The checkpoint that covers up to exactly this entry.
@@ -75,7 +106,7 @@ impl Group {
 
     /// The newest of `checkpoints` that covers no entry after `index`.
     pub(crate) fn checkpoint_upto(&self, index: u64) -> Option<EntryId> {
-        self.checkpoints_upto(index).iter().map(|kept| kept.id).rfind(|&id| self.holds(id))
+        self.checkpoints_upto(index).iter().map(|kept| kept.id).rfind(|&id| self.is_listed(id))
     }
 
     /// The checkpoints up to `index`. The search is binary, because a busy shard makes some 100,000

@@ -35,9 +35,9 @@ impl Pool {
         }
     }
 
-    pub(super) fn make_room_to_start(&self) {
+    pub(super) async fn make_room_to_start(&self) {
         let needed = START_BYTES.min(self.shared.segment_bytes);
-        if self.shared.disk.space(&self.shared.dir).is_ok_and(|it| it.free_bytes < needed) {
+        if self.shared.disk.space(&self.shared.dir).await.is_ok_and(|it| it.free_bytes < needed) {
             self.shed();
         }
     }
@@ -56,7 +56,7 @@ impl Pool {
         };
         self.shed();
         let bytes = START_BYTES.min(reserve_bytes / BALLAST_PART);
-        let free = disk.space(&self.shared.dir).map_or(0, |space| space.free_bytes);
+        let free = disk.space(&self.shared.dir).await.map_or(0, |space| space.free_bytes);
         if (2 * bytes..reserve_bytes / 2).contains(&free)
             && !std::mem::replace(&mut state.lock().has_ballast, true)
             && let Err(error) =

@@ -1,4 +1,5 @@
-//! Reads a faulty entry from the disk again, because a read error need not last.
+//! Reads a faulty entry from the disk again, because a disk may have returned wrong bytes only
+//! once.
 //!
 //! Invariant: an entry stops being faulty only if it matches its id and its checksums, at the place
 //! that the index still gives it. Must not know the peers.
@@ -7,7 +8,6 @@ use tristream_boxed::boxed;
 
 use super::is_entry;
 use crate::GroupLog;
-use crate::fetch::{fetch_head, fetch_payload};
 use crate::group::Place;
 use crate::repair::lies_at;
 use crate::segment::footer::offset_of;
@@ -23,11 +23,7 @@ impl GroupLog {
     async fn clear_if_intact(&self, index: u64) -> Option<()> {
         let id = self.id(index)?;
         let place = self.place(index).await?;
-        let salt = self.shared.state.lock().segments.get(&place.segment)?.header.salt;
-        let file = self.shared.file(place.segment).ok()??;
-
-        let head = fetch_head(&*file, salt, place.offset).await?;
-        fetch_payload(&*file, place.offset, &head).await.ok()??;
+        let head = self.shared.frame_at(place).await.ok()??.head;
 
         let mut state = self.shared.state.lock();
         if !is_entry(&head, self.group, id) || !lies_at(&state, self.group, id, place) {

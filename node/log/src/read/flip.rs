@@ -34,7 +34,7 @@ impl GroupLog {
             _ => None,
         };
         let Some(offset) = offset else { return Ok(false) };
-        let head = fetch_head(&*file, salt, offset).await;
+        let head = fetch_head(&*file, salt, offset).await?;
         let Some(head) = head.filter(|it| is_entry(it, group, id)) else { return Ok(false) };
         let payload = fetch_payload(&*file, offset, &head).await?.unwrap_or_default();
         let Some(last) = payload.last() else { return Ok(false) };

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_base::disk::File;
+use tristream_base::metrics::Metrics;
 
 use crate::Shared;
 
@@ -126,6 +127,7 @@ pub(super) struct Watched {
     pub(super) file: Arc<dyn File>,
     pub(super) segment: u64,
     pub(super) health: Arc<Health>,
+    pub(super) metrics: Arc<Metrics>,
 }
 
 impl Watched {
@@ -141,6 +143,7 @@ impl Watched {
 
     fn note(&self, range: Range<u64>, read: &io::Result<Bytes>) {
         if let Some(error) = disk_error(read) {
+            self.metrics.observe_failed_read();
             self.report(range, Some(error.to_string()));
         } else if read.is_ok() {
             self.health.has_read_since.store(true, Ordering::Relaxed);

@@ -46,6 +46,7 @@ impl State {
                 if group.id(id.index) == Some(id) {
                     group.repairs.insert(id.index, place);
                     group.faulty.remove(&id.index);
+                    group.unreadable.remove(&id.index);
                 }
             }
             What::Vote if planted!(VoteLostWithSegment) => {}
@@ -57,6 +58,7 @@ impl State {
                 if let Some(kept) = kept {
                     kept.place = Some(place);
                     kept.state = None;
+                    group.set_checkpoint_bad(applied, false);
                 }
             }
             What::Remove => group.tombstone = Some(place),

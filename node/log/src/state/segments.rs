@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tristream_base::disk::FileId;
 use tristream_proto::domain::GroupId;
 
 use super::State;
@@ -58,6 +59,12 @@ pub(crate) struct Segment {
     pub(crate) run_bytes: u64,
     /// Whether compaction found permanent damage while rewriting it, and therefore skips it.
     pub(crate) stuck: bool,
+    /// Whether compaction could not read it, and skips it for a while.
+    pub(crate) is_postponed: bool,
+    /// Whether this process has replaced its footer.
+    pub(crate) is_footer_rebuilt: bool,
+    /// The file that got its name, if this process created it and the disk can tell.
+    pub(crate) file: Option<FileId>,
 }
 
 impl Segment {
@@ -78,6 +85,9 @@ impl Segment {
             runs: 0,
             run_bytes: 0,
             stuck: false,
+            is_postponed: false,
+            is_footer_rebuilt: false,
+            file: None,
         }
     }
 

@@ -114,7 +114,7 @@ async fn a_repaired_entry_is_read_again_and_stays_so() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_told_and_repaired_like_what_is_damaged() {
+async fn an_entry_that_stays_unreadable_is_no_damage_and_can_be_replaced() {
     let mut bench = Bench::simulated();
     let log = sealed_log(&mut bench, 20).await;
     let group = log.group(GROUP);
@@ -129,16 +129,19 @@ async fn what_cannot_be_read_is_told_and_repaired_like_what_is_damaged() {
     for (index, from, len) in [(2, PAYLOAD_AT + 100, 512), (5, 0, 8), (19, 0, 512)] {
         bad(place_of(&log, GROUP, index).await, from, len);
         let error = group.read(index..20, usize::MAX).await.unwrap_err();
-        assert_eq!(Faulty::of(&error), Some(Faulty { group: GROUP, index }), "{error}");
+        assert_eq!(Unreadable::of(&error).map(|it| it.index), Some(index), "{error}");
+        assert!(group.stays_unreadable(index).await);
         let before = group.read(0..index, usize::MAX).await;
         assert!(before.is_ok_and(|read| !read.is_empty()));
     }
-    assert_eq!(log.faulty(), [(GROUP, 2), (GROUP, 5), (GROUP, 19)]);
+    assert_eq!(log.faulty(), []);
+    assert_eq!(group.unreadable(), [2, 5, 19]);
     assert_eq!(group.read(6..19, usize::MAX).await.unwrap()[..], whole[6..19]);
     for index in [2, 5, 19] {
         group.repair(large(1, index)).await.unwrap();
     }
     assert_eq!(read_all(&group).await, whole);
+    assert!(!group.has_failed_reads());
     // Recovery must scan the segment without a footer. It fails at the bad sector, and changes
     // nothing.
     append(&group, vec![large(1, 20)]).await.unwrap();
@@ -165,7 +168,7 @@ async fn a_footer_that_cannot_be_read_now_and_then_is_no_matter() {
     for times in 1..4 {
         let at = trailer.table_offset(run.table_at);
         disk.fail_reads_of(&path, at..at + 8, Lasting::Times(times)).unwrap();
-        // The footer is rebuilt. While it is unreadable, reads fail and never return a wrong entry.
+        // While the footer is unreadable, reads fail and never return a wrong entry.
         let mut errors = 0;
         let read = loop {
             match group.read(0..20, usize::MAX).await {

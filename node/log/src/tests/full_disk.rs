@@ -12,7 +12,7 @@ const STAYS: GroupId = GroupId(1);
 const GOES: GroupId = GroupId(2);
 
 fn free(bench: &Bench) -> u64 {
-    bench.disk.space(&bench.config.dir).unwrap().free_bytes
+    futures::executor::block_on(bench.disk.space(&bench.config.dir)).unwrap().free_bytes
 }
 
 fn leave(bench: &Bench, bytes: u64) {

@@ -376,6 +376,8 @@ async fn a_footer_that_cannot_be_read_is_not_told_as_damage() {
     let end = bench.content("0000000001.seg").await.len() as u64;
     disk.fail_reads_of(&path, end - ALIGN_BYTES..end, Lasting::ForEver).unwrap();
     let error = group.read(1..2, 1).await.unwrap_err();
-    assert_eq!(error.raw_os_error(), Some(5), "{error}");
+    let cause = Unreadable::of(&error).map(|unreadable| &unreadable.cause);
+    assert_eq!(cause.and_then(io::Error::raw_os_error), Some(5), "{error}");
+    assert_eq!(log.faulty(), []);
     bench.stop().await;
 }

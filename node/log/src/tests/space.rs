@@ -85,7 +85,7 @@ async fn nothing_is_copied_where_votes_would_then_have_no_room() {
     let first = "0000000001.seg".to_owned();
     let disk = bench.simulated.clone().unwrap();
     disk.set_capacity(1 << 30);
-    let used = (1 << 30) - bench.disk.space(&bench.config.dir).unwrap().free_bytes;
+    let used = (1 << 30) - bench.disk.space(&bench.config.dir).await.unwrap().free_bytes;
     disk.set_capacity(used + 2 * SEGMENT);
     compaction::rewrite(&log.shared, &[1]).await.unwrap();
     assert!(bench.segments().contains(&first));
@@ -395,7 +395,7 @@ async fn no_room_for_a_copy_is_no_failure() {
     append(&log.group(GroupId(2)), entries(1, 0..3)).await.unwrap();
     sealed(&log).await;
     let disk = bench.simulated.clone().unwrap();
-    let space = disk.space(&bench.config.dir).unwrap();
+    let space = disk.space(&bench.config.dir).await.unwrap();
     disk.set_capacity(space.total_bytes - space.free_bytes + 3 * ALIGN_BYTES);
     group.purge(id(1, 98)).await.unwrap();
     // Dropping whole segments needs no free space, and makes space to rewrite the rest.

@@ -43,7 +43,7 @@ pub struct Remains {
     pub term: u64,
     /// The voters of its newest membership.
     pub voters: Voters,
-    /// Whether any of its entries is known to be unreadable.
+    /// Whether any of its entries is known to be damaged.
     pub is_damaged: bool,
 }
 
@@ -58,8 +58,9 @@ pub async fn examine<M: Machine>(
     let mut machine = new()?;
     let mut usable = None;
     let mut voters = Voters::default();
+    log.read_bad_checkpoints().await;
     for at in log.checkpoints().into_iter().rev() {
-        // The log forgets a damaged checkpoint, so the next attempt takes an older one.
+        // The log stops listing a bad checkpoint, so the next attempt takes an older one.
         let Some(bytes) = log.read_checkpoint(at).await? else { continue };
         let (membership, state) = convert::decode_checkpoint(bytes)?;
         let mut restored = new()?;

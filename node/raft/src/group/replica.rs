@@ -95,6 +95,8 @@ pub(crate) trait Replica: Send + Sync {
     fn allow_leading(&self, may: bool);
     /// A checkpoint that covers `index`, for a replica that cannot continue without one.
     fn checkpoint_for(&self, index: u64) -> BoxFuture<'_, io::Result<GroupCheckpoint>>;
+    /// Returns whether no checkpoint is bad any more. Fails if the disk keeps failing.
+    fn replace_bad_checkpoints(&self) -> BoxFuture<'_, io::Result<bool>>;
     fn status(&self) -> Status;
     fn voters(&self) -> Voters;
     fn is_learner(&self) -> bool;
@@ -221,8 +223,13 @@ impl Replica for Inner {
         Box::pin(self.checkpoint_that_covers(index))
     }
 
+    fn replace_bad_checkpoints(&self) -> BoxFuture<'_, io::Result<bool>> {
+        Box::pin(Inner::replace_bad_checkpoints(self))
+    }
+
     fn may_take_over(&self, needed: Option<EntryId>) -> bool {
-        self.check_candidacy().is_ok() && self.log.state().last >= needed
+        let can_lead = self.check_candidacy().is_ok() && !self.log.has_failed_reads();
+        can_lead && self.log.state().last >= needed
     }
 
     fn take_over(

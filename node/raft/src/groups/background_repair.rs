@@ -7,7 +7,10 @@
 //! - gives up leadership if one of them may be uncommitted: no other replica may hold it;
 //! - gives up leadership, too, if a follower may still need an entry that one peer has purged and
 //!   no peer that responds holds: the peer that has purged it can lead without it.
+//!
+//! An unreadable entry that may be uncommitted restricts its replica like a damaged one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,16 +36,18 @@ pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> 
     for round in 0.. {
         tasks.tick(INTERVAL).await;
         let damaged = repair.damaged();
+        let unreadable: BTreeSet<GroupId> = repair.with_unreadable_tail().collect();
+        let is_sound = damaged.is_empty() && unreadable.is_empty();
         let Some(here) = groups() else { return };
 
         // Skip the pass over all groups. Only groups with timers need it, because they may have
         // been damaged when they opened.
-        if damaged.is_empty() && !has_restrictions && here.config().knows_pulses {
+        if is_sound && !has_restrictions && here.config().knows_pulses {
             here.replica(GroupId::META).inspect(|metadata| metadata.allow_candidacy(true));
             continue;
         }
-        has_restrictions = !damaged.is_empty();
-        here.allow_candidacy(|group| !damaged.contains_key(&group));
+        has_restrictions = !is_sound;
+        here.allow_candidacy(|group| !damaged.contains_key(&group) && !unreadable.contains(&group));
 
         for (group, indexes) in fetch_all(&repair, damaged, round).await {
             purged.entry(group).or_default().extend(indexes);
@@ -51,7 +56,8 @@ pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> 
         has_restrictions |= !still_damaged.is_empty();
         forget_repaired(&mut purged, &still_damaged);
 
-        let stepping_down = restrict_leadership(&repair, &here, &still_damaged, &purged);
+        let stepping_down =
+            restrict_leadership(&repair, &here, &still_damaged, &purged, &unreadable);
         let transfers =
             futures::stream::iter(stepping_down).for_each_concurrent(GROUPS_AT_ONCE, |group| {
                 // A replica that lacks a committed entry would accept leadership, and not be
@@ -89,17 +95,18 @@ fn restrict_leadership(
     here: &Groups,
     damaged: &Indexes,
     purged: &Indexes,
-) -> Vec<GroupId> {
-    here.allow_candidacy(|group| !damaged.contains_key(&group));
+    unreadable: &BTreeSet<GroupId>,
+) -> BTreeSet<GroupId> {
+    here.allow_candidacy(|group| !damaged.contains_key(&group) && !unreadable.contains(&group));
 
-    let mut stepping_down = Vec::new();
+    let mut stepping_down = unreadable.clone();
     for (&group, indexes) in damaged {
         let last_purged = purged.get(&group).and_then(|indexes| indexes.last());
         let follower_needs_purged = last_purged.is_some_and(|&index| {
             here.status(group).is_some_and(|status| is_needed(&status, index))
         });
         if !repair.are_committed(group, indexes) || follower_needs_purged {
-            stepping_down.push(group);
+            stepping_down.insert(group);
         }
     }
 
@@ -108,13 +115,13 @@ fn restrict_leadership(
 }
 
 /// Whether a leader may have to send this entry: a follower is not known to have it.
-fn is_needed(status: &Status, index: u64) -> bool {
+pub(super) fn is_needed(status: &Status, index: u64) -> bool {
     status.leader.is_some() && status.matched.iter().any(|(_, matched)| *matched < Some(index))
 }
 
 /// The entries to ask for next, as many as one call takes. Each round asks for others, because no
 /// peer may hold the first ones.
-fn next_to_ask(mut indexes: Vec<u64>, round: usize) -> Vec<u64> {
+pub(super) fn next_to_ask(mut indexes: Vec<u64>, round: usize) -> Vec<u64> {
     let begin = round.wrapping_mul(ENTRIES_MAX) % indexes.len().max(1);
     indexes.rotate_left(begin);
     indexes.truncate(ENTRIES_MAX);

@@ -17,7 +17,7 @@ use tristream_base::tasks::{Kind, Tasks};
 use tristream_log::Log;
 use tristream_proto::domain::GroupId;
 
-use super::{Groups, Registry, background_repair, drain, observer, retired};
+use super::{Groups, Registry, background_repair, drain, failed_reads, observer, retired};
 use crate::config::Config;
 use crate::elections::takeover;
 use crate::health::driver::Driver;
@@ -82,6 +82,10 @@ impl Groups {
         let parts = (repair.clone(), tasks.clone(), groups.clone());
         tasks.spawn_loop("repair", parts, |(repair, tasks, groups)| {
             background_repair::run(repair, tasks, groups)
+        });
+        let parts = (repair.clone(), tasks.clone(), groups.clone());
+        tasks.spawn_loop("failed reads", parts, |(repair, tasks, groups)| {
+            failed_reads::run(repair, tasks, groups)
         });
         let parts = (self.inner.retired.clone(), tasks.clone(), groups.clone());
         tasks.spawn_loop("dormancy", parts, |(retired, tasks, groups)| {

@@ -6,6 +6,7 @@ mod checkpoint_recovery;
 mod commit_notices;
 mod discarding;
 mod dormancy;
+mod failed_reads;
 mod large_states;
 mod lost_memory;
 mod peer_port;
@@ -347,18 +348,24 @@ async fn a_checkpoint_with_nothing_new_is_not_acknowledged_before_the_sync() {
     installed.await.expect("responds");
 }
 
-/// Flips a bit of the first `bytes` in a segment that has them.
-async fn corrupt(disk: &SimulatedDisk, bytes: &str) {
+/// The first segment that has these `bytes`, and their offset in it.
+async fn locate(disk: &SimulatedDisk, bytes: &str) -> (std::path::PathBuf, u64) {
     for segment in 1..9 {
         let path = std::path::PathBuf::from(format!("log/{segment:010}.seg"));
         let Ok(file) = disk.open(&path, Open::Existing) else { continue };
         let all = file.read_at(0, file.len().expect("a length") as usize).await.expect("readable");
         let at = all.windows(bytes.len()).position(|window| window == bytes.as_bytes());
         if let Some(at) = at {
-            return disk.flip_bit(&path, at as u64, 1).expect("flipped");
+            return (path, at as u64);
         }
     }
     panic!("{bytes} is in no segment");
+}
+
+/// Flips a bit of the first `bytes` in a segment that has them.
+async fn corrupt(disk: &SimulatedDisk, bytes: &str) {
+    let (path, at) = locate(disk, bytes).await;
+    disk.flip_bit(&path, at, 1).expect("flipped");
 }
 
 /// The peers may have purged the entry, and then it can never be repaired.

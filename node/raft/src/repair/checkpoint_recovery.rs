@@ -97,10 +97,11 @@ pub(crate) async fn serve(
     if !snapshot::choose(log, purgeable).as_ref().is_some_and(covers) {
         return Ok(wire::GroupCheckpoint::default());
     }
-    let found = snapshot::read(log, purgeable).await?;
-    let last = found.as_ref().and_then(|found| found.meta.last_log_id.as_ref());
-    let last = last.map(convert::to_wire_id);
-    let state = found.map(|found| found.snapshot).unwrap_or_default();
+
+    let Some((last, state)) = snapshot::read(log, purgeable).await? else {
+        return Ok(wire::GroupCheckpoint::default());
+    };
+    let last = Some(convert::to_wire_id(&convert::log_id(last)));
     Ok(wire::GroupCheckpoint { last, state, state_bytes: 0 })
 }
 

@@ -243,7 +243,7 @@ async fn call<T>(
 }
 
 impl RaftNetworkV2<Types> for Connection {
-    type SnapshotData = bytes::Bytes;
+    type SnapshotData = crate::snapshot::State;
 
     fn backoff(&self) -> Option<Backoff> {
         self.retry.as_ref().map(|_| Backoff::new(std::iter::repeat(Duration::from_millis(1))))

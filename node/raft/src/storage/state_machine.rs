@@ -5,26 +5,26 @@
 //! `applied`; a machine restored from a checkpoint has the same state as one that applied every
 //! entry. Must not know what a command means.
 
-use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+mod restore;
 
-use bytes::Bytes;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tristream_base::{invariant, planted};
 use tristream_log::{EntryId, GroupLog};
 use tristream_proto::observe;
 
 use crate::any_machine::AnyMachine;
-use crate::repair::checkpoint_recovery::Replay;
 use crate::repair::repairing_log::RepairingLog;
-use crate::snapshot::{SnapshotMetaOf, SnapshotOf};
+use crate::snapshot::{SnapshotMetaOf, SnapshotOf, State};
 use crate::types::{RaftLogId, RaftMembership, Reply, Types};
 use crate::{MachineError, convert, snapshot};
 
@@ -46,7 +46,15 @@ pub(crate) struct Shared<M: ?Sized = dyn AnyMachine> {
     is_abandoned: AtomicBool,
     /// Canceled when the `StateMachine` is gone. Until then it may write checkpoints.
     ended: CancellationToken,
+    /// Where the `StateMachine` was when it ended.
+    final_position: OnceLock<Box<Position>>,
     pub(crate) machine: Mutex<M>,
+}
+
+/// What a checkpoint says besides the machine's state.
+struct Position {
+    applied: Option<RaftLogId>,
+    membership: RaftMembership,
 }
 
 impl<M> Shared<M> {
@@ -59,6 +67,7 @@ impl<M> Shared<M> {
             kept_elsewhere_from: AtomicU64::new(0),
             is_abandoned: AtomicBool::new(false),
             ended: CancellationToken::new(),
+            final_position: OnceLock::new(),
         })
     }
 }
@@ -68,6 +77,31 @@ impl Shared {
     pub(crate) fn purgeable(&self) -> Option<u64> {
         let elsewhere = self.kept_elsewhere_from.load(Ordering::Relaxed).checked_sub(1);
         self.machine.lock().purgeable().max(elsewhere)
+    }
+
+    /// Checkpoints the state that a dormant replica keeps in memory.
+    pub(crate) async fn checkpoint_final_state(&self, log: &GroupLog) -> io::Result<()> {
+        let position = self.final_position.get();
+        let position = position.ok_or_else(|| io::Error::other("consensus is still ending"))?;
+        self.checkpoint(log, position.applied, &position.membership).await.map(drop)
+    }
+
+    /// Checkpoints the machine, which must be at `applied`. Returns `false` if the newest
+    /// checkpoint is as new.
+    async fn checkpoint(
+        &self,
+        log: &GroupLog,
+        applied: Option<RaftLogId>,
+        membership: &RaftMembership,
+    ) -> io::Result<bool> {
+        let Some(applied) = applied.as_ref().map(convert::entry_id) else { return Ok(false) };
+        if log.state().checkpoint.is_some_and(|newest| newest.index >= applied.index) {
+            return Ok(false);
+        }
+
+        let state = self.machine.lock().checkpoint().map_err(machine_error)?;
+        log.checkpoint(applied, convert::encode_checkpoint(membership, &state)).await?;
+        Ok(true)
     }
 }
 
@@ -87,8 +121,15 @@ pub(crate) struct StateMachine {
     applied: Option<RaftLogId>,
     membership: RaftMembership,
     bytes_since_checkpoint: u64,
-    /// Cancels `Shared::ended`.
-    _ending: DropGuard,
+}
+
+impl Drop for StateMachine {
+    fn drop(&mut self) {
+        let membership = std::mem::take(&mut self.membership);
+        let position = Position { applied: self.applied, membership };
+        self.shared.final_position.get_or_init(|| Box::new(position));
+        self.shared.ended.cancel();
+    }
 }
 
 impl StateMachine {
@@ -98,19 +139,8 @@ impl StateMachine {
         repairing_log: &RepairingLog,
     ) -> io::Result<StateMachine> {
         let log = repairing_log.log().clone();
-        let initial = shared.machine.lock().checkpoint().map_err(machine_error)?;
-        let replay = Replay { machine: &shared.machine, initial };
-        let (applied, membership) = loop {
-            match restore_here(&shared.machine, &log).await {
-                Ok(restored) => break restored,
-                Err(error) if is_lost(&error) => {
-                    repairing_log.replace_checkpoint(error, &replay).await?;
-                }
-                Err(error) => return Err(error),
-            }
-        };
+        let (applied, membership) = restore::run(&shared.machine, repairing_log).await?;
         let driver = StateMachine {
-            _ending: shared.ended.clone().drop_guard(),
             shared,
             log,
             applied: applied.map(convert::log_id),
@@ -144,14 +174,10 @@ impl StateMachine {
 
     /// Checkpoints the state as of `applied`, unless the newest checkpoint is as new.
     pub(crate) async fn checkpoint_now(&mut self) -> io::Result<()> {
-        let Some(applied) = self.applied.as_ref().map(convert::entry_id) else { return Ok(()) };
-        if self.log.state().checkpoint.is_some_and(|newest| newest.index >= applied.index) {
-            return Ok(());
+        if self.shared.checkpoint(&self.log, self.applied, &self.membership).await? {
+            self.bytes_since_checkpoint = 0;
         }
-        let state = self.shared.machine.lock().checkpoint().map_err(machine_error)?;
-        self.bytes_since_checkpoint = 0;
-        let checkpoint = convert::encode_checkpoint(&self.membership, &state);
-        self.log.checkpoint(applied, checkpoint).await
+        Ok(())
     }
 
     /// Asserts that `at` is the next entry to apply. That depends on this replica alone, and not on
@@ -174,68 +200,12 @@ impl StateMachine {
     }
 }
 
-/// The log is purged, and none of its checkpoints can be read: the group can only continue from a
-/// peer's.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the log was purged and no checkpoint can be read")]
-struct Lost;
-
-fn lost() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, Lost)
-}
-
-fn is_lost(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<Lost>())
-}
-
-/// Restores the machine from this node's own log.
-async fn restore_here(
-    machine: &Mutex<dyn AnyMachine>,
-    log: &GroupLog,
-) -> io::Result<(Option<EntryId>, RaftMembership)> {
-    let restored = restore_checkpoint(machine, log).await?;
-    // The machine may have used a newer checkpoint; openraft needs one for replicas that lag.
-    let is_purged = log.state().purged.is_some();
-    let purgeable = machine.lock().purgeable();
-    if is_purged && !snapshot::is_readable(log, purgeable).await? {
-        return Err(lost());
-    }
-    Ok(restored)
-}
-
-/// Restores the machine from the newest checkpoint that can be read. The log forgets damaged ones.
-async fn restore_checkpoint(
-    machine: &Mutex<dyn AnyMachine>,
-    log: &GroupLog,
-) -> io::Result<(Option<EntryId>, RaftMembership)> {
-    let (applied, bytes) = loop {
-        let state = log.state();
-        let Some(applied) = state.checkpoint else {
-            return match state.purged {
-                None => Ok((None, RaftMembership::default())),
-                Some(_) => Err(lost()),
-            };
-        };
-        match log.read_checkpoint(applied).await {
-            Ok(Some(bytes)) => break (applied, bytes),
-            Ok(None) => {}
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::warn!(%error, "a checkpoint is damaged: trying an older one");
-            }
-            Err(error) => return Err(error),
-        }
-    };
-    let (membership, state) = convert::decode_checkpoint(bytes)?;
-    machine.lock().restore(state).map_err(machine_error)?;
-    Ok((Some(applied), membership))
-}
-
 fn machine_error(error: MachineError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
 }
 
 impl RaftStateMachine<Types> for StateMachine {
-    type SnapshotData = Bytes;
+    type SnapshotData = State;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
@@ -294,14 +264,13 @@ impl RaftStateMachine<Types> for StateMachine {
         self.checkpoint_if_due().await
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        let purgeable = self.shared.purgeable();
-        let is_possible = snapshot::choose(&self.log, purgeable).is_some();
-        (force || is_possible).then(|| self.builder())
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
+        let snapshot = self.current_snapshot()?;
+        Some(Builder(Some(snapshot)))
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        self.builder()
+        Builder(self.current_snapshot())
     }
 
     /// Replaces the state by the leader's snapshot. Durable when it returns, because openraft then
@@ -311,8 +280,9 @@ impl RaftStateMachine<Types> for StateMachine {
     /// purged up to there. So the purge must be durable, too; openraft's own comes later and does
     /// nothing. The log queues the checkpoint before the purge, so no crash leaves a purge without
     /// its checkpoint.
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf, data: Bytes) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf, data: State) -> io::Result<()> {
         let Some(last) = meta.last_log_id else { return Ok(()) };
+        let data = data.read().await?;
         let (membership, state) = convert::decode_checkpoint(data.clone())?;
         self.shared.machine.lock().restore(state).map_err(machine_error)?;
         let at = convert::entry_id(&last);
@@ -327,30 +297,24 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {
-        let purgeable = self.shared.purgeable();
-        snapshot::read(&self.log, purgeable).await
+        Ok(self.current_snapshot())
     }
 }
 
 impl StateMachine {
-    fn builder(&self) -> Builder {
-        Builder { log: self.log.clone(), shared: self.shared.clone() }
+    fn current_snapshot(&self) -> Option<SnapshotOf> {
+        snapshot::current(&self.log, self.shared.purgeable())
     }
 }
 
-/// "Builds" a snapshot for openraft by choosing a checkpoint that is already in the log.
-pub(crate) struct Builder {
-    log: GroupLog,
-    shared: Arc<Shared>,
-}
+/// "Builds" a snapshot for openraft, from a checkpoint that is already in the log.
+pub(crate) struct Builder(Option<SnapshotOf>);
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = Bytes;
+    type SnapshotData = State;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
-        let purgeable = self.shared.purgeable();
-        let missing = || convert::bad("the log was purged and has no checkpoint to start from");
-        snapshot::read(&self.log, purgeable).await?.ok_or_else(missing)
+        self.0.take().ok_or_else(|| convert::bad("the log has no checkpoint to start from"))
     }
 }
 

@@ -138,7 +138,7 @@ impl Boot {
         lost_files::watch(self.world.disk.clone(), data_dir, log.clone(), &self.tasks);
 
         // Start Raft and the metadata group.
-        let groups = self.start_raft(&log, &peers)?;
+        let groups = self.start_raft(&log, &peers).await?;
         let is_metadata_empty = log.group(GroupId::META).state().last.is_none();
         self.close_at_shutdown(&groups, log.clone());
         self.serve_raft_messages(&groups, &members);
@@ -193,7 +193,7 @@ impl Boot {
     }
 
     /// Starts the Raft layer, with no group open yet.
-    fn start_raft(&self, log: &Log, peers: &Peers) -> anyhow::Result<Groups> {
+    async fn start_raft(&self, log: &Log, peers: &Peers) -> anyhow::Result<Groups> {
         let timing = &self.config.raft;
         let config = raft::Config {
             knows_pulses: self.config.cluster_version_max >= metadata::cluster_version::PULSES,
@@ -211,7 +211,7 @@ impl Boot {
             self.metrics.clone(),
         )?;
 
-        self.watch_free_space(&groups);
+        self.watch_free_space(&groups).await;
         Ok(groups)
     }
 
@@ -496,12 +496,12 @@ impl Boot {
         })
     }
 
-    fn watch_free_space(&self, groups: &Groups) {
+    async fn watch_free_space(&self, groups: &Groups) {
         let log = &self.config.log;
         let reserve = Reserve { configured: log.reserve_bytes, segment_bytes: log.segment_bytes };
         let disk = self.world.disk.clone();
         let metrics = self.metrics.clone();
-        groups.room().watch(disk, log_dir(&self.config), reserve, &self.tasks, metrics);
+        groups.room().watch(disk, log_dir(&self.config), reserve, &self.tasks, metrics).await;
     }
 
     /// The ages of entries, and the groups of the log that an older program has filled without any.

@@ -146,15 +146,24 @@ impl ShardMachine {
     /// The state of a shard before its first entry. A shard with parents is not open.
     pub fn new(shard: &Shard) -> ShardMachine {
         let root = Opened { creation_second: shard.creation_second, index: 0 };
+        let opened = shard.parents.is_empty().then_some(root);
+        ShardMachine::before_first_entry(shard.id, opened, shard.parents.iter().copied())
+    }
+
+    fn before_first_entry(
+        shard: ShardId,
+        opened: Option<Opened>,
+        parents: impl Iterator<Item = ShardId>,
+    ) -> ShardMachine {
         ShardMachine {
-            shard: shard.id,
+            shard,
             records: 0,
             bytes: 0,
             last_arrival: Timestamp::default(),
             newest: None,
             applied: None,
-            opened: shard.parents.is_empty().then_some(root),
-            parents: shard.parents.iter().map(|&parent| (parent, 0)).collect(),
+            opened,
+            parents: parents.map(|parent| (parent, 0)).collect(),
             sealed: None,
             trimmed: None,
             expired: None,
@@ -495,6 +504,13 @@ impl Machine for ShardMachine {
 
     fn checkpoint_every_bytes(&self) -> u64 {
         CHECKPOINT_BYTES_MIN.max(self.window.bytes() as u64 * LOG_PER_WINDOW)
+    }
+
+    fn initial(&self) -> Option<ShardMachine> {
+        // Only a shard without parents is open from its beginning.
+        let opened = if self.parents.is_empty() { self.opened } else { None };
+        let parents = self.parents.iter().map(|(parent, _)| *parent);
+        Some(ShardMachine::before_first_entry(self.shard, opened, parents))
     }
 
     /// The last entry that may be purged. Once all records are trimmed or evicted (kept only in the

@@ -142,7 +142,7 @@ async fn at_its_limits() -> World {
     server.create("others", 197).await;
     let words = vec![("<iterator of s>".to_owned(), server.iterator_of_stream("s").await)];
     server.fake.fail_puts(2, Error::Throttled("busy".into()));
-    server.fake.fail_puts(1, Error::Damaged("bit rot".into()));
+    server.fake.fail_puts(1, Error::NotEligible(1.into()));
     server.fake.fail_reads(Error::Throttled("busy".into()));
     let figures = "calls_per_second = { ListStreams = 1, DescribeStream = 1, ListShards = 1, \
                    GetShardIterator = 1, SubscribeToShard = 1 }";

@@ -131,6 +131,7 @@ async fn a_shard_that_cannot_be_read_says_whether_to_come_again() {
     server.fake.fail_reads(Error::Unavailable("no replica answers".into()));
     read().await.is_error(503, "ServiceUnavailableException", "no replica answers");
     server.fake.fail_reads(Error::Damaged("bit rot".into()));
-    let why = "A record is damaged on disk, and has not been repaired yet. Try again, and see `tristream status`.";
+    let why = "The records cannot be read, because a disk fails or is damaged, and no other replica has \
+        supplied them. Nothing was changed. Try again, and see `tristream status`.";
     read().await.is_error(500, "InternalFailure", why);
 }

@@ -204,6 +204,10 @@ impl From<ValidationError> for Error {
     }
 }
 
+/// The message for records that no replica has supplied. Their cause names files, and is logged.
+pub(super) const UNREADABLE: &str = "The records cannot be read, because a disk fails or is damaged, \
+    and no other replica has supplied them. Nothing was changed. Try again, and see `tristream status`.";
+
 /// The router's errors that no operation translates itself. This is the only way from their
 /// messages into a response.
 impl From<router::Error> for Error {
@@ -218,6 +222,10 @@ impl From<router::Error> for Error {
             }
             router::Error::ChangeLimit(why) => Error::LimitExceeded(without_scopes(&why)),
             router::Error::KeyRefused(why) => Error::KeyRefused(why),
+            router::Error::Damaged(why) => {
+                tracing::info!(why, "cannot read records");
+                Error::Unknown(UNREADABLE.to_owned())
+            }
             other => Error::Internal(without_scopes(&other.to_string())),
         }
     }

@@ -92,11 +92,6 @@ fn read_error(api: &Api, stream: &Name, shard: &Shard, error: router::Error) -> 
             account: api.account.clone(),
         },
         router::Error::StreamNotFound(_) => api.no_such_shard(stream, shard.id),
-        router::Error::Damaged(why) => {
-            tracing::info!(group = %shard.group, why, "cannot read damaged records");
-            let advice = "A record is damaged on disk, and has not been repaired yet. Try again, and see `tristream status`.";
-            Error::Unknown(advice.to_owned())
-        }
         other => other.into(),
     }
 }

@@ -119,9 +119,7 @@ impl Api {
             router::Error::StreamNotFound(_) => self.no_such_queue(&queue.name),
             router::Error::NotActive(_) => Error::Unavailable(still_creating(queue)),
             router::Error::Throttled(why) => router::Error::ChangeLimit(why).into(),
-            router::Error::Damaged(_) => Error::Unavailable(
-                "A record is damaged on disk, and has not been repaired yet. Try again, and see `tristream status`.".into(),
-            ),
+            router::Error::Damaged(_) => Error::Unavailable(super::error::UNREADABLE.to_owned()),
             other => other.into(),
         }
     }

@@ -77,6 +77,7 @@ pub(super) struct Faults {
     /// The one call that is to fail, and how many before it are not.
     ordered: Option<(Call, u64)>,
     lies: bool,
+    pub(super) counts_no_links: bool,
     filling: Filling,
     space_calls: u64,
     latency: Option<Latency>,
@@ -221,6 +222,11 @@ impl SimulatedDisk {
         self.state().faults.lies = true;
     }
 
+    /// From now on every file has the link count 0, as on some FUSE file systems.
+    pub fn count_no_links(&self) {
+        self.state().faults.counts_no_links = true;
+    }
+
     /// For `time` from now, in tokio's time, reads, writes, syncs and changes of length wait.
     /// (Names are changed at once: those calls cannot wait.) A second stall replaces the first.
     pub fn stall(&self, time: Duration) {
@@ -265,6 +271,11 @@ impl SimulatedDisk {
     /// The next `count` reads, of whatever file, answer with an I/O error (EIO).
     pub fn fail_reads(&self, count: u32) {
         self.state().faults.failing_reads = count;
+    }
+
+    /// How many of the failures of `fail_reads` are still to come.
+    pub fn failing_reads(&self) -> u32 {
+        self.state().faults.failing_reads
     }
 
     /// Reads that touch these bytes of the file answer with an I/O error (EIO). The range stays

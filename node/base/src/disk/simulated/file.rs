@@ -4,7 +4,8 @@
 //! `faults.rs` does.
 
 use std::io;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -12,19 +13,27 @@ use futures::future::BoxFuture;
 use super::Inner;
 use super::content::{Change, Content};
 use super::faults::{SyncFate, io_failure, meets_bad};
-use super::state::FileId;
-use crate::disk::File;
+use super::state::{FileId, State};
+use crate::disk::{File, LostFile};
 
 pub(super) struct SimulatedFile {
     inner: Arc<Inner>,
     file: FileId,
     life: u64,
+    expected_name: OnceLock<PathBuf>,
 }
 
 impl SimulatedFile {
     /// The caller has counted it as open.
     pub(super) fn new(inner: Arc<Inner>, file: FileId, life: u64) -> SimulatedFile {
-        SimulatedFile { inner, file, life }
+        SimulatedFile { inner, file, life, expected_name: OnceLock::new() }
+    }
+
+    fn links_in(&self, state: &State) -> u64 {
+        if state.faults.counts_no_links {
+            return 0;
+        }
+        state.names.values().filter(|file| **file == self.file).count() as u64
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Content) -> io::Result<T>) -> io::Result<T> {
@@ -125,8 +134,20 @@ impl File for SimulatedFile {
                     return Err(io::Error::other("injected I/O error in sync"));
                 }
             }
-            Ok(())
+
+            match self.expected_name.get() {
+                Some(path) if self.links_in(&state) == 0 => Err(LostFile::at(path).into()),
+                _ => Ok(()),
+            }
         })
+    }
+
+    fn links(&self) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move { Some(self.links_in(&*self.inner.alive(self.life).ok()?)) })
+    }
+
+    fn expect_name(&self, path: &Path) {
+        self.expected_name.get_or_init(|| path.to_owned());
     }
 
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {

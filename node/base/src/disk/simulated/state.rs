@@ -195,7 +195,7 @@ impl State {
     }
 
     /// Bytes of all files that have a name or are open.
-    fn used_bytes(&self) -> u64 {
+    pub(super) fn used_bytes(&self) -> u64 {
         let size = |file: &FileId| self.files.get(file).map_or(0, |file| file.now.len() as u64);
         let named: BTreeSet<FileId> = self.names.values().copied().collect();
         let unlinked = self.opened.keys().filter(|file| !named.contains(file));

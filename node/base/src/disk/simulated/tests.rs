@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use futures::FutureExt;
+
 use super::*;
 use crate::disk::{Disk, File, Open};
 
@@ -114,7 +116,7 @@ async fn a_full_disk_says_so() {
     file.write_at(12_000, vec![Bytes::from_static(b"0123456789")]).await.unwrap();
     let full = file.write_at(12_010, vec![Bytes::from_static(b"x")]).await.unwrap_err();
     assert_eq!(full.kind(), io::ErrorKind::StorageFull);
-    assert_eq!(disk.space(Path::new("/d")).unwrap().free_bytes, 0);
+    assert_eq!(disk.space(Path::new("/d")).now_or_never().unwrap().unwrap().free_bytes, 0);
     let full = file.allocate(12_011).await.unwrap_err();
     assert_eq!(full.kind(), io::ErrorKind::StorageFull);
     assert_eq!(file.len().unwrap(), 12_010);
@@ -239,7 +241,7 @@ async fn the_disk_fills_at_the_call_that_was_chosen() {
         let refused_from = |from: u64| [0, 1, 2, 3].map(|call| call >= from);
         assert_eq!(refused(&disk, &*file, 1).await, refused_from(chosen));
         assert_eq!(disk.space_calls(), before + 4);
-        assert_eq!(disk.space(Path::new("/d")).unwrap().free_bytes, 0);
+        assert_eq!(disk.space(Path::new("/d")).now_or_never().unwrap().unwrap().free_bytes, 0);
         disk.set_capacity(1 << 20);
         assert_eq!(refused(&disk, &*file, 2).await, [false; 4], "there is room again");
     }
@@ -251,7 +253,7 @@ async fn an_unlinked_file_takes_room_until_it_is_closed() {
     let file = at_risk(&disk).await;
     let again = disk.open(Path::new("/d/f"), Open::Existing).unwrap();
     disk.set_capacity(20_000);
-    let free = || disk.space(Path::new("/d")).unwrap().free_bytes;
+    let free = || disk.space(Path::new("/d")).now_or_never().unwrap().unwrap().free_bytes;
     disk.remove(Path::new("/d/f")).unwrap();
     disk.sync_dir(Path::new("/d")).await.unwrap();
     drop(file);

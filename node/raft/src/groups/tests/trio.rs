@@ -53,6 +53,10 @@ impl Machine for Words {
     fn purgeable(&self) -> Option<u64> {
         self.retained_from.map_or(self.applied, |first| self.applied.min(first.checked_sub(1)))
     }
+
+    fn initial(&self) -> Option<Words> {
+        Some(Words::default())
+    }
 }
 
 const FOUNDERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

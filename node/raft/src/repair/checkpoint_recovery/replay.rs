@@ -6,6 +6,7 @@
 //! applied. The entry at the purge point is committed, so by Raft's Log Matching Property a peer
 //! that holds it has only committed entries before it. Must not know what a command means.
 
+use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -23,14 +24,20 @@ use crate::types::RaftMembership;
 /// How long to wait for each response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The machine of a group that is not open yet. A replay overwrites its state.
+/// A machine that consensus does not use yet, or never will. A replay overwrites its state.
 pub(crate) struct Replay<'a> {
-    pub(crate) machine: &'a Mutex<dyn AnyMachine>,
+    machine: &'a Mutex<dyn AnyMachine>,
     /// Its state before the first entry.
-    pub(crate) initial: Bytes,
+    initial: Bytes,
 }
 
 impl Replay<'_> {
+    /// The `machine` must not have applied any entry.
+    pub(crate) fn of(machine: &Mutex<dyn AnyMachine>) -> io::Result<Replay<'_>> {
+        let initial = machine.lock().checkpoint().map_err(convert::bad)?;
+        Ok(Replay { machine, initial })
+    }
+
     /// The checkpoint that covers exactly the entries up to `end`, which must be committed.
     pub(crate) async fn checkpoint(
         &self,

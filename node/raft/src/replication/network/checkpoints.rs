@@ -41,30 +41,28 @@ impl Connection {
     ) -> Result<SnapshotResponse<Types>, RpcError> {
         let backlog = &self.link()?.backlog;
         let peer = self.transport.liveness.get(self.to);
-        let bytes = snapshot.snapshot.len();
-        let more_pieces = (bytes.saturating_sub(1) / PIECE_BYTES) as u32;
 
         let permit = backlog.try_catch_up_permit();
         if let Some(peer) = peer
             && !self.group.is_meta()
             && (permit.is_none() || !peer.health().responds)
         {
-            drop((snapshot, permit));
-            let mut returns = peer.returns();
+            drop(permit);
             backlog.pause(Instant::now(), peer).await;
-            if more_pieces > 0 && !peer.health().responds {
-                let _ = timeout(PAUSE_PER_PIECE * more_pieces, returns.changed()).await;
-            }
             return Err(unreachable(
                 "the peer is not responding, or other groups are ahead in the queue",
             ));
         }
 
+        let state = snapshot.snapshot.read().await.map_err(unreachable)?;
+        let bytes = state.len();
+        let more_pieces = (bytes.saturating_sub(1) / PIECE_BYTES) as u32;
+
         let message = wire::GroupSnapshot {
             group: self.group.0,
             vote: Some(convert::to_wire_vote(&vote)),
             last: snapshot.meta.last_log_id.as_ref().map(convert::to_wire_id),
-            state: snapshot.snapshot,
+            state,
             to: self.to.0,
             cluster: self.transport.cluster.clone(),
             state_bytes: 0,

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tristream_base::disk::{Disk, Open, SimulatedDisk};
 use tristream_base::entropy::OsEntropy;
 use tristream_base::metrics::Metrics;
@@ -139,7 +140,7 @@ async fn an_installed_checkpoint_outlives_a_power_loss() {
         let last_membership = RaftMembership::default();
         let state = convert::encode_checkpoint(&last_membership, &Bytes::from_static(b"sent"));
         let meta = SnapshotMetaOf { last_log_id: Some(convert::log_id(id(20))), last_membership };
-        driver.install_snapshot(&meta, state).await.expect("installed");
+        driver.install_snapshot(&meta, State::Received(state)).await.expect("installed");
         disk.power_loss(seed);
         let found = restored(&disk.restarted(), "").await.expect("restored");
         assert_eq!(found, ("sent".to_owned(), Some(20)));

@@ -21,6 +21,7 @@ use tristream_proto::domain::limits::GET_RECORDS_BYTES_MAX;
 use tristream_proto::domain::{ReadFrom, RecordPosition, Shard, StoredRecord};
 use tristream_queues::{Action, Handle, Place};
 use tristream_state::metadata::Stream;
+use tristream_state::shard::ReadError;
 
 use super::calls::{Call, Delivered, Obstacle};
 use super::{Error, Term};
@@ -387,11 +388,14 @@ impl Reader {
         let router = &self.term.router;
         let from = RecordPosition::from_counter(place.counter);
         let read = async {
-            Ok(if router.has_replica(shard) {
-                router.replica(shard.group).await?.read(from, count, PAGE_BYTES).await?.records
-            } else {
-                router.read(shard, from, count, PAGE_BYTES).await?.0.records
-            })
+            // Unlike the router, this node's replica needs no quorum for a page at the tip.
+            if router.has_replica(shard) {
+                match router.replica(shard.group).await?.read(from, count, PAGE_BYTES).await {
+                    Err(ReadError::Damaged(_)) => {}
+                    page => return Ok(page?.records),
+                }
+            }
+            Ok(router.read(shard, from, count, PAGE_BYTES).await?.0.records)
         };
         let late = |_| Err(Error::Unavailable(format!("{} could not be read in time", shard.id)));
         timeout(READ_TIME, read).await.unwrap_or_else(late)

@@ -183,6 +183,19 @@ fn a_child_opens_when_it_has_all_its_parents_knew() {
 }
 
 #[test]
+fn the_initial_machine_of_a_used_one_is_that_of_a_new_shard() {
+    let root = parent(3, 7);
+    let mut heir = ShardMachine::new(&child(&[3]));
+    outcome(&mut heir, 1, &inherit(&[root.window(0)], Some(opening(&[(3, 6)]))));
+    assert_eq!(heir.closed(), None);
+
+    for (used, shard) in [(root, Shard { id: ShardId::from(3), ..shard() }), (heir, child(&[3]))] {
+        let initial = used.initial().expect("a shard retains entries");
+        assert_eq!(initial.checkpoint().unwrap(), ShardMachine::new(&shard).checkpoint().unwrap());
+    }
+}
+
+#[test]
 fn damaged_rows_stop_and_change_nothing() {
     let mut machine = ShardMachine::new(&child(&[3]));
     let rows = Bytes::from_static(&[1, 2, 3]);
