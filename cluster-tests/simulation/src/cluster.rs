@@ -2,7 +2,8 @@
 //! down.
 //!
 //! Owns turmoil's simulation. Invariant: a node that stops by itself is a violation, unless a fault
-//! of its disk explains it. Must not know what clients do.
+//! of its disk explains it. A failed read explains only a start that fails. Must not know what
+//! clients do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use super::census::Observer;
 use super::encryption::Decryptor;
 use super::fault::Fault;
 use super::growth::Growth;
-use super::inject::{SOON_MS, STOP_MAX_MS};
+use super::inject::{ReadFault, SOON_MS, STOP_MAX_MS};
 use super::links::{LinkFault, Links};
 use super::names::{AZS, name};
 use super::onlooker::Onlooker;
@@ -41,6 +42,8 @@ pub(super) const LATENCY_MIN: Duration = Duration::from_micros(300);
 /// The time of a sync on a healthy disk.
 pub(super) const SYNC_MIN: Duration = Duration::from_micros(100);
 const SYNC_MAX_MS: [u64; 4] = [1, 3, 10, 30];
+/// The excuse of a node that cannot start because its reads fail.
+pub(super) const FAILED_READS: &str = "failed_reads";
 
 /// A host's name in a run with so many nodes. The clients come after the last one.
 pub(super) fn host(number: usize, nodes: usize) -> &'static str {
@@ -51,12 +54,23 @@ pub(super) fn host(number: usize, nodes: usize) -> &'static str {
 fn excuse(faults: &BTreeSet<&'static str>, reason: &str) -> Option<&'static str> {
     let words = |fault: &str| match fault {
         "failed_sync" => "injected I/O error in sync",
-        "failed_reads" => "Input/output error",
         "full_disk" => "no storage space",
         "empty_disk" => "this data directory is empty",
         _ => unreachable!("{fault} lets no node end"),
     };
-    faults.iter().copied().find(|fault| reason.contains(words(fault)))
+    let mut fatal = faults.iter().copied().filter(|fault| *fault != FAILED_READS);
+    fatal.find(|fault| reason.contains(words(fault)))
+}
+
+/// Whether a start has failed because of a failed read. A node that has started must survive one.
+fn is_unreadable_at_start(faults: &BTreeSet<&'static str>, ended: &Ended) -> bool {
+    let reason = match ended {
+        Ended::NotStarted(reason) => reason,
+        // The last part of a start runs in a task of this kind.
+        Ended::Failed(reason) if reason.starts_with("Boot: ") => reason,
+        Ended::Failed(_) | Ended::Stopped => return false,
+    };
+    faults.contains(FAILED_READS) && reason.contains("Input/output error")
 }
 
 /// Gets every record that a node's disk has synced, with its place in its shard's log.
@@ -130,6 +144,8 @@ pub(super) struct Cluster {
     pub(super) rotten: Option<usize>,
     /// Whether, besides payloads, footers are damaged; otherwise the heads of entries.
     pub(super) footers_rot: Option<bool>,
+    /// The nodes whose reads fail.
+    pub(super) read_faults: BTreeMap<usize, ReadFault>,
     /// Power losses that wait for unsynced bytes.
     pub(super) armed: Vec<Fault>,
     pub(super) replacement: Replacement,
@@ -194,6 +210,7 @@ impl Cluster {
             links: Links::default(),
             rotten: None,
             footers_rot: None,
+            read_faults: BTreeMap::new(),
             armed: Vec::new(),
             replacement: Replacement::default(),
             growth: Growth::new(nodes),
@@ -359,6 +376,9 @@ impl Cluster {
             Undo::Start(node) if !self.runs(node) && self.growth.is_present(node) => {
                 self.count("restarts", 1);
                 tracing::info!(node, "restart");
+                if !self.read_faults.contains_key(&node) {
+                    self.places[node].state.lock().excuses.remove(FAILED_READS);
+                }
                 self.sim.bounce(name(node));
             }
             Undo::Start(_) => {}
@@ -382,11 +402,7 @@ impl Cluster {
                 self.places[node].disk().release_syncs();
             }
             Undo::FreeSpace(node) => self.make_room(node),
-            Undo::Reads(node) => {
-                self.places[node].disk().fail_reads(0);
-                self.places[node].state.lock().excuses.remove("failed_reads");
-                self.process_crash(node, SOON_MS);
-            }
+            Undo::Reads(node) => self.end_read_fault(node),
             Undo::OwnDisk(node) => self.plug_own_disk(node),
             Undo::Kill(node) => {
                 self.process_crash(node, SOON_MS);
@@ -414,6 +430,10 @@ impl Cluster {
 
         match ended {
             Ended::Stopped => self.count("stops_to_the_end", 1),
+            _ if is_unreadable_at_start(&excuses, &ended) => {
+                tracing::info!(node, "not started, because a read failed");
+                self.count("starts_with_failed_reads", 1);
+            }
             Ended::Failed(reason) | Ended::NotStarted(reason)
                 if let Some(why) = excuse(&excuses, &reason) =>
             {
@@ -544,5 +564,20 @@ mod tests {
         assert_eq!(excuse(&faults, "Committer: no storage space"), Some("full_disk"));
         assert_eq!(excuse(&faults, "this data directory is empty, but"), None);
         assert_eq!(excuse(&BTreeSet::new(), synced), None);
+    }
+
+    #[test]
+    fn a_failed_read_excuses_only_a_start() {
+        let faults = BTreeSet::from([FAILED_READS]);
+        let reason = |prefix: &str| format!("{prefix}: Input/output error (os error 5)");
+
+        let not_started = Ended::NotStarted(reason("cannot read identity.toml"));
+        assert!(is_unreadable_at_start(&faults, &not_started));
+        assert!(is_unreadable_at_start(&faults, &Ended::Failed(reason("Boot"))));
+        assert!(!is_unreadable_at_start(&BTreeSet::new(), &not_started));
+
+        let while_running = reason("LogMaintenance");
+        assert_eq!(excuse(&faults, &while_running), None);
+        assert!(!is_unreadable_at_start(&faults, &Ended::Failed(while_running)));
     }
 }

@@ -82,10 +82,11 @@ pub enum Fault {
         #[serde(default)]
         folder: bool,
     },
-    /// The next reads of a node fail, so many of them, for at most so long. A replica that meets
-    /// one stops for good, so the process is killed half-way, and again at the end: its successor
-    /// meets the remaining failures.
+    /// The next reads of a node fail, so many of them, for at most so long. The process is killed
+    /// half-way, so that a start meets the remaining failures.
     FailedReads { node: usize, count: u32, lasts: u64 },
+    /// All reads of a node's disk fail. The process keeps running.
+    UnreadableDisk { node: usize, lasts: u64 },
     /// A node's disk has less free space than its reserve.
     NearlyFullDisk { node: usize, lasts: u64 },
     /// A node's disk is full after so many more writes. The node stops, and gets free space before
@@ -242,6 +243,7 @@ impl Fault {
             "stalled_disk",
             "failed_sync",
             "failed_reads",
+            "unreadable_disk",
             "nearly_full_disk",
             "full_disk",
             "empty_disk",
@@ -291,6 +293,7 @@ impl Fault {
             Fault::StalledDisk { .. } => "stalled_disk",
             Fault::FailedSync { .. } => "failed_sync",
             Fault::FailedReads { .. } => "failed_reads",
+            Fault::UnreadableDisk { .. } => "unreadable_disk",
             Fault::NearlyFullDisk { .. } => "nearly_full_disk",
             Fault::FullDisk { .. } => "full_disk",
             Fault::EmptyDisk { .. } => "empty_disk",
@@ -340,6 +343,7 @@ impl Fault {
             | Fault::StalledDisk { node, .. }
             | Fault::FailedSync { node, .. }
             | Fault::FailedReads { node, .. }
+            | Fault::UnreadableDisk { node, .. }
             | Fault::NearlyFullDisk { node, .. }
             | Fault::FullDisk { node, .. }
             | Fault::Rot { node, .. }

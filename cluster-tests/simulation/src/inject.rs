@@ -11,7 +11,7 @@ use rand::Rng;
 use tristream_base::disk::{Disk, SimulatedDisk};
 
 use super::board::Board;
-use super::cluster::{CLIENTS, Cluster, SYNC_MIN, Undo};
+use super::cluster::{CLIENTS, Cluster, FAILED_READS, SYNC_MIN, Undo};
 use super::fault::Fault;
 use super::links::{ALL_LINKS, Limit};
 use super::names::name;
@@ -29,6 +29,13 @@ const ROOM_BYTES: u64 = 1 << 40;
 /// These nodes, each with the same time until it is back.
 fn all_at(nodes: &[usize], back_after: u64) -> Vec<(usize, u64)> {
     nodes.iter().map(|node| (*node, back_after)).collect()
+}
+
+/// A fault that makes the reads of a disk fail.
+pub(super) struct ReadFault {
+    kind: &'static str,
+    /// How many reads were to fail when it began.
+    count: u32,
 }
 
 impl Cluster {
@@ -154,7 +161,7 @@ impl Cluster {
                 self.places[node].disk().stall(Duration::from_millis(lasts));
                 self.runs(node)
             }
-            // This and the next fault are counted when the node notices them.
+            // The next four faults are counted if the node notices them.
             Fault::FailedSync { node, folder } => {
                 if self.runs(node) {
                     let disk = self.places[node].disk();
@@ -168,10 +175,13 @@ impl Cluster {
                 false
             }
             Fault::FailedReads { node, count, lasts } => {
-                self.places[node].disk().fail_reads(count);
-                self.excuse(node, fault);
+                self.begin_read_fault(node, ReadFault { kind: fault.kind(), count }, lasts);
                 self.after(lasts / 2, Undo::Kill(node));
-                self.after(lasts, Undo::Reads(node));
+                false
+            }
+            Fault::UnreadableDisk { node, lasts } => {
+                let all_reads = ReadFault { kind: fault.kind(), count: u32::MAX };
+                self.begin_read_fault(node, all_reads, lasts);
                 false
             }
             Fault::FullDisk { node, writes } => {
@@ -196,6 +206,28 @@ impl Cluster {
 
     fn excuse(&mut self, node: usize, fault: &Fault) {
         self.places[node].state.lock().excuses.insert(fault.kind());
+    }
+
+    /// Replaces the node's earlier read fault, if it has one.
+    fn begin_read_fault(&mut self, node: usize, fault: ReadFault, lasts: u64) {
+        self.end_read_fault(node);
+
+        self.places[node].disk().fail_reads(fault.count);
+        self.places[node].state.lock().excuses.insert(FAILED_READS);
+        self.read_faults.insert(node, fault);
+        self.after(lasts, Undo::Reads(node));
+    }
+
+    /// Lets the node's reads succeed again. Its process must recover without a restart.
+    pub(super) fn end_read_fault(&mut self, node: usize) {
+        let Some(fault) = self.read_faults.remove(&node) else { return };
+        let disk = self.places[node].disk();
+
+        let has_hit = disk.failing_reads() < fault.count;
+        if has_hit {
+            self.count(&format!("fault_{}", fault.kind), 1);
+        }
+        disk.fail_reads(0);
     }
 
     /// Cuts the power of these nodes; each comes back after its milliseconds.
@@ -266,6 +298,7 @@ impl Cluster {
     /// Gives a node its own disk back. It must not have begun a log on the empty one.
     pub(super) fn plug_own_disk(&mut self, node: usize) {
         self.process_crash(node, SOON_MS);
+        self.end_read_fault(node);
         let Some(strange) = self.places[node].plug_own() else { return };
         self.places[node].state.lock().excuses.clear();
         let log = strange.restarted().list(Path::new(LOG_DIR));
@@ -382,12 +415,14 @@ impl Cluster {
         let disk = self.places[node].disk();
         disk.fail_syncs(0);
         disk.fail_dir_syncs(0);
-        disk.fail_reads(0);
         disk.stall(Duration::ZERO);
         disk.release_syncs();
         disk.set_sync_latency(self.random.random(), SYNC_MIN, self.sync_max);
+        self.end_read_fault(node);
         self.make_room(node);
-        self.places[node].state.lock().excuses.clear();
+
+        // A start that is under way may already have met a failed read.
+        self.places[node].state.lock().excuses.retain(|excuse| *excuse == FAILED_READS);
     }
 
     /// Gives a full disk free space before the node starts again.

@@ -17,6 +17,7 @@
 //! | runs a script of version 2, which real clusters run too | `scenario.rs` |
 //! | carries out each fault | `inject.rs` |
 //! | narrow, gray and long links: drawn from a seed, kept, obeyed | `link_faults.rs`, `links.rs`, `socket.rs` |
+//! | disk faults in two or all zones at once, drawn from a seed | `disk_faults.rs` |
 //! | a node that returns with a backlog | `backlog.rs` |
 //! | lost, old and copied disks, and what an operator does about them | `replacement.rs` |
 //! | truncated, zeroed and deleted files | `damage.rs` |
@@ -65,6 +66,7 @@ mod cluster;
 pub mod commands;
 mod crowd;
 mod damage;
+mod disk_faults;
 mod encryption;
 mod fan_out;
 mod fault;
@@ -111,6 +113,7 @@ mod world;
 pub use archive::{archive_workload, has_archive};
 pub use bucket::{Trouble, with_troubles};
 pub use damage::{FileKind, Harm};
+pub use disk_faults::{has_disk_faults, with_disk_faults};
 pub use fault::{Event, Fault, Milestone, Step, Storm, Victim, schedule};
 pub use growth_faults::{recovers, with_growth, with_recovery};
 pub use plant::Plant;

@@ -269,6 +269,7 @@ fn band(fault: &Fault, count: usize) -> Option<(FaultKind, Vec<usize>, u64, Stri
         Fault::StalledDisk { node, lasts } => on(SlowDisk, node, lasts, "has a disk that hangs"),
         Fault::FailedSync { node, .. } => on(BadDisk, node, 0, "will fail its next sync"),
         Fault::FailedReads { node, lasts, .. } => on(BadDisk, node, lasts, "has reads that fail"),
+        Fault::UnreadableDisk { node, lasts } => on(BadDisk, node, lasts, "cannot read its disk"),
         Fault::NearlyFullDisk { node, lasts } => on(BadDisk, node, lasts, "has a nearly full disk"),
         Fault::FullDisk { node, writes } => {
             on(BadDisk, node, 0, &format!("has room for {writes} more writes"))

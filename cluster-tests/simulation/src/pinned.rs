@@ -12,7 +12,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 51] = planted![
+pub const PLANTED: [(&str, &str); 52] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -23,6 +23,7 @@ pub const PLANTED: [(&str, &str); 51] = planted![
     "skipped-apply",
     "no-crc",
     "truncation-at-bit-rot",
+    "failed-read-is-damage",
     "snapshot-past-the-trim-point",
     "purge-too-far",
     "unproven-tail-reported-as-durable",

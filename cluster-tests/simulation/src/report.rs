@@ -36,7 +36,7 @@ pub struct Report {
 
 /// Events that a sweep must show, besides a fault of each kind and a crash at each step of a
 /// reshard.
-const MUST_HAPPEN: [&str; 77] = [
+const MUST_HAPPEN: [&str; 78] = [
     "nodes_served_during_faults",
     "acked_records",
     "terms",
@@ -47,6 +47,7 @@ const MUST_HAPPEN: [&str; 77] = [
     "stale_pages",
     "stored_calls_ended_with_errors",
     "restarts",
+    "restarts_before_the_audit",
     "writes_torn",
     "records_read_live",
     "records_read_by_iterator",

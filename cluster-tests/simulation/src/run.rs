@@ -3,7 +3,8 @@
 //!
 //! Must not know how a verdict is shown.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::num::NonZeroU32;
@@ -23,7 +24,7 @@ use tristream_checker::history::{self, History, Hope, RecordId};
 use tristream_checker::losses::{self, Losses};
 use tristream_checker::promises::{self, About, Verdict, three_copies_again};
 use tristream_checker::recording::{self, FaultNote};
-use tristream_client::domain::Durability;
+use tristream_client::domain::{Durability, GroupId};
 use tristream_client::recording::Note;
 use tristream_faults::script::Expect;
 use tristream_state::metadata::{View, cluster_version};
@@ -32,6 +33,7 @@ use super::blocks::Copy;
 use super::board::{Board, Phase, STREAM};
 use super::cluster::Cluster;
 use super::fault::{Event, Fault, Milestone};
+use super::inject::SOON_MS;
 use super::names::{AZS, NODES_MAX, name};
 use super::onlooker::Onlooker;
 use super::plant::Plant;
@@ -50,8 +52,11 @@ const FORMING_MAX_MS: u64 = 60_000;
 const CALM_MAX_MS: u64 = 30_000;
 /// The calm lasts at least this long, so that delayed messages arrive within it.
 const CALM_MIN_MS: u64 = 2_000;
+/// Before a restart, compaction has this long to return to the segments that it has postponed.
+const COMPACTION_MS: u64 = 3_000;
 /// What the cluster must do in the calm, and what after it.
 const USABLE: &str = "a reshard, a put to each open shard, a stream created and deleted";
+const COMPLETE: &str = "three complete voters in each group, without a restart";
 const WHOLE: &str = "each replica of each shard read whole";
 /// Every replica is complete within this time of the last put.
 const AUDIT_MAX_MS: u64 = 60_000;
@@ -147,12 +152,17 @@ impl Settings {
 
     /// The number of nodes, with those that the faults add.
     pub(super) fn places(&self) -> usize {
-        let added = self.script.iter().filter_map(|event| match event.fault {
-            Fault::AddNode { node } => Some(node.saturating_add(1)),
-            _ => None,
-        });
-        added.fold(self.nodes, usize::max)
+        places(self.nodes, &self.script)
     }
+}
+
+/// The number of nodes in a run that begins with `nodes` nodes and has these events.
+pub(super) fn places(nodes: usize, events: &[Event]) -> usize {
+    let added = events.iter().filter_map(|event| match event.fault {
+        Fault::AddNode { node } => Some(node.saturating_add(1)),
+        _ => None,
+    });
+    added.fold(nodes, usize::max)
 }
 
 /// For how many seconds a seed keeps records. In one seed of three they expire while faults come.
@@ -286,6 +296,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if settings.plant.is_none() && trace.has_diverged() {
         violations.push("histories_differ between a replica and its leader".to_owned());
     }
+    violations.extend(false_damage(settings, &cluster, trace));
 
     let verdicts = board.change_history(|history| match history.recovery {
         _ if violations.iter().any(|it| it == FOUND) => Vec::new(),
@@ -339,6 +350,24 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     let (hash, log_lines) = trace.sum();
     let hash = format!("{hash:016x}");
     Ok(Report { seed, hash, log_lines, simulated_ms, violations, stories, coverage, losses })
+}
+
+/// The violation of a node that has reported damage, although no fault has changed a synced byte.
+fn false_damage(settings: &Settings, cluster: &Cluster, trace: &Trace) -> Option<String> {
+    let line = trace.first_damage()?;
+
+    let coverage = cluster.coverage();
+    let has_damaged =
+        ["fault_rot", "fault_damaged_file"].iter().any(|it| coverage.contains_key(*it));
+    // Other planted bugs can lose synced bytes, and a scenario flips bits through the node's API.
+    let sought = Plant::Node(planted::Plant::FailedReadIsDamage);
+    let may_have_damaged =
+        settings.plant.is_some_and(|plant| plant != sought) || settings.is_scenario();
+    if has_damaged || may_have_damaged {
+        return None;
+    }
+
+    Some(format!("only_changed_bytes_are_damage BROKEN: no disk was damaged, but: {line}"))
 }
 
 /// Goes through the phases. The error says why the run could not continue.
@@ -422,6 +451,10 @@ fn phases(
         || hope(cluster, board, REPLACED, REPLACED_MAX_MS, unreplaced)?)
         && hope(cluster, board, USABLE, CALM_MAX_MS, |_| board.unhealed())?
     {
+        if settings.workloads.contains(&Workload::Restart) {
+            restart_all(cluster, board)?;
+        }
+
         board.enter(Phase::Audit);
         let unread = |_: &Cluster| (board.phase() != Phase::Done).then(|| board.waits_for());
         hope(cluster, board, WHOLE, AUDIT_MAX_MS, unread)?;
@@ -441,6 +474,35 @@ fn phases(
     until(cluster, CENSUS_MAX_MS, board, is_whole)?;
     board.change_history(|history| history.replicas.census = cluster.census());
     Ok(())
+}
+
+/// Cuts the power of all nodes, so that none can write a last checkpoint, and starts them again.
+fn restart_all(cluster: &mut Cluster, board: &Board) -> Result<(), String> {
+    until(cluster, COMPACTION_MS, board, |_| false)?;
+
+    // The restart would hide a replica that cannot recover without one. Producers still write, so
+    // the groups need not be complete at the same moment.
+    let waiting = RefCell::new(BTreeSet::from_iter(cluster.census().iter().map(|it| it.group)));
+    let first_flaw = |cluster: &Cluster| flaw_among(cluster, &mut waiting.borrow_mut());
+    hope(cluster, board, COMPLETE, CALM_MAX_MS, first_flaw)?;
+
+    let nodes: Vec<_> = cluster.growth.present().map(|node| (node, SOON_MS)).collect();
+    cluster.power_loss(&nodes);
+    cluster.count("restarts_before_the_audit", 1);
+    Ok(())
+}
+
+/// Keeps only the groups in `waiting` that lack three complete voters, and says why the first does.
+fn flaw_among(cluster: &Cluster, waiting: &mut BTreeSet<GroupId>) -> Option<String> {
+    let mut flaws = BTreeMap::new();
+    for census in cluster.census().iter().filter(|it| waiting.contains(&it.group)) {
+        if let Some(flaw) = three_copies_again::flaw(census) {
+            flaws.insert(census.group, flaw);
+        }
+    }
+
+    waiting.retain(|group| flaws.contains_key(group));
+    flaws.first_key_value().map(|(group, flaw)| format!("group {group}: {flaw}"))
 }
 
 /// Inflicts the faults of a seed, or of a script without a version.

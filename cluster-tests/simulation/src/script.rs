@@ -106,6 +106,9 @@ pub enum Workload {
     Flood,
     /// Readers that poll the tip of each shard in each zone, all the time.
     Pollers,
+    /// All nodes lose power between the calm and the audit, which then sees only what their disks
+    /// have kept.
+    Restart,
 }
 
 impl Script {

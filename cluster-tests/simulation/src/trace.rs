@@ -24,6 +24,9 @@ const MEMORY_LOST: &str = "a node has lost data";
 /// The log line of a replica whose leader lacks committed entries.
 const DIVERGED: &str = "histories differ";
 
+/// What a node says of an entry, and of a checkpoint, that it takes for damaged.
+const DAMAGED: [&str; 2] = ["log entry is damaged on disk", "is damaged, in segment"];
+
 /// The log line of a replica of the tables that was too far behind for the leader's log.
 const TABLES_SNAPSHOT: &str = "installed a snapshot from the leader group=1000000000000";
 
@@ -41,6 +44,7 @@ struct State {
     leader_moves: u64,
     lost_memories: u64,
     has_diverged: bool,
+    first_damage: Option<String>,
     table_snapshots: u64,
     line: String,
     file: Option<BufWriter<File>>,
@@ -79,6 +83,11 @@ impl Trace {
         self.state.lock().has_diverged
     }
 
+    /// The first line in which a node has called an entry or a checkpoint damaged.
+    pub(super) fn first_damage(&self) -> Option<String> {
+        self.state.lock().first_damage.clone()
+    }
+
     /// How many snapshots the replicas of the tables have installed.
     pub(super) fn table_snapshots(&self) -> u64 {
         self.state.lock().table_snapshots
@@ -91,6 +100,10 @@ impl State {
         self.lost_memories += u64::from(self.line.contains(MEMORY_LOST));
         self.has_diverged |= self.line.contains(DIVERGED);
         self.table_snapshots += u64::from(self.line.contains(TABLES_SNAPSHOT));
+        if self.first_damage.is_none() && DAMAGED.iter().any(|words| self.line.contains(words)) {
+            self.first_damage = Some(self.line.trim().to_owned());
+        }
+
         self.line.push('\n');
         // FNV-1a over words: what matters is that it is the same everywhere, and quick.
         for piece in self.line.as_bytes().chunks(8) {

@@ -86,6 +86,7 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         | Workload::Renewal
         | Workload::Archive
         | Workload::LateArchive
+        | Workload::Restart
         | Workload::Availability => None,
     }));
     all
@@ -120,6 +121,7 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         | Workload::LostResponses
         | Workload::Pollers
         | Workload::Flood
+        | Workload::Restart
         | Workload::Renewal
         | Workload::Archive
         | Workload::LateArchive

@@ -162,6 +162,13 @@ impl Run {
         !self.is_fixed() && crate::recovers(seed)
     }
 
+    /// Whether the seed draws disk faults in several zones at once, and a restart before its audit.
+    /// A lower level of durability may lose records in both.
+    fn has_disk_faults(&self, seed: u64) -> anyhow::Result<bool> {
+        let is_drawn = self.script()?.is_none() && !self.recovers(seed);
+        Ok(is_drawn && self.durability.is_none() && crate::has_disk_faults(seed))
+    }
+
     /// Whether the seed draws an archive. Every seed does for a planted bug that needs one.
     fn has_archive(&self, seed: u64) -> anyhow::Result<bool> {
         let pinned = self.plant.as_deref().map(pinned::script).transpose()?.flatten();
@@ -203,6 +210,9 @@ impl Run {
         let loses_records = self.durability.is_some_and(|level| !level.is_full());
         workloads.retain(|workload| !(loses_records && *workload == Workload::Group));
         workloads.extend(self.has_archive(seed)?.then(|| crate::archive_workload(seed)));
+        if self.has_disk_faults(seed)? {
+            workloads.push(Workload::Restart);
+        }
         Ok(workloads)
     }
 
@@ -224,6 +234,10 @@ impl Run {
                 crate::with_growth(events, seed, span_ms, nodes)
             }
         };
+        if self.has_disk_faults(seed)? {
+            let nodes = self.nodes()?.unwrap_or(3);
+            all = crate::with_disk_faults(all, seed, self.seconds()? * 1000, nodes);
+        }
         if self.has_archive(seed)? {
             all = crate::with_troubles(all, seed, self.seconds()? * 1000);
         }

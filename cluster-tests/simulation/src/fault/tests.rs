@@ -34,6 +34,8 @@ fn every_kind_is_drawn() {
     let events =
         (0..200).flat_map(|seed| super::super::with_growth(mixed(seed), seed, 20_000, None));
     let events = events.chain(super::super::with_recovery(1, 20_000));
+    let of_disks = (0..20).flat_map(|seed| crate::with_disk_faults(Vec::new(), seed, 20_000, 3));
+    let events = events.chain(of_disks);
     let drawn: BTreeSet<&str> = events.map(|event| event.fault.kind()).collect();
     assert_eq!(drawn, Fault::kinds().chain(["wait"]).collect());
 }

@@ -20,6 +20,8 @@ pub(crate) static NARROW_EVERYWHERE: LazyLock<Report> =
     LazyLock::new(|| scripted("narrow_everywhere.json"));
 pub(crate) static FAR_ZONES: LazyLock<Report> = LazyLock::new(|| scripted("far_zones.json"));
 pub(crate) static BACKLOG: LazyLock<Report> = LazyLock::new(|| scripted("backlog.json"));
+pub(crate) static UNREADABLE_DISKS: LazyLock<Report> =
+    LazyLock::new(|| scripted("unreadable_disks.json"));
 pub(crate) static REPLACEMENTS: LazyLock<(Report, String)> =
     LazyLock::new(|| with_page(&["--script", &script("replacements.json")]));
 pub(crate) static THREE_SIX_THREE: LazyLock<(Report, String)> =
@@ -127,6 +129,7 @@ pub(crate) fn sum_of_scripts() -> Sum {
         &*NARROW_EVERYWHERE,
         &*FAR_ZONES,
         &*BACKLOG,
+        &*UNREADABLE_DISKS,
         &REPLACEMENTS.0,
         &THREE_SIX_THREE.0,
     ];

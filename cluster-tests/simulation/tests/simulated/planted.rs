@@ -96,6 +96,8 @@ pinned! {
         split_without_seal "split-without-seal",
         no_relay "no-relay",
         proposes_after_seal "proposes-after-seal",
+        // No node can read its disk while a closed shard, already purged, wakes for a trim.
+        failed_read_is_damage "failed-read-is-damage",
     ]
     barrier_ignores_vote "barrier-ignores-vote",
     progress_unchecked "progress-unchecked",

@@ -6,8 +6,8 @@ use std::process::Command;
 use tristream_simulation::Sum;
 
 use crate::lab::{
-    ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, RESHARDS, ROT, count, lab, report, reports, script,
-    scripted, stdout, sum_of_scripts, with_page,
+    ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, RESHARDS, ROT, UNREADABLE_DISKS, count, lab, report,
+    reports, script, scripted, stdout, sum_of_scripts, with_page,
 };
 
 /// Simulated seconds of faults in each random seed. Long sweeps are a job for `tristream-lab`.
@@ -107,6 +107,18 @@ fn power_fails_everywhere_in_every_seed_that_is_to_have_it() {
 fn disks_fail_in_every_way_that_a_node_is_to_survive() {
     for what in OF_DISKS {
         assert!(count(DISKS.iter(), what) > 0, "{what}: {:?}", *DISKS);
+    }
+}
+
+/// The parent of the split is partly purged when the reads begin to fail, and the rest of its
+/// records expire meanwhile.
+#[test]
+fn shards_are_purged_and_keep_their_records_although_no_disk_can_be_read() {
+    let report = &*UNREADABLE_DISKS;
+    assert_eq!(count([report], "fault_unreadable_disk"), 3, "{report:?}");
+    assert_eq!(count([report], "restarts"), 3, "only those before the audit: {report:?}");
+    for what in ["fault_split", "purges", "restarts_before_the_audit"] {
+        assert!(count([report], what) > 0, "{what}: {report:?}");
     }
 }
 
