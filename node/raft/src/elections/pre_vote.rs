@@ -64,7 +64,7 @@ pub(super) async fn try_election(groups: &Groups, id: GroupId, pause: Duration) 
     }
 }
 
-/// Requests pre-votes. Returns whether this replica is a voter, a quorum has granted its request,
+/// Requests pre-votes. Returns whether this replica may campaign, a quorum has granted its request,
 /// and no other candidate holds its pre-vote lock.
 async fn wins_pre_vote(groups: &Groups, id: GroupId, group: &dyn Replica, pause: Duration) -> bool {
     let voters = group.voters();
@@ -123,7 +123,7 @@ async fn wins_pre_vote(groups: &Groups, id: GroupId, group: &dyn Replica, pause:
         }
     }
 
-    is_voter
+    is_voter || group.is_outgoing_voter()
 }
 
 /// Responds to a pre-vote request: whether the candidate would get this replica's vote. Changes no

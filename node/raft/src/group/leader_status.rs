@@ -148,9 +148,7 @@ impl Inner {
             Some(leader) if is_within(self.last_message(leader), timeout) => {
                 ReplicaState::Follower { claimed_by: None }
             }
-            _ if (self.is_learner() || self.needs_no_leader()) && !self.awaits_log() => {
-                ReplicaState::Idle
-            }
+            _ if self.starts_no_election() => ReplicaState::Idle,
             former => {
                 let is_new_term = term == 0 || term != self.opened_in;
                 let is_electing = self.is_retired() || (former.is_none() && is_new_term);
@@ -162,6 +160,11 @@ impl Inner {
                 }
             }
         }
+    }
+
+    fn starts_no_election(&self) -> bool {
+        let is_passive = self.is_learner() && !self.is_outgoing_voter();
+        (is_passive || self.needs_no_leader()) && !self.awaits_log()
     }
 
     pub(crate) fn is_stepping_down(&self, term: u64) -> bool {

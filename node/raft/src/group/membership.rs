@@ -260,6 +260,21 @@ impl Inner {
             || self.transport.diverged.contains(self.id)
     }
 
+    /// Whether this replica of the metadata loses its vote by an entry that is not committed yet.
+    /// It may be the only survivor with that entry, so it must still campaign (Ongaro, Consensus:
+    /// Bridging Theory and Practice, 2014, section 4.2.2). A replica of a shard leaves its group by
+    /// that entry, and so is not sent it.
+    pub(crate) fn is_outgoing_voter(&self) -> bool {
+        if !self.id.is_meta() || is_voter(&self.raft, self.me) {
+            return false;
+        }
+
+        let metrics = self.raft.server_metrics();
+        let committed = metrics.borrow_watched().committed_membership_config.clone();
+        let was_voter = committed.voter_ids().any(|id| id == self.me.0);
+        was_voter && !self.transport.diverged.contains(self.id)
+    }
+
     /// Whether a recovery has made this replica a voter before it has the log. No move wakes the
     /// group for it.
     pub(crate) fn awaits_log(&self) -> bool {

@@ -100,6 +100,7 @@ pub(crate) trait Replica: Send + Sync {
     fn status(&self) -> Status;
     fn voters(&self) -> Voters;
     fn is_learner(&self) -> bool;
+    fn is_outgoing_voter(&self) -> bool;
     /// See [`Groups::step_move`](crate::Groups::step_move). `None`: this node must give up the
     /// leadership first.
     fn step_move<'a>(
@@ -363,6 +364,10 @@ impl Replica for Inner {
 
     fn is_learner(&self) -> bool {
         Inner::is_learner(self)
+    }
+
+    fn is_outgoing_voter(&self) -> bool {
+        Inner::is_outgoing_voter(self)
     }
 
     fn step_move<'a>(

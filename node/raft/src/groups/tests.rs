@@ -9,6 +9,7 @@ mod dormancy;
 mod failed_reads;
 mod large_states;
 mod lost_memory;
+mod outgoing_voter;
 mod peer_port;
 mod reopening;
 mod trio;

@@ -82,17 +82,19 @@ impl Running {
     }
 }
 
-async fn seats() -> Vec<Seat> {
+/// The seats of the nodes 1, 2 and so on. A fourth node is in the zone of the third.
+pub(super) async fn seats(count: u64) -> Vec<Seat> {
     let mut seats = Vec::new();
     let mut members = Vec::new();
     let net = Arc::new(MemoryNet::default());
-    for node in FOUNDERS {
-        let az = format!("az-{node}");
-        let peer = format!("az-{node}:1");
+    for node in (1..=count).map(NodeId) {
+        let name = format!("az-{node}");
+        let az = format!("az-{}", node.min(NodeId(3)));
+        let peer = format!("{name}:1");
         let (inbound, now) = watch::channel(None);
         let (line, line_now) = watch::channel(Line::default());
         serve(&net, &peer, PeerPort { inbound: now, line: line_now }).await;
-        members.push(Member { node, name: az.clone(), az, peer, kinesis: String::new() });
+        members.push(Member { node, name, az, peer, kinesis: String::new() });
         let members = Members {
             cluster: "c".to_owned(),
             me: node,
@@ -201,7 +203,11 @@ pub(super) struct Trio {
 
 impl Trio {
     pub(super) async fn open(id: GroupId) -> Trio {
-        let seats = seats().await;
+        Trio::open_at_seats(id, seats(3).await).await
+    }
+
+    /// Starts the nodes of the first three seats.
+    pub(super) async fn open_at_seats(id: GroupId, seats: Vec<Seat>) -> Trio {
         let running = Vec::new();
         let groups = Vec::new();
         let mut trio = Trio { id, seats, running, groups };
