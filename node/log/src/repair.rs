@@ -10,6 +10,7 @@ use std::io;
 
 use tokio::sync::oneshot;
 use tristream_base::disk::File;
+use tristream_base::tasks::Kind;
 use tristream_boxed::boxed;
 use tristream_proto::domain::GroupId;
 
@@ -132,7 +133,7 @@ impl Shared {
 
     /// Checks the footer of a sealed segment, and rebuilds it from the blocks if it is damaged or
     /// unreadable. Returns `true` if the caller must repeat its lookup, because the footer was
-    /// rebuilt or the segment was removed.
+    /// rebuilt or the segment was removed. A failed write or sync stops the node.
     #[boxed]
     pub(super) async fn repair_footer(&self, sequence: u64) -> io::Result<bool> {
         let Ok(_alone) = self.footer_repair.acquire().await else { return Err(self.stopped()) };
@@ -156,8 +157,12 @@ impl Shared {
             return Err(footer::lost(&header));
         };
         let encoded = footer::encode(&header, &directory, len, last_batch);
-        writer::write_footer(&*file, &encoded).await?;
-        file.sync().await?;
+        let written = async {
+            writer::write_footer(&*file, &encoded).await?;
+            file.sync().await
+        };
+        written.await.inspect_err(|error| self.tasks.failed(Kind::LogMaintenance, error))?;
+
         // The new footer may list different checkpoints than the old one, because recovery leaves
         // out damaged ones. Its sections may therefore have moved, so store the new trailer. Each
         // entry keeps its row in the table.

@@ -7,7 +7,7 @@
 //! time. A group that waits for the repair of its log occupies one of several job slots, and is
 //! tried last the next time. Must not know who leads the groups.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -130,6 +130,7 @@ pub(super) fn spawn(
         busy: BTreeSet::new(),
         given_up: BTreeSet::new(),
         retries: Retries::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
+        unexplained: BTreeMap::new(),
         restarts: Restarts::new(),
         retired: BTreeSet::new(),
         all_open,
@@ -160,6 +161,8 @@ struct Reconciler {
     /// Those of `busy` whose opening is cancelled, because the group was deleted.
     given_up: BTreeSet<GroupId>,
     retries: Retries<(GroupId, bool)>,
+    /// How often each job has failed since the last failure that its disk explains.
+    unexplained: BTreeMap<(GroupId, bool), u32>,
     /// Groups that were open and have stopped.
     restarts: Restarts,
     /// Closed shards that are retired here.
@@ -302,6 +305,7 @@ impl Reconciler {
         jobs.extend(plan.discard.into_iter().map(Job::Discard));
         let wanted: BTreeSet<_> = jobs.iter().map(Job::key).collect();
         self.retries.retain(|key| wanted.contains(&key));
+        self.unexplained.retain(|key, _| self.retries.times(*key) > 0);
         jobs.sort_by_key(|job| self.retries.times(job.key()));
         let is_due = |job: &Job| self.retries.is_due(job.key(), now);
         let wakes = open.iter().copied().filter(|group| self.is_woken(*group)).map(Job::Wake);
@@ -441,8 +445,12 @@ impl Reconciler {
                 let times = self.retries.failed(key, Instant::now());
                 let reason = format!("cannot {step} group {group}: {error:#}");
                 tracing::warn!(%group, times, reason, "a job failed: trying again after a pause");
+
                 // A restart would not help while the disk fails, and would stop the other groups.
-                if times >= FAILURES_MAX && !self.groups.has_failed_reads(group) {
+                let unexplained = self.unexplained.entry(key).or_default();
+                *unexplained =
+                    if self.groups.has_failed_reads(group) { 0 } else { *unexplained + 1 };
+                if *unexplained >= FAILURES_MAX {
                     self.tasks.failed(Kind::Reconciler, reason);
                 }
                 true

@@ -145,3 +145,17 @@ async fn a_file_that_is_too_short_is_damaged() {
     assert!(!busy.has_failed_reads());
     bench.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_sync_of_a_rebuilt_footer_stops_the_node() {
+    let mut bench = Bench::simulated();
+    let log = filled(&mut bench).await;
+    let disk = bench.simulated.clone().unwrap();
+    let end = bench.content(FIRST).await.len() as u64;
+    disk.fail_reads_of(&bench.path(FIRST), end - ALIGN_BYTES..end, Lasting::ForEver).unwrap();
+
+    disk.fail_syncs(1);
+    assert!(log.group(BUSY).repair_footer_of(0).await.is_err());
+    assert!(bench.failure().await.starts_with("LogMaintenance"));
+    bench.stop().await;
+}
