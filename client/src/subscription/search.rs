@@ -71,7 +71,12 @@ impl Search {
             let wait = async move {
                 let received = first_event(&client, node, request).await;
                 if let Err(error) = &received {
-                    follow_moves(&client, &stream, &shard, Some(node), retries, error).await;
+                    let error = error.clone();
+                    // It holds a lock of the client, so it must go on while nobody reads.
+                    let learned = tokio::spawn(async move {
+                        follow_moves(&client, &stream, &shard, Some(node), retries, &error).await;
+                    });
+                    let _ = learned.await;
                 }
                 (node, received)
             };
