@@ -320,7 +320,7 @@ fn sources() -> String {
         }
     }
     let mut text = String::new();
-    for directory in ["client", "node", "worker", "cluster-tests"] {
+    for directory in ["client", "node", "proto", "worker", "cluster-tests"] {
         collect(&workspace_root().join(directory), &mut text);
     }
     text
