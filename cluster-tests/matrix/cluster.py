@@ -166,8 +166,8 @@ class Cluster:
             self.wait_until_ready(nodes)
         self.wait_until_ready()
         keeping = KEEPING + "".join(f"    server {it.name} {it.ip}:4567\n" for it in self.nodes)
-        for name, settings in (("haproxy", self.shipped_settings()), ("keeping", keeping)):
-            Path(f"{name}.cfg").write_text(settings)
+        for name, text in (("haproxy", self.shipped_settings()), ("keeping", keeping)):
+            Path(f"{name}.cfg").write_text(text)
             start(self.home / f"{name}.log", "haproxy", "-db", "-f", f"{name}.cfg")
         wait("the balancers", lambda: [get(f"{it}:4560", "/readyz") for it in addresses])
 
