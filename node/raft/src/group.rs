@@ -99,6 +99,8 @@ pub(super) struct Inner {
     /// This replica must not stay leader. It sends no heartbeats and drops its leadership claim, so
     /// that the others elect a new leader.
     pub(super) is_resigning: AtomicBool,
+    /// This replica led the term in which it was opened, and has begun an election for a later one.
+    pub(super) has_left_own_term: AtomicBool,
     /// Canceled when the group closes; ends all waits for repairs.
     pub(super) closing: CancellationToken,
     /// Canceled when the group closes or becomes dormant: consensus ends on purpose.

@@ -270,6 +270,7 @@ impl Groups {
             pre_vote_lock: Mutex::default(),
             room: registry.room.clone(),
             is_resigning: AtomicBool::new(false),
+            has_left_own_term: AtomicBool::new(false),
             has_ended: AtomicBool::new(false),
         });
 

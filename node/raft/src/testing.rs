@@ -37,11 +37,11 @@ pub(super) async fn serve(net: &MemoryNet, address: &str, service: impl Raft) {
     tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(port, incoming));
 }
 
-/// Responds as the node that the caller expects.
+/// Responds as the node that the caller expects. A fourth node is in the zone of the third.
 async fn probe(
     request: Request<wire::ProbeRequest>,
 ) -> Result<Response<wire::ProbeResponse>, Status> {
     let wire::ProbeRequest { cluster, to: node, .. } = request.into_inner();
-    let az = format!("az-{node}");
+    let az = format!("az-{}", node.min(3));
     Ok(Response::new(wire::ProbeResponse { cluster, node, az, ..Default::default() }))
 }

@@ -13,8 +13,9 @@ use tristream_proto::domain::{GroupId, NodeId};
 
 /// How long each replica waits for the one whose turn is before its own.
 const TURN: Duration = Duration::from_millis(200);
-/// The grace period grows with each term that begins without a leader, up to this factor.
-const GRACE_FACTOR_MAX: u32 = 8;
+/// The grace period doubles with each term that begins without a leader, at most this often. It
+/// then outlasts the syncs of an election on the slowest disks that do not count as stalled.
+const GRACE_DOUBLINGS_MAX: u32 = 4;
 /// The first pause after an attempt. It doubles with each further attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest pause after an attempt, and what each scheduled group adds to that limit.
@@ -54,7 +55,8 @@ struct Item {
 impl Item {
     fn due(&self) -> Instant {
         // Elections that fail one after the other need more time: the disks may be slow.
-        let grace_period = self.leaderless.grace_period * self.terms.clamp(1, GRACE_FACTOR_MAX);
+        let doublings = self.terms.saturating_sub(1).min(GRACE_DOUBLINGS_MAX);
+        let grace_period = self.leaderless.grace_period * (1 << doublings);
         self.next_attempt.unwrap_or(self.since + grace_period + TURN * self.leaderless.turn)
     }
 }
@@ -93,9 +95,12 @@ impl ElectionSchedule {
     /// Resets the backoff, so that the replicas take turns from the start. For when a peer has gone
     /// down or returned, because an attempt that failed before may succeed now.
     pub(super) fn reset_backoff(&mut self, now: Instant) {
-        for item in self.items.values_mut().filter(|item| item.attempts > 0) {
-            item.next_attempt = Some(now + TURN * item.leaderless.turn);
-            item.attempts = 0;
+        for item in self.items.values_mut() {
+            item.terms = 0;
+            if item.attempts > 0 {
+                item.next_attempt = Some(now + TURN * item.leaderless.turn);
+                item.attempts = 0;
+            }
         }
     }
 
@@ -208,6 +213,20 @@ mod tests {
         assert_eq!(schedule.due(now + TURN), [id]);
         schedule.update(id, None, now + TURN);
         assert_eq!(schedule.next(), None);
+    }
+
+    #[test]
+    fn failed_elections_double_the_grace_period_until_a_peer_comes_or_goes() {
+        let mut schedule = ElectionSchedule::default();
+        let now = Instant::now();
+        for (term, factor) in (1..).zip([1, 1, 2, 4, 8, 16, 16]) {
+            let leaderless = LeaderlessGroup { term, grace_period: TURN, ..FIRST };
+            schedule.update(GroupId::META, Some(leaderless), now);
+            assert_eq!(schedule.next(), Some(now + factor * TURN));
+        }
+
+        schedule.reset_backoff(now);
+        assert_eq!(schedule.next(), Some(now + TURN));
     }
 
     #[test]

@@ -290,15 +290,17 @@ impl Replica for Inner {
         Box::pin(async move {
             self.check_candidacy()?;
             let vote = self.raft.server_metrics().borrow_watched().vote;
-            if vote.is_committed()
-                && vote.leader_id().node_id == self.me.0
-                && vote.leader_id().term == self.opened_in
+            let is_restarted_leader = vote == RaftVote::new_committed(self.opened_in, self.me.0);
+
+            // openraft has demoted the vote of such a leader in memory only, and refuses a transfer
+            // while that differs from the saved vote. Voters that have lost the leader also accept
+            // an ordinary RequestVote. A slow disk delays the new vote in the metrics, and each
+            // further trigger would delay it more.
+            if is_restarted_leader && !self.has_left_own_term.swap(true, atomic::Ordering::Relaxed)
             {
-                // This is a leader that has restarted. openraft has demoted its vote in memory
-                // only, and refuses a transfer while that differs from the saved vote. Voters that
-                // have lost the leader also accept an ordinary RequestVote.
                 return self.raft.trigger().elect(false).await.map_err(|e| e.to_string());
             }
+
             let request = TransferLeaderRequest::new(vote, self.me.0, None);
             let response = self.raft.handle_transfer_leader(request).await;
             response.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
