@@ -119,6 +119,13 @@ impl Router {
         at_leader(search, leader, until, &*self.inner.entropy, attempt).await
     }
 
+    /// Whether this node cannot give a barrier, but would take the whole time to find out: a leader
+    /// with a stalled disk cannot save the term of its successor.
+    fn is_stuck_in(&self, group: GroupId) -> bool {
+        let groups = &self.inner.groups;
+        groups.is_stalled() && groups.led_by(group) != Some(self.inner.me)
+    }
+
     /// Asks one node for a barrier, which it gives only if a quorum confirms it as the leader.
     pub(crate) fn barrier_at(
         &self,
@@ -129,6 +136,9 @@ impl Router {
         let left = left.min(self.with_round_trips(ATTEMPT_TIME));
         Box::pin(async move {
             match route {
+                Route::Here if self.is_stuck_in(group) => {
+                    Err(AttemptError::retry("this node has a stalled disk"))
+                }
                 Route::Here => Ok(self.local_barrier(group, left).await?),
                 Route::There(node) => self.inner.forward.read_barrier(node, group, left).await,
                 Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
