@@ -73,6 +73,7 @@ impl Search {
                 if let Err(error) = &received {
                     let error = error.clone();
                     // It holds a lock of the client, so it must go on while nobody reads.
+                    #[expect(clippy::disallowed_methods, reason = "a library has no `Tasks`")]
                     let learned = tokio::spawn(async move {
                         follow_moves(&client, &stream, &shard, Some(node), retries, &error).await;
                     });

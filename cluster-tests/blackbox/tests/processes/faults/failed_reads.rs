@@ -113,7 +113,7 @@ async fn a_reader_at_a_failing_disk_is_served_by_peers_without_repairs() -> anyh
 async fn a_seek_that_no_disk_can_serve_names_the_cause() -> anyhow::Result<()> {
     let (cluster, client) = start_small(&[]).await?;
     put(&client, STREAM, 100).await?;
-    let time = SystemTime::now();
+    let time = SystemTime::UNIX_EPOCH + SystemTime::UNIX_EPOCH.elapsed()?;
     for _ in 0..40 {
         put(&client, STREAM, MIB / 10).await?;
     }
