@@ -33,6 +33,9 @@ x-environment: &environment
   TRISTREAM_NODES_ON_MACHINE: "${TRISTREAM_NODES_ON_MACHINE:-3}"
   TRISTREAM_KINESIS_LISTEN: 0.0.0.0:4567
   TRISTREAM_PEER_LISTEN: 0.0.0.0:5567
+  # The ports are published only on loopback, so the nodes may serve them without keys and without TLS.
+  TRISTREAM_OPEN: "1"
+  TRISTREAM_ALLOW_PLAIN_HTTP: "1"
   # The service `endpoint` connects here, and passes on each caller's address with the PROXY protocol.
   TRISTREAM_PROXY_LISTEN: 0.0.0.0:4560
   TRISTREAM_PROXY_FROM: endpoint
@@ -54,7 +57,7 @@ x-environment: &environment
   # `TRISTREAM_ALLOW_ORIGIN=https://app.example docker compose up -d`.
   TRISTREAM_ALLOW_ORIGIN: "${TRISTREAM_ALLOW_ORIGIN:-}"
   # `TRISTREAM_SECURE=1 docker compose up -d` secures the cluster for good: see docs/operating/security.md. The secret
-  # and the root key are then in this directory.
+  # and the root key are then in this directory. Until then it has the storage key of encrypted streams.
   TRISTREAM_SECURE: "${TRISTREAM_SECURE:-}"
   TRISTREAM_SECRETS: /var/lib/tristream-secrets
   # Off by default. A fault needs the token, which the first node generates: see docs/guides/faults.md.
@@ -157,7 +160,9 @@ services:
     command: [worker]
     environment:
       TRISTREAM_ENDPOINTS: az-a:5567,az-b:5567,az-c:5567
+      # Create deploy/worker.toml for anything but buckets: see docs/operating/workers.md. Git ignores it.
       TRISTREAM_WORKER_CONFIG: /etc/tristream/worker.toml
+      TRISTREAM_BUCKET_ROOT: /var/lib/tristream-buckets
       # On a secured cluster the nodes put the workers' key here. Workers never see the cluster secret.
       TRISTREAM_WORKER_KEY_DIR: /var/lib/tristream-secrets/worker
     volumes:
@@ -174,6 +179,18 @@ services:
     <<: *tool
     extends: { file: deploy/compose/base.yml, service: shell }
     command: [bash]
+  # Writes the directory of az-a, and can read a backup of any owner: see docs/operating/backup.md.
+  restore:
+    <<: *image
+    extends: { file: deploy/compose/base.yml, service: restore }
+    profiles: [tools]
+    networks: [cluster]
+    healthcheck: { disable: true }
+    environment:
+      <<: *environment
+      TRISTREAM_AZ: az-a
+    volumes:
+      - az-a:/var/lib/tristream
   lab:
     extends: { file: deploy/compose/base.yml, service: lab }
     # The first `run` builds this image. Its own profile keeps `up` and the other tools from building it.

@@ -133,8 +133,9 @@ impl Access {
         })
     }
 
-    /// Performs the TLS handshake.
-    pub(crate) async fn encrypt(&self, connection: Connection) -> io::Result<Connection> {
+    /// Performs the TLS handshake with a node.
+    #[doc(hidden)]
+    pub async fn encrypt(&self, connection: Connection) -> io::Result<Connection> {
         let name = ServerName::try_from(NATIVE_SERVER_NAME).map_err(io::Error::other)?;
         let authority = self.reload.as_ref().and_then(|reload| reload());
         let current = authority.and_then(|it| Access::new(&it, self.credentials().clone()).ok());

@@ -195,32 +195,46 @@ impl Client {
 
     /// Begins to delete a stream.
     pub async fn delete_stream(&self, name: &StreamName) -> Result<(), Error> {
-        self.delete_and_name(name).await.map(drop)
-    }
-
-    /// The same. Returns the stream that the name meant, unless an older node has responded.
-    #[doc(hidden)]
-    pub async fn delete_and_name(&self, name: &StreamName) -> Result<Option<StreamName>, Error> {
         let request = wire::DeleteStreamRequest { name: name.to_string() };
-        let meant = self
-            .ask(Policy::OnlyWithoutEffect, |mut node| {
-                let request = request.clone();
-                async move {
-                    let response = answer(node.delete_stream(request).await)?;
-                    accepted(response.refusal).map(|()| response.name)
-                }
-            })
-            .await?;
+        self.ask(Policy::OnlyWithoutEffect, |mut node| {
+            let request = request.clone();
+            async move { accepted(answer(node.delete_stream(request).await)?.refusal) }
+        })
+        .await?;
         self.inner.maps.forget_name(name);
-        Ok(meant.parse().ok())
+        Ok(())
     }
 
-    /// All streams, sorted by name.
+    /// Fails unless `name` is a full name, or that of a stream in the caller's own account and
+    /// region. The error then has the full name of the stream that the caller may have meant.
+    #[doc(hidden)]
+    pub async fn check_own_stream(&self, name: &StreamName) -> Result<(), Error> {
+        let request = wire::DescribeStreamRequest {
+            name: name.to_string(),
+            map_version_min: 0,
+            is_for_change: true,
+        };
+        self.ask(Policy::Always, |mut node| {
+            let request = request.clone();
+            async move { accepted(answer(node.describe_stream(request).await)?.refusal) }
+        })
+        .await
+    }
+
+    /// All streams, sorted by name. It fails if no quorum confirms the list.
     pub async fn list_streams(&self) -> Result<Vec<StreamSummary>, Error> {
+        self.list(wire::ListStreamsRequest { allows_stale: false }).await
+    }
+
+    /// Like [`Client::list_streams`], but without a quorum it returns the streams that a node
+    /// knows.
+    pub async fn list_known_streams(&self) -> Result<Vec<StreamSummary>, Error> {
+        self.list(wire::ListStreamsRequest { allows_stale: true }).await
+    }
+
+    async fn list(&self, request: wire::ListStreamsRequest) -> Result<Vec<StreamSummary>, Error> {
         let answer = self
-            .ask(Policy::Always, |mut node| async move {
-                answer(node.list_streams(wire::ListStreamsRequest {}).await)
-            })
+            .ask(Policy::Always, |mut node| async move { answer(node.list_streams(request).await) })
             .await?;
         let summary = |stream| {
             let stream = StreamDescription::try_from(stream)?;
@@ -250,6 +264,7 @@ impl Client {
         let request = wire::DescribeStreamRequest {
             name: meant.as_ref().unwrap_or(name).to_string(),
             map_version_min: version.0,
+            is_for_change: false,
         };
         let answer = self
             .ask(Policy::Always, |mut node| {

@@ -271,7 +271,7 @@ fn name(node: &NodeAddress, all: &[NodeAddress]) -> String {
 }
 
 async fn ask(node: Option<Stub>, stream: StreamName) -> Option<DescribeStreamResponse> {
-    let request = DescribeStreamRequest { name: stream.to_string(), map_version_min: 0 };
+    let request = DescribeStreamRequest { name: stream.to_string(), ..Default::default() };
     let answer = timeout(ANSWER_TIME, node?.describe_stream(request)).await;
     Some(answer.ok()?.ok()?.into_inner())
 }

@@ -201,7 +201,7 @@ pub(crate) async fn look_at(
     node: Option<Stub>,
     name: String,
 ) -> HashMap<GroupId, NodeId> {
-    let request = wire::DescribeStreamRequest { name, map_version_min: 0 };
+    let request = wire::DescribeStreamRequest { name, ..Default::default() };
     let described = async {
         let answer = node?.describe_stream(request).await.ok()?.into_inner();
         client.connections().learn(&answer.nodes);

@@ -63,8 +63,9 @@ def install() -> None:
 def install_the_previous_chart() -> None:
     paths = "deploy/helm/tristream docs/monitoring"
     sh(f"mkdir previous; git -C '{ROOT}' archive {PREVIOUS_RELEASE} {paths} | tar x -C previous")
-    set_values(image="localhost/tristream:older", proxy=None)
+    set_values(image="localhost/tristream:older", proxy=None, open=None)
     sh("helm install tristream previous/deploy/helm/tristream --values my-values.yaml")
+    set_values(open=True)
 
 
 def delete_a_pod() -> None:

@@ -143,6 +143,7 @@ class Cluster:
         self.binary, self.home = binary, home
         self.nodes = [Node(number, home, is_of_up) for number in range(count)]
         os.environ["TRISTREAM_FAULT_TOKEN"] = secrets.token_hex(16)
+        os.environ["TRISTREAM_OPEN"] = "1"
         run("ip", "link", "set", "lo", "up")
 
     def start_up(self, flags: Sequence[str]) -> None:

@@ -57,11 +57,9 @@ def test_boto3_uses_the_operations_of_firehose(c):
 
     c.job("firehose.managed", "the new prefix", has_moved)
 
-    # Only a secured cluster encrypts.
     key = {"DeliveryStreamEncryptionConfigurationInput": {"KeyType": "AWS_OWNED_CMK"}}
     api.start_delivery_stream_encryption(**name, **key)
-    assert not api.put_record(**name, Record={"Data": b"{}"})["Encrypted"]
-    assert "records are not encrypted" in c.cli("status")
+    assert api.put_record(**name, Record={"Data": b"{}"})["Encrypted"]
     api.stop_delivery_stream_encryption(**name)
     hidden = "tristream.firehose.managed"
     assert hidden not in c.kinesis.list_streams()["StreamNames"]

@@ -155,16 +155,17 @@ def test_a_drill_leaves_the_archive_to_its_cluster_and_an_adoption_takes_it(plac
     with Archived(place / "old", "--archive", archive, *QUICK) as old:
         old.write(MIB)
         source = [archive, "--cluster", json.loads(old.cli("backup", "--json"))["cluster"]]
-        for name, flags in [("drill", []), ("heir", ["--adopt"])]:
+        assert "or --drill" in old.refuses("restore", *source, "--data-dir", place / "neither")
+        for name, flag in [("drill", "--drill"), ("heir", "--adopt")]:
             data = place / name / "tristream-data"
-            succeeded, said = attempt("restore", *source, *flags, "--data-dir", data)
-            assert succeeded and ("whatever it deletes is lost" in said) == (not flags), said
+            succeeded, said = attempt("restore", *source, flag, "--data-dir", data)
+            assert succeeded and ("whatever it deletes is lost" in said) == (name == "drill"), said
             with Archived(place / name) as new:
                 new.written = old.written
                 new.write(MIB)
                 new.cli("backup")
                 new.check()
-                if flags:
+                if name == "heir":
                     wait("the old cluster to notice", lambda: "has adopted" in old.cli("status"))
                     assert "without --adopt" not in new.cli("status")
                 else:
@@ -256,6 +257,7 @@ def test_a_copy_has_the_records_of_a_stream_that_is_still_being_created(place, i
         c.cli("stream", "create", "new", "--shards", 400)
         c.send([b"1\n"], "--key", "168", stream="new")
         c.cli(*backup)
-    c.cli("restore", copy, "--data-dir", place / "new/tristream-data")
+    flags = ["--adopt"] if is_archive else []
+    c.cli("restore", copy, *flags, "--data-dir", place / "new/tristream-data")
     with Archived(place / "new") as c:
         assert c.cli("tail", "new", "--from", "trim-horizon", "--no-follow", "--raw") == "1\n"

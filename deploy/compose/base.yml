@@ -33,6 +33,14 @@ services:
       test: [CMD-SHELL, "for az in a b c; do curl -fs -m 3 --noproxy '*' az-$$az:4567/healthz && exit; done; exit 1"]
       timeout: 10s
 
+  # This starts as root, and keeps only the capability that it needs to read the private files of a backup.
+  restore:
+    <<: *node
+    user: root
+    entrypoint: [setpriv, --reuid, tristream, --regid, tristream, --clear-groups, --no-new-privs,
+      --bounding-set, "-all,+dac_override", --inh-caps, "-all,+dac_override", --ambient-caps, +dac_override,
+      tristream, restore]
+
   # These start as root, and `as-owner` switches to the user who owns the checkout on the host.
   chaos:
     user: root

@@ -308,7 +308,7 @@ fn a_node_left_alone_says_so_everywhere(cluster: &Cluster) {
     let (tail, put, answer) = std::thread::scope(|scope| {
         let put = scope.spawn(|| run("put orders hello"));
         let answer = scope.spawn(|| ask(&request));
-        let tail = run("tail orders --from trim-horizon --no-follow --raw");
+        let tail = run("tail orders --from trim-horizon --no-follow --raw --allow-stale");
         (tail, put.join().expect("it ran"), answer.join().expect("it ran"))
     });
     assert_eq!(stdout(&tail), "grün\ngrün\n");

@@ -15,6 +15,9 @@ pub struct Record {
     /// Its place among the records of that call.
     #[prost(uint32, tag = "5")]
     pub ordinal: u32,
+    /// Random, if the request says that it is the call's first attempt; otherwise 0. Two marks mean two calls.
+    #[prost(fixed64, tag = "6")]
+    pub first_attempt: u64,
 }
 /// A record as a reader sees it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -294,7 +297,11 @@ pub struct ChangeStreamResponse {
     pub refusal: ::core::option::Option<Refusal>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListStreamsRequest {}
+pub struct ListStreamsRequest {
+    /// Without a quorum, the node lists the streams that it knows instead of failing.
+    #[prost(bool, tag = "1")]
+    pub allows_stale: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListStreamsResponse {
     #[prost(message, repeated, tag = "1")]
@@ -307,6 +314,9 @@ pub struct DescribeStreamRequest {
     /// The node waits a moment until it has a map at least this new. 0: it does not wait.
     #[prost(uint64, tag = "2")]
     pub map_version_min: u64,
+    /// The caller will change the stream, so a plain name means only a stream of its own account and region.
+    #[prost(bool, tag = "3")]
+    pub is_for_change: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeStreamResponse {
@@ -463,6 +473,9 @@ pub struct ClusterStatusResponse {
     /// The recent changes of health of the nodes that responded, oldest first.
     #[prost(message, repeated, tag = "15")]
     pub health_changes: ::prost::alloc::vec::Vec<HealthChange>,
+    /// The cluster was founded secured. Its Kinesis ports also accept TLS with the certificates of the peer ports.
+    #[prost(bool, tag = "16")]
+    pub requires_tls: bool,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3613,6 +3626,9 @@ pub struct Posture {
     /// What it has refused, or would have refused, since it started. At most 100 kinds, the most recent ones.
     #[prost(message, repeated, tag = "8")]
     pub refusals: ::prost::alloc::vec::Vec<RefusedCalls>,
+    /// The IDs of its storage keys.
+    #[prost(string, repeated, tag = "9")]
+    pub storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefusedCalls {
@@ -4722,6 +4738,9 @@ pub struct CallTablesRequest {
     pub id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "7")]
     pub deadline_ms: u32,
+    /// As in `Record`.
+    #[prost(fixed64, tag = "8")]
+    pub first_attempt: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CallTablesResponse {
@@ -9008,6 +9027,8 @@ pub struct RemoveNodeRequest {
     #[prost(bool, tag = "2")]
     pub cancel: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeJobsRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperatorResponse {
     #[prost(message, optional, tag = "1")]
@@ -9168,6 +9189,31 @@ pub mod operator_client {
                 .insert(GrpcMethod::new("tristream.v1.Operator", "RemoveNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lets workers run the jobs that a restore has paused.
+        pub async fn resume_jobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OperatorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tristream.v1.Operator/ResumeJobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tristream.v1.Operator", "ResumeJobs"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -9203,6 +9249,14 @@ pub mod operator_server {
         async fn remove_node(
             &self,
             request: tonic::Request<super::RemoveNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OperatorResponse>,
+            tonic::Status,
+        >;
+        /// Lets workers run the jobs that a restore has paused.
+        async fn resume_jobs(
+            &self,
+            request: tonic::Request<super::ResumeJobsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::OperatorResponse>,
             tonic::Status,
@@ -9417,6 +9471,51 @@ pub mod operator_server {
                     };
                     Box::pin(fut)
                 }
+                "/tristream.v1.Operator/ResumeJobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeJobsSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<super::ResumeJobsRequest>
+                    for ResumeJobsSvc<T> {
+                        type Response = super::OperatorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResumeJobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::resume_jobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeJobsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -9487,6 +9586,9 @@ pub struct BackupBeginResponse {
     /// The last entry that the replica has applied. Of unconfirmed responses, the caller keeps the highest.
     #[prost(uint64, tag = "8")]
     pub applied: u64,
+    /// The IDs of the storage keys that a restore needs.
+    #[prost(string, repeated, tag = "9")]
+    pub storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupTablesRequest {
@@ -10073,6 +10175,9 @@ pub struct WriteRestorePointResponse {
     /// The ID of the cluster secret that a restore needs. Empty for an open cluster.
     #[prost(string, tag = "6")]
     pub secret_id: ::prost::alloc::string::String,
+    /// The IDs of the storage keys that a restore needs.
+    #[prost(string, repeated, tag = "7")]
+    pub storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CutShardsRequest {

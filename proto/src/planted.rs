@@ -148,6 +148,8 @@ mod table {
             "A replica of the tables serves a read without a read barrier.",
         EarlyUnlock "early-unlock"
             "The leader of the tables evaluates writes before the earlier ones are applied.",
+        RepeatedIdIsRetry "repeated-id-is-retry"
+            "A shard takes a second first attempt with the same call ID for a retry.",
         ForgottenCall "forgotten-call"
             "The tables run a repeated write again.",
         OldEpochAccepted "old-epoch-accepted"

@@ -141,7 +141,7 @@ fn write_file(root: &Path, key: &str, body: &[u8], reserve_bytes: u64) -> io::Re
         }
 
         let partial = partial.join(format!("{:032x}", rand::random::<u128>()));
-        durable::write_via(&partial, &dir.join(name), body, 0o666, |from, to| {
+        durable::write_via(&partial, &dir.join(name), body, 0o600, |from, to| {
             fs::rename(from, to)
         })?;
     }

@@ -141,6 +141,13 @@ struct TableEntry {
 }
 
 impl Settings {
+    /// The settings, with this `bucket_root` unless they have one.
+    pub(crate) fn or_bucket_root(mut self, root: PathBuf) -> Settings {
+        self.bucket_root.get_or_insert(root);
+        self.catalog.any_bucket = true;
+        self
+    }
+
     /// Reads the text of the file at `path`.
     pub(crate) fn parse(text: &str, path: &Path) -> anyhow::Result<Settings> {
         let file: File = toml::from_str(text).map_err(|error| {

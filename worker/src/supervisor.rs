@@ -48,6 +48,9 @@ pub struct Args {
         default_value = "worker.toml"
     )]
     config: PathBuf,
+    /// The `bucket_root` of a file that has none. With it, a missing file counts as an empty one.
+    #[arg(long, env = "TRISTREAM_BUCKET_ROOT", value_name = "DIR")]
+    bucket_root: Option<PathBuf>,
     /// A copy of the directory `worker` in the secrets directory of a secured cluster. While it is
     /// empty, --ca and --secrets apply.
     #[arg(long, env = "TRISTREAM_WORKER_KEY_DIR", value_name = "DIR")]
@@ -113,12 +116,19 @@ impl Args {
         let key = dir.map(|dir| {
             anyhow::Ok((read(dir, secrets::CREDENTIALS)?, read(dir, secrets::AUTHORITY)?))
         });
-        Ok((text_file::read(&self.config)?, key.transpose()?))
+
+        let is_omitted = self.bucket_root.is_some() && !self.config.try_exists()?;
+        let settings = if is_omitted { String::new() } else { text_file::read(&self.config)? };
+        Ok((settings, key.transpose()?))
     }
 
     fn set_up(&self, (settings, key): &Files) -> anyhow::Result<Arc<Setup>> {
         let settings = Settings::parse(settings, &self.config);
         let settings = settings.with_context(|| format!("cannot use {}", self.config.display()))?;
+        let settings = match &self.bucket_root {
+            Some(root) => settings.or_bucket_root(std::path::absolute(root)?),
+            None => settings,
+        };
         let access = match key {
             Some((key, authority)) => {
                 let key =

@@ -133,7 +133,16 @@ impl Cluster {
             name: node.name().to_owned(),
             zone: node.az.clone(),
             peer: node.peer.clone(),
-            port: Port { address: node.kinesis.clone(), key: key.clone(), is_tls: false },
+            port: Port {
+                address: node.kinesis.clone(),
+                key: key.clone(),
+                is_tls: false,
+                node_tls: tristream_cli::http::NodeTls::if_required(
+                    &self.client,
+                    status,
+                    &node.kinesis,
+                ),
+            },
         });
         self.nodes = nodes.collect();
         self.nodes.sort_by_key(|node| (node.zone.clone(), node.name.len(), node.name.clone()));

@@ -12,6 +12,7 @@ use http::{Method, Request};
 use hyper::body::Incoming;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
+use tristream_cli::http::NodeTls;
 use tristream_cli::when;
 use tristream_client::Signer;
 use tristream_http::{Connection, Limits};
@@ -32,6 +33,8 @@ pub struct Port {
     pub(crate) address: String,
     pub(crate) key: Option<Signer>,
     pub(crate) is_tls: bool,
+    /// Set for the own port of a node that serves no AWS call without TLS.
+    pub(crate) node_tls: Option<NodeTls>,
 }
 
 /// An AWS API that the port serves.
@@ -141,7 +144,7 @@ impl Response {
 impl From<&String> for Port {
     /// The port of an open cluster at this address (`host:port`).
     fn from(address: &String) -> Port {
-        Port { address: address.clone(), key: None, is_tls: false }
+        Port { address: address.clone(), key: None, is_tls: false, node_tls: None }
     }
 }
 
@@ -160,7 +163,7 @@ impl Port {
             "" => usual,
             rest => rest.strip_prefix(':')?.parse().ok()?,
         };
-        Some(Port { address: format!("{host}:{port}"), key: None, is_tls })
+        Some(Port { address: format!("{host}:{port}"), key: None, is_tls, node_tls: None })
     }
 
     pub(crate) fn url(&self) -> String {
@@ -264,7 +267,9 @@ impl Port {
     }
 
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
-        let opened = if self.is_tls {
+        let opened = if let Some(tls) = &self.node_tls {
+            tls.open(&self.address, CONNECT_TLS).await
+        } else if self.is_tls {
             Connection::open_tls(&self.address, CONNECT_TLS).await
         } else {
             Connection::open(&self.address, CONNECT).await

@@ -6,6 +6,7 @@ pub(crate) mod fault_log;
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::Context;
@@ -18,7 +19,8 @@ use crate::run::{Load, Run};
 /// Writes the whole recording or nothing, because a part could pass `verify`.
 pub(crate) fn record(run: &Run<'_>, load: &Load, path: &Path) -> anyhow::Result<()> {
     let cause = || format!("cannot write the recording to {}", path.display());
-    let mut file = BufWriter::new(File::create(path).with_context(cause)?);
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+    let mut file = BufWriter::new(file.with_context(cause)?);
     let stream = load.stream.to_string();
     let begun_ms = when::now().0 - run.now_ms();
     let written = with(&run.history, |history| {

@@ -43,6 +43,9 @@ mod verdicts;
 mod wording;
 
 use std::collections::HashMap;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::Context;
@@ -171,7 +174,12 @@ impl Proof {
     pub fn write(&self, path: &Path) -> anyhow::Result<()> {
         let is_picture = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("svg"));
         let text = if is_picture { picture::svg(self) } else { page::html(self)? };
-        std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+
+        // The page quotes the keys and data of violations.
+        let mode = if is_picture { 0o666 } else { 0o600 };
+        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(path);
+        let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
+        written.with_context(|| format!("cannot write {}", path.display()))
     }
 }
 

@@ -5,6 +5,7 @@
 //! | what a backup consists of; pure | `backup/manifest.rs` |
 //! | its files: reading, writing, removing | `backup/directory.rs` |
 //! | whether the cluster continues it; pure | `backup/history.rs` |
+//! | which earlier backups stay; pure | `backup/kept.rs` |
 //! | the calls to the cluster | `backup/take.rs` |
 //!
 //! `tristream restore` reads a backup through [`Backup`]. Must not know what an entry or a shard's
@@ -12,6 +13,7 @@
 
 mod directory;
 mod history;
+mod kept;
 mod manifest;
 mod point;
 mod take;
@@ -29,6 +31,7 @@ use serde_json::json;
 use crate::endpoints::Endpoints;
 use crate::{NAME, screen, when};
 use directory::Writer;
+use kept::Kept;
 use manifest::Manifest;
 
 pub use directory::{Backup, Part, lock_for_reading};
@@ -38,7 +41,8 @@ pub use point::request_point;
 const HELP: &str = "\
 The backup holds all streams with their settings, and every retained record that was acknowledged
 before it began. Run the command again to update it: only new entries are copied, and expired
-records and deleted streams are removed. An interrupted run leaves the previous backup usable.
+records are removed. A deleted stream stays restorable for 24 hours, with `tristream restore
+--before`. An interrupted run leaves the previous backup usable.
 
 After `tristream recover` or a restore, use a new directory. The earlier backup may hold records that
 the cluster has lost, so the command refuses to update it.
@@ -95,7 +99,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let dir = dir.display();
     let begun = when::show(manifest.begun);
     let bytes = manifest.bytes();
-    let Manifest { cluster, shards, secret_id, .. } = &manifest;
+    let Manifest { cluster, shards, secret_id, storage_key_ids, kept, .. } = &manifest;
 
     if args.json {
         let summary = json!({
@@ -103,6 +107,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             "begun": begun,
             "manifest": manifest.name(),
             "secret_id": secret_id,
+            "storage_key_ids": storage_key_ids,
+            "kept": Vec::from_iter(kept.iter().map(|it| {
+                json!({"begun": when::show(it.begun), "until": when::show(it.until), "streams": it.streams})
+            })),
             "shards": shards.len(),
             "files": manifest.files().count(),
             "bytes": bytes,
@@ -124,7 +132,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ))?;
     }
 
-    remind_of_secret(secret_id.as_ref());
+    remind_of_keys(secret_id.as_ref(), storage_key_ids);
+    for Kept { begun, until, streams, .. } in kept {
+        screen::say(format!(
+            "Deleted, and restorable until {}: {}. Use `tristream restore {dir} --before {}`.",
+            when::show(*until),
+            streams.join(", "),
+            when::show(*begun)
+        ));
+    }
     for (name, why) in manifest.named_gaps() {
         screen::say(format!("INCOMPLETE {name}: {why}"));
     }
@@ -140,10 +156,16 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn remind_of_secret(secret_id: Option<&String>) {
+fn remind_of_keys(secret_id: Option<&String>, storage_key_ids: &[String]) {
     if let Some(id) = secret_id {
         screen::say(format!(
             "A restore needs the cluster secret {id}, which is not in the backup. Keep a copy in another place."
+        ));
+    }
+    for id in storage_key_ids {
+        screen::say(format!(
+            "A restore needs the storage key {id} for the encrypted streams. It is not in the backup, \
+             so keep a copy of the file `storage-key` in another place."
         ));
     }
 }
@@ -152,7 +174,9 @@ fn remind_of_secret(secret_id: Option<&String>) {
 /// the complete one.
 fn verify(dir: &Path) -> anyhow::Result<(Manifest, Option<Manifest>)> {
     let backup = Backup::open_newest(dir, true)?;
-    let files = backup.complete.iter().chain([&backup.manifest]).flat_map(Manifest::files);
+    let earlier = backup.earlier()?;
+    let manifests = earlier.iter().chain(&backup.complete).chain([&backup.manifest]);
+    let files = manifests.flat_map(Manifest::files);
     let files: BTreeMap<_, _> = files.map(|file| (&file.name, file)).collect();
     let progress = Progress::new("files", files.len());
     let mut damaged = 0;

@@ -84,6 +84,9 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Let workers run the deliveries, channels and mappings that a restore has paused.
+    #[command(after_help = "Example:\n  tristream group resume")]
+    Resume,
     /// Delete a group's checkpoints, and the tables of a KCL application.
     #[command(after_help = "Example:\n  tristream group delete billing")]
     Delete {
@@ -133,6 +136,11 @@ async fn execute(client: &Client, command: Command) -> anyhow::Result<()> {
     match command {
         Command::List { json } => list(&client.group_lags().await?, json),
         Command::Show { group, json } => describe(&client.group_lag(&group.into()).await?, json),
+        Command::Resume => {
+            client.resume_jobs().await?;
+            screen::say("no job is paused now: see `tristream group list`");
+            Ok(())
+        }
         Command::Seek { group, to: StartArg(to), shard, json } => {
             let moved = patiently(client.seek_group(&group.into(), shard, to)).await?;
             screen::say(format!("moved {}", show::several(moved.shards.len(), "checkpoint")));

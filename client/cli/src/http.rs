@@ -2,6 +2,8 @@
 //!
 //! Must not know what a response means.
 
+mod node_tls;
+
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Builder;
@@ -12,8 +14,10 @@ pub use tristream_http::{
     FetchError, Limits, Web, authorities, fetch, request, request_over, sign, system_bundle, tls,
 };
 use tristream_proto::sigv4;
+use tristream_proto::wire::ClusterStatusResponse as Status;
 
 use crate::when;
+pub use node_tls::NodeTls;
 
 const TARGET: &str = "x-amz-target";
 
@@ -22,12 +26,19 @@ const TARGET: &str = "x-amz-target";
 pub(crate) struct Port {
     pub(crate) address: String,
     pub(crate) key: Option<Signer>,
+    /// Set if AWS calls need TLS. The node's own pages never do.
+    pub(crate) tls: Option<NodeTls>,
 }
 
 impl Port {
     /// The port at `address` (`host:port`), with the key of `client`.
     pub(crate) fn of(client: &Client, address: String) -> Port {
-        Port { address, key: client.access().map(Access::signer) }
+        Port { address, key: client.access().map(Access::signer), tls: None }
+    }
+
+    /// Like [`Port::of`], for AWS calls to a node of the cluster that has this `status`.
+    pub(crate) fn for_calls(client: &Client, status: &Status, address: String) -> Port {
+        Port { tls: NodeTls::if_required(client, status, &address), ..Port::of(client, address) }
     }
 
     /// Like [`request`], for one of the node's own pages. A request with a bearer token is not
@@ -69,7 +80,10 @@ pub(crate) struct Connection {
 impl Connection {
     /// Connects to a port.
     pub(crate) async fn open(port: &Port, limits: Limits) -> anyhow::Result<Connection> {
-        let inner = tristream_http::Connection::open(&port.address, limits).await?;
+        let inner = match &port.tls {
+            Some(tls) => tls.open(&port.address, limits).await?,
+            None => tristream_http::Connection::open(&port.address, limits).await?,
+        };
         Ok(Connection { port: port.clone(), inner })
     }
 
@@ -96,7 +110,7 @@ impl Connection {
     }
 
     async fn signed(&self, mut head: Builder, body: &[u8]) -> anyhow::Result<Builder> {
-        let Port { address, key: Some(key) } = &self.port else { return Ok(head) };
+        let Port { address, key: Some(key), .. } = &self.port else { return Ok(head) };
         let key = key.prepare(address, &mut head).await?;
         let region = head.extensions_mut().and_then(|all| all.remove::<Region>());
         let region = region.as_ref().map_or(sigv4::OWN_REGION, |region| &region.0);

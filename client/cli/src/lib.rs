@@ -32,6 +32,7 @@ mod secure;
 pub mod shell;
 mod status;
 pub mod stop_signals;
+pub mod storage_key;
 mod stream;
 mod table;
 mod tail;
@@ -50,6 +51,7 @@ pub use fault::{are_faults_disabled, heal_command, record_removed};
 pub use stream::InitialStreams;
 #[doc(hidden)]
 pub use stream::{resolve_and_say, say_meant};
+pub use tail::CONFIRM_TIME;
 pub use tail::StartArg;
 pub use waiting::first_shortfall;
 

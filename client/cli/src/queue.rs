@@ -4,7 +4,7 @@ mod records;
 
 use std::process::ExitCode;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Subcommand;
 use serde_json::Value;
 use tristream_client::{Client, Error};
@@ -86,10 +86,10 @@ async fn execute(client: &Client, command: Command, json: bool) -> anyhow::Resul
             print_fields(&fields, json)
         }
         Command::Receive(args) => {
-            Queue::new(api, find(queues, &args.queue)?).print(args, json).await
+            Queue::new(api, find_to_change(queues, &args.queue)?).print(args, json).await
         }
         Command::Restore(args) => {
-            Queue::new(api, find(queues, &args.queue)?).restore(args, json).await
+            Queue::new(api, find_to_change(queues, &args.queue)?).restore(args, json).await
         }
     }
 }
@@ -116,10 +116,27 @@ fn list(queues: &[Value]) -> anyhow::Result<()> {
     print(&table, Colours::of_stdout())
 }
 
+fn is_named(queue: &Value, name: &str) -> bool {
+    queue["name"] == name || queue["arn"] == name
+}
+
+/// Like [`find`], but a plain name does not reach into another account or region.
+fn find_to_change<'a>(queues: &'a [Value], name: &str) -> anyhow::Result<&'a Value> {
+    let queue = find(queues, name)?;
+    ensure!(
+        is_named(queue, name),
+        "the queue {name} belongs to another account or region: to change it, name it {}",
+        text(&queue["name"])
+    );
+    Ok(queue)
+}
+
+/// The queue with this full name or ARN, or else the only one with this plain name.
 fn find<'a>(queues: &'a [Value], name: &str) -> anyhow::Result<&'a Value> {
-    if let Some(queue) = queues.iter().find(|it| it["name"] == name || it["arn"] == name) {
+    if let Some(queue) = queues.iter().find(|queue| is_named(queue, name)) {
         return Ok(queue);
     }
+
     let mut namesakes =
         queues.iter().filter(|it| text(&it["name"]).rsplit('/').next() == Some(name));
     match (namesakes.next(), namesakes.next()) {
@@ -129,5 +146,22 @@ fn find<'a>(queues: &'a [Value], name: &str) -> anyhow::Result<&'a Value> {
             text(&queue["name"])
         ),
         _ => bail!("there is no queue {} (see `tristream queue list`)", harmless(name)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_plain_name_shows_a_queue_of_another_region_but_does_not_change_it() {
+        let full = "000000000000/eu-west-1/jobs";
+        let queues = [json!({"name": full}), json!({"name": "own"})];
+        assert_eq!(find(&queues, "jobs").unwrap(), &queues[0]);
+        assert!(find_to_change(&queues, "jobs").unwrap_err().to_string().ends_with(full));
+        assert_eq!(find_to_change(&queues, full).unwrap(), &queues[0]);
+        assert_eq!(find_to_change(&queues, "own").unwrap(), &queues[1]);
     }
 }

@@ -25,7 +25,7 @@ const LIMITS: Limits = Limits::new(Duration::from_secs(10), 64 << 20);
 /// The Kinesis ports of the nodes that are alive.
 pub(crate) fn advertised(client: &Client, status: &Status) -> Vec<Port> {
     let alive = status.nodes.iter().filter(|node| node.alive);
-    alive.map(|node| Port::of(client, node.kinesis.clone())).collect()
+    alive.map(|node| Port::for_calls(client, status, node.kinesis.clone())).collect()
 }
 
 /// The same, for a command that needs each node. Fails if this machine reaches none of them.

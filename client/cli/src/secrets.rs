@@ -35,23 +35,26 @@ pub fn ensure(dir: &Path) -> anyhow::Result<Secrets> {
 /// Like [`ensure`], with `new` instead of a random secret.
 pub fn ensure_with(dir: &Path, new: &Secrets) -> anyhow::Result<Secrets> {
     if find(dir)?.is_none() {
-        let text = new.text();
-        let create = || {
-            durable::create_dir_all(dir, 0o700)?;
-            // A mounted volume exists already, and may belong to another user. The files are
-            // private in any case.
-            let _ = fs::set_permissions(dir, Permissions::from_mode(0o700));
-            // Unlike a rename, a link fails if its name is taken.
-            write(dir, SECRET, &text, |from, to| match fs::hard_link(from, to) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-                linked => linked,
-            })
-        };
-        create().with_context(|| format!("cannot create a secret in {}", dir.display()))?;
+        let created = create(dir, SECRET, &new.text());
+        created.with_context(|| format!("cannot create a secret in {}", dir.display()))?;
     }
     let secrets = read(&dir.join(SECRET))?;
     derive(dir, &secrets)?;
     Ok(secrets)
+}
+
+/// Creates the directory, and a file in it unless that exists.
+pub(crate) fn create(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    durable::create_dir_all(dir, 0o700)?;
+    // A mounted volume exists already, and may belong to another user. The files are private in any
+    // case.
+    let _ = fs::set_permissions(dir, Permissions::from_mode(0o700));
+
+    // Unlike a rename, a link fails if its name is taken.
+    write(dir, name, text, |from, to| match fs::hard_link(from, to) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        linked => linked,
+    })
 }
 
 /// Reads a secret file.
@@ -98,7 +101,7 @@ fn derive(dir: &Path, secrets: &Secrets) -> anyhow::Result<()> {
 }
 
 /// Leaves a file alone that has this text, so an up-to-date directory may be read-only.
-fn update(dir: &Path, name: &str, text: &str) -> anyhow::Result<()> {
+pub(crate) fn update(dir: &Path, name: &str, text: &str) -> anyhow::Result<()> {
     let file = dir.join(name);
     if fs::read(&file).is_ok_and(|found| found == text.as_bytes()) {
         return Ok(());

@@ -80,7 +80,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut advice = String::new();
     if !args.status {
         let peers = state.nodes.iter().filter(|node| !node.peer.is_empty());
-        let peers = peers.map(|node| crate::http::Port { address: node.peer.clone(), key: None });
+        let peers = peers.map(|node| crate::http::Port {
+            address: node.peer.clone(),
+            key: None,
+            tls: None,
+        });
         if known.is_none() || args.rotate || args.retire {
             crate::reach::any(&Vec::from_iter(peers)).await?;
         }

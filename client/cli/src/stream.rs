@@ -38,8 +38,8 @@ const WAIT_STEP: Duration = Duration::from_millis(100);
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
-A stream of another account or region is named ACCOUNT/REGION/NAME. Its plain name also works if no
-other stream has it.
+A stream of another account or region is named ACCOUNT/REGION/NAME. Commands that only read also take
+its plain name, if no other stream has it.
 
 Examples:
   tristream stream create orders --shards 4 --wait
@@ -64,6 +64,9 @@ enum Command {
     /// List all streams.
     #[command(after_help = "Example:\n  tristream stream list")]
     List {
+        /// If no majority responds, list the streams that one node knows instead of failing.
+        #[arg(long)]
+        allow_stale: bool,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -175,11 +178,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = args.endpoints.client()?;
     if let Command::Describe { name, .. }
     | Command::Shards { name, .. }
-    | Command::Record { name, .. }
-    | Command::Split { name, .. }
-    | Command::Merge { name, .. }
-    | Command::Scale { name, .. }
-    | Command::Mode { name, .. } = &args.command
+    | Command::Record { name, .. } = &args.command
     {
         resolve_and_say(&client, name).await.map_err(|it| explain(it, &args.endpoints))?;
     }
@@ -191,7 +190,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Consumers(args) => consumers::run(&client, args).await,
         Command::Policy(args) => policy::run(&client, args).await,
         Command::Account(args) => account::run(&client, args).await,
-        Command::List { json } => list(&client, json).await,
+        Command::List { allow_stale, json } => list(&client, allow_stale, json).await,
         Command::Describe { name, json } => describe(&client, &name, json).await,
         Command::Shards { name, json, svg } => shards(&client, &name, json, svg.as_deref()).await,
         Command::Record { name, number, json } => receipt::run(&client, &name, number, json).await,
@@ -240,16 +239,29 @@ pub async fn resolve_and_say(client: &Client, name: &StreamName) -> Result<(), E
 }
 
 async fn delete(client: &Client, name: &StreamName) -> anyhow::Result<()> {
-    // An older node does not say what it deletes. With a key, asking it would need another right.
-    let expected =
-        if client.access().is_some() { name.clone() } else { meant(client, name).await? };
-    let meant = client.delete_and_name(name).await?.unwrap_or(expected);
-    screen::say(format!("stream {meant} is being deleted"));
+    client.delete_stream(name).await?;
+    screen::say(format!("stream {name} is being deleted"));
     Ok(())
 }
 
-async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
-    let streams = client.list_streams().await?;
+/// A list changes nothing, so its outcome is never unknown.
+fn explain_unconfirmed(error: Error) -> anyhow::Error {
+    let is_cluster_reached = !error.is_unreachable() && !error.is_untrusted();
+    match error {
+        Error::Unavailable(why) | Error::Unknown(why) if is_cluster_reached => anyhow::anyhow!(
+            "no majority has confirmed the list: {why} (see `tristream status`, or add \
+             --allow-stale to list what one node knows)"
+        ),
+        error => error.into(),
+    }
+}
+
+async fn list(client: &Client, allows_stale: bool, json: bool) -> anyhow::Result<()> {
+    let streams = if allows_stale {
+        client.list_known_streams().await?
+    } else {
+        client.list_streams().await.map_err(explain_unconfirmed)?
+    };
     if json {
         let stream = |stream: &tristream_client::StreamSummary| {
             json!({

@@ -9,8 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
+use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
+use tokio::time::{Instant, sleep};
 use tristream_client::{
     Client, Consumer, End, Error, Event, Start, StreamDescription, UnpackedEvent,
 };
@@ -56,9 +58,13 @@ pub struct Args {
     /// `after:NUMBER` (a sequence number, with one --shard).
     #[arg(long, default_value = "latest")]
     from: StartArg,
-    /// Exit after the records that were stored when the command started.
+    /// Exit after the records that were stored when the command started. The command fails if no
+    /// majority confirms that it has them all, or if some expire before they are read.
     #[arg(long)]
     no_follow: bool,
+    /// With --no-follow: if no majority responds, print what one node has instead of failing.
+    #[arg(long, requires = "no_follow", conflicts_with = "group")]
+    allow_stale: bool,
     /// Read only this shard (`3` or `shardId-000000000003`). Repeat the flag for several shards.
     /// Each ends where it was split or merged; without --shard the command continues with the
     /// children.
@@ -136,6 +142,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut records = open(&client, &args).await.map_err(explain)?;
     let mut show = Show::of(&args);
     let mut warned = Warned::default();
+    let mut has_gap = false;
     while let Some(event) = records.next_unpacked().await {
         let (event, range) = match event {
             Ok(UnpackedEvent { event, range, .. }) => (event, range),
@@ -150,6 +157,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         warned.event(&event);
         while let Some(gap) = records.take_gap() {
             screen::say(format!("tristream: {gap}"));
+            has_gap = true;
         }
 
         if stop_at.as_ref().is_none_or(|stop_at| stop_at.wants(&event)) {
@@ -172,13 +180,19 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             screen::say(end_message(event.shard, end));
         }
         if stop_at.as_mut().is_some_and(|stop_at| stop_at.reached(&event)) {
-            return Ok(ExitCode::SUCCESS);
+            return finish(has_gap);
         }
     }
 
     if args.shard.is_empty() {
         return Err(anyhow!("no shard of {} is left to read", args.stream));
     }
+    finish(has_gap)
+}
+
+/// The end of a command that has read all that it was asked for.
+fn finish(has_gap: bool) -> anyhow::Result<ExitCode> {
+    ensure!(!has_gap, "the output is incomplete, because records expired before they were read");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -266,6 +280,11 @@ async fn merged(
 /// of a replica.
 const UNKNOWN_TIP: u64 = u64::MAX;
 
+/// How long a command that must end waits for a majority to confirm a tip. It outlasts a failover.
+pub const CONFIRM_TIME: Duration = Duration::from_secs(5);
+/// The pause before it asks again.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
+
 /// Where `--no-follow` stops: at the tip that each open shard had when the command started. Closed
 /// shards are read completely; shards that were created later are not read.
 #[derive(Debug, Default)]
@@ -277,8 +296,32 @@ struct StopAt {
 }
 
 impl StopAt {
-    /// Finds the tips: the first event of a subscription from `Latest` names the tip of its shard.
+    /// Finds tips that a majority has confirmed, unless the user allows stale ones.
     async fn find(client: &Client, args: &Args) -> Result<StopAt, Error> {
+        let until = Instant::now() + CONFIRM_TIME;
+        loop {
+            let stop_at = StopAt::ask(client, args).await?;
+            let Some(shard) = stop_at.stale.first() else { return Ok(stop_at) };
+            if args.allow_stale {
+                return Ok(stop_at);
+            }
+
+            if Instant::now() >= until {
+                let advice = if args.group.is_none() {
+                    "; --allow-stale prints what one node has"
+                } else {
+                    ""
+                };
+                return Err(Error::Unavailable(format!(
+                    "no reachable node can confirm the last record of {shard}{advice}"
+                )));
+            }
+            sleep(CONFIRM_PAUSE).await;
+        }
+    }
+
+    /// Asks for the tips: the first event of a subscription from `Latest` names that of its shard.
+    async fn ask(client: &Client, args: &Args) -> Result<StopAt, Error> {
         let stream = client.describe_stream(&args.stream).await?;
         let (open, closed) = StopAt::shards(&stream, &args.shard);
         let mut tips = merged(client, &args.stream, &open, Start::Latest).await?;

@@ -165,6 +165,24 @@ impl Connection {
         limits.in_time(opening).await.with_context(|| format!("cannot reach {address}"))
     }
 
+    /// Like [`Connection::open`], within what `secure` makes of the TCP connection.
+    #[doc(hidden)]
+    pub async fn open_through<S, F>(
+        address: &str,
+        limits: Limits,
+        secure: impl FnOnce(TcpStream) -> F,
+    ) -> anyhow::Result<Connection>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        F: Future<Output = io::Result<S>>,
+    {
+        let opening = async {
+            let stream = secure(connect(address).await?).await?;
+            Self::over(Box::new(stream), address).await
+        };
+        limits.in_time(opening).await.with_context(|| format!("cannot reach {address}"))
+    }
+
     #[boxed]
     async fn over(stream: Box<dyn Io>, address: &str) -> anyhow::Result<Connection> {
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;

@@ -86,6 +86,15 @@ impl Client {
         }
     }
 
+    /// Lets workers run the deliveries, channels and mappings that a restore has paused.
+    pub async fn resume_jobs(&self) -> Result<(), Error> {
+        self.ask_over(Policy::Always, |route| async move {
+            let response = OperatorClient::new(route).resume_jobs(wire::ResumeJobsRequest {}).await;
+            accepted(answer(response)?.refusal)
+        })
+        .await
+    }
+
     /// Limits the rate at which a node receives the replicas that are moved to it. The limit is at
     /// least 1 MiB per second, and also applies to later moves. `None` removes it.
     pub async fn set_move_rate(&self, bytes_per_second: Option<NonZeroU64>) -> Result<(), Error> {

@@ -287,7 +287,7 @@ fn assign_origins(items: &mut [Item], mut mint: impl FnMut() -> CallId) {
             Some(call) if ordinal != 0 => call,
             _ => *call.insert(mint()),
         };
-        item.record.origin = Some(Origin { call, ordinal });
+        item.record.origin = Some(Origin::new(call, ordinal));
     }
 }
 
@@ -337,10 +337,10 @@ mod tests {
 
     #[test]
     fn a_record_that_has_an_origin_keeps_it() {
-        let kept = Origin { call: CallId::minted(9, 9), ordinal: 7 };
+        let kept = Origin::new(CallId::minted(9, 9), 7);
         let mut items = [item(None), item(Some(kept)), item(None)];
         assign_origins(&mut items, calls());
-        let fresh = |ordinal| Some(Origin { call: CallId::minted(0, 1), ordinal });
+        let fresh = |ordinal| Some(Origin::new(CallId::minted(0, 1), ordinal));
         let origins = items.map(|item| item.record.origin);
         assert_eq!(origins, [fresh(0), Some(kept), fresh(1)]);
     }

@@ -447,7 +447,7 @@ impl Tristream for Node {
         &self,
         request: Request<wire::DescribeStreamRequest>,
     ) -> Result<Response<wire::DescribeStreamResponse>, Status> {
-        let wire::DescribeStreamRequest { name, map_version_min } = request.into_inner();
+        let wire::DescribeStreamRequest { name, map_version_min, .. } = request.into_inner();
         let wait = async {
             while self.state.lock().map_version < map_version_min {
                 tokio::time::sleep(POLL).await;

@@ -1,5 +1,5 @@
-# A stream with tags and a consumer. The provider has no settings: it reads the endpoint, the region and the credentials from
-# the environment.
+# An encrypted stream with tags and a consumer. The provider has no settings: it reads the endpoint, the region and the
+# credentials from the environment.
 
 terraform {
   required_providers {
@@ -20,6 +20,8 @@ resource "aws_kinesis_stream" "orders" {
   name             = var.stream
   shard_count      = var.shards
   retention_period = var.retention_hours
+  encryption_type  = "KMS"
+  kms_key_id       = "alias/aws/kinesis"
   tags             = var.tags
 
   lifecycle {

@@ -43,7 +43,7 @@ apply() {
 run init
 echo "version $(tofu version | sed -n 's/^OpenTofu v//p; s/^+ provider .* v/provider /p' | paste -sd ' ')"
 
-echo "step create a stream with tags and a consumer"
+echo "step create an encrypted stream with tags and a consumer"
 export TF_VAR_shards=3 TF_VAR_retention_hours=24 TF_VAR_tags='{ team = "orders", stage = "test" }'
 apply
 

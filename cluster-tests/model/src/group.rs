@@ -100,7 +100,8 @@ impl Group {
         let known = Vec::from_iter(put.iter().map(|origin| self.machine.find((*origin)?)));
         Ok(checked::choose(self.machine.closed(), Some(&known), || {
             let mut in_flight = self.of_this_term().iter().flat_map(origins).flatten();
-            in_flight.any(|origin| put.contains(&Some(origin))).then_some(())
+            let places = Vec::from_iter(put.iter().flatten().map(|origin| origin.unmarked()));
+            in_flight.any(|origin| places.contains(&origin.unmarked())).then_some(())
         }))
     }
 
@@ -217,7 +218,7 @@ pub(crate) fn origins(command: &Bytes) -> Vec<Option<Origin>> {
     let mut origins = vec![None; count as usize];
     for run in checked::calls(command).expect("the product made the command") {
         for (origin, ordinal) in origins[run.start as usize..].iter_mut().zip(run.ordinals) {
-            *origin = Some(Origin { call: run.call, ordinal });
+            *origin = Some(Origin { call: run.call, ordinal, first_attempt: run.first_attempt });
         }
     }
     origins

@@ -34,7 +34,7 @@ pub(crate) struct Sample {
 }
 
 const fn sample(bit: Records, name: &'static str, call: u8, ordinal: u16, key: u128) -> Sample {
-    Sample { bit, name, origin: Origin { call: CallId([call; 16]), ordinal }, key: HashKey(key) }
+    Sample { bit, name, origin: Origin::new(CallId([call; 16]), ordinal), key: HashKey(key) }
 }
 
 static SAMPLES: [Sample; 3] =

@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
         let Some((command, Outcome::Metadata(outcome))) = entry else { return Ok(()) };
         let command = Command::from_json(command).map_err(|_| "the command is invalid")?;
         let (after, expected) = metadata::apply(&self.view, &command);
-        let action = match command {
+        let action = match *command.change() {
             Command::SplitShard { .. } => Some("split"),
             Command::MergeShards { .. } => Some("merge"),
             Command::FinishReshard { incarnation, reshard, .. } => {

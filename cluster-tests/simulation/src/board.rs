@@ -59,6 +59,8 @@ pub(super) struct Board {
     /// Whether only the script reshards while faults come.
     pub(super) has_scripted_shards: bool,
     pub(super) has_archive: OnceLock<()>,
+    /// The first violation of `first_attempts_are_calls`.
+    pub(super) merged_calls: OnceLock<String>,
     /// How much of a backlog has yet to be put.
     pub(super) backlog_kbytes: AtomicU64,
     state: Mutex<State>,
@@ -120,6 +122,7 @@ impl Board {
             shard_count,
             has_scripted_shards: shards.is_some(),
             has_archive: OnceLock::new(),
+            merged_calls: OnceLock::new(),
             backlog_kbytes: AtomicU64::new(0),
             state: Mutex::new(state),
             secrecy: Mutex::default(),

@@ -62,6 +62,7 @@ mod board;
 mod bucket;
 mod census;
 mod clients;
+mod clones;
 mod cluster;
 pub mod commands;
 mod crowd;

@@ -12,7 +12,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 52] = planted![
+pub const PLANTED: [(&str, &str); 53] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -31,6 +31,7 @@ pub const PLANTED: [(&str, &str); 52] = planted![
     "iterator-off-by-one",
     "empty-folder-that-votes",
     "no-dedupe",
+    "repeated-id-is-retry",
     "window-not-handed-to-children",
     "split-without-seal",
     "version-raised-early",

@@ -182,8 +182,8 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
 }
 
 /// The clients of a seed besides those of streams: a table, lost responses and the check of
-/// availability in every seed, a consumer group and a queue each in one of two, encryption in one
-/// of three, and a flood in a few.
+/// availability in every seed, a consumer group and a queue each in one of two, encryption and
+/// repeated IDs each in one of three, and a flood in a few.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
@@ -194,6 +194,7 @@ pub fn workloads(seed: u64) -> Vec<Workload> {
         (Workload::Group, has_group),
         (Workload::Queue, SmallRng::seed_from_u64(seed ^ 0x90e1).random()),
         (Workload::Encryption, seed.is_multiple_of(3)),
+        (Workload::RepeatedIds, seed % 3 == 1),
     ];
     all.into_iter().filter_map(|(workload, runs)| runs.then_some(workload)).collect()
 }
@@ -335,6 +336,8 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if let Some(path) = &settings.history {
         board.with_history(|history| record(history, &fault_notes, path))?;
     }
+
+    violations.extend(board.merged_calls.get().cloned());
 
     let simulated_ms = cluster.now();
     drop(cluster);

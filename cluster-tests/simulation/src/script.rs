@@ -101,6 +101,8 @@ pub enum Workload {
     Availability,
     /// Producers that lose responses, and so retry calls that are stored.
     LostResponses,
+    /// Copies of one process, which send the same calls with the same IDs.
+    RepeatedIds,
     /// A producer that fills the queue of a shard once, and meanwhile retries a call that is
     /// stored.
     Flood,

@@ -15,8 +15,8 @@ use super::recoverer::{self, interrupted, reading};
 use super::run::Settings;
 use super::script::Workload;
 use super::{
-    backlog, clients, crowd, encryption, fan_out, kinesis, operator, pollers, receivers, resharder,
-    reshards, sdk_producers, surveyor, tuner,
+    backlog, clients, clones, crowd, encryption, fan_out, kinesis, operator, pollers, receivers,
+    resharder, reshards, sdk_producers, surveyor, tuner,
 };
 
 const PRODUCERS: u64 = 2;
@@ -82,6 +82,10 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         Workload::Encryption => Some(encryption::run(seed, board.clone()).boxed_local()),
         Workload::Flood => Some(sdk_producers::flood(seed, board.clone()).boxed_local()),
         Workload::Pollers => Some(pollers::run(seed, board.clone()).boxed_local()),
+        // An older program does not distinguish first attempts.
+        Workload::RepeatedIds => {
+            settings.older.is_empty().then(|| clones::run(seed, board.clone()).boxed_local())
+        }
         Workload::LostResponses
         | Workload::Renewal
         | Workload::Archive
@@ -119,6 +123,7 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         Workload::Queue
         | Workload::Table
         | Workload::LostResponses
+        | Workload::RepeatedIds
         | Workload::Pollers
         | Workload::Flood
         | Workload::Restart

@@ -14,7 +14,7 @@ from processes import LIMIT_SECONDS, free_port, until
 
 ZONE_LABEL = "topology.kubernetes.io/zone"
 ZONES = {"az-a": "west", "az-b": "east", "az-c": "north"}
-REQUIRED = {"image": "tristream:1", "zones": ZONES, "restart": {"image": "kubectl:1"}}
+REQUIRED = {"image": "tristream:1", "zones": ZONES, "restart": {"image": "kubectl:1"}, "open": True}
 WORKERS = {"workers": {"replicas": 1, "configSecret": "config", "keySecret": "key"}}
 SIX = {"nodesPerZone": 2}
 SECURED = {"clusterSecret": "cluster", "tlsSecret": "tls"}

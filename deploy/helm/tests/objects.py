@@ -37,7 +37,9 @@ def test_wrong_values_are_refused(release):
         ({"terminationGracePeriodSeconds": 30}, "minimum"),
         ({"workers": {"replicas": 1}}, "workers.configSecret is required"),
         (SECURED | {"workers": {"replicas": 1, "configSecret": "c"}}, "keySecret is required"),
-        (WORKERS | {"clusterSecret": "key"}, "must not read the cluster secret"),
+        ({"open": False}, "or open=true"),
+        ({"clusterSecret": "cluster"}, "set tlsSecret, or allowPlainHttp"),
+        (WORKERS | SECURED | {"clusterSecret": "key"}, "must not read the cluster secret"),
     ]:
         done = release.processes.run(*release.helm("template", values), check=False)
         assert done.returncode and message in done.stderr, f"{values}: {done.stderr}"

@@ -35,10 +35,18 @@ env: []
 # A stopping node drains for up to this time less 30 seconds, and then receives SIGTERM.
 terminationGracePeriodSeconds: 120
 
-# A Secret with the cluster secret under the key `secret`. It secures the cluster, which cannot be undone.
+# Required unless `open` is set: a Secret with the cluster secret under the key `secret`. It secures the cluster, which
+# cannot be undone.
 clusterSecret: ""
+# Runs the cluster without keys, so that every pod can read, write and delete streams.
+open: false
+# A Secret with a storage key under the key `storage-key`, with which an open cluster encrypts streams. Keep it after the
+# cluster is secured.
+storageKeySecret: ""
 # A Secret with `tls.crt` and `tls.key`. It opens the TLS port, 6567.
 tlsSecret: ""
+# A cluster that is installed with `clusterSecret` serves AWS calls only over TLS, so it needs `tlsSecret` or this.
+allowPlainHttp: false
 
 # HAProxy on every machine, whatever its taints, behind the Service RELEASE-proxy on port 4560. It closes the connections
 # of a failed node, so that SDKs retry at once. The nodes believe the client addresses that pods with its labels send. They

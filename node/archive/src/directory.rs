@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +96,7 @@ fn create(root: &Path, key: &str, body: &[u8], progress: &Progress) -> io::Resul
 
     let draft = prefix.join(format!("{DRAFT}{:016x}", OsEntropy.u64()));
     let publish = || {
-        let mut file = File::create_new(&draft)?;
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
         for (at, piece) in body.chunks(PIECE_BYTES).enumerate() {
             // A write alone only reaches the page cache.
             if at > 0 {

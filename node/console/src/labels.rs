@@ -27,6 +27,7 @@ pub(super) enum Label {
     Trim,
     Fence,
     Archived,
+    Claim,
     Unknown,
 }
 
@@ -43,6 +44,7 @@ impl Label {
                 Ok(Outline::Trim { .. }) => Label::Trim,
                 Ok(Outline::Fence { .. }) => Label::Fence,
                 Ok(Outline::Archived(_)) => Label::Archived,
+                Ok(Outline::Claim(_)) => Label::Claim,
                 Err(_) => Label::Unknown,
             },
         }

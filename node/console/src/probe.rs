@@ -179,7 +179,7 @@ impl Console {
         let replica = replica.ok_or(AppendError::NotLeader { leader: None })?;
         let record = Record {
             explicit_hash_key: Some(hash_key),
-            origin: Some(Origin { call, ordinal: 0 }),
+            origin: Some(Origin::new(call, 0)),
             ..Record::new("console", json!({ "put": number }).to_string())
                 .expect("the key is valid")
         };

@@ -7,9 +7,10 @@
 
 use std::sync::Arc;
 
+use p256::pkcs8::EncodePrivateKey;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ED25519,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519,
 };
 use rustls::crypto::{CryptoProvider, ring as ring_provider};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -96,6 +97,24 @@ pub fn pem(secrets: &Secrets) -> Result<String, Error> {
         Ok(params.self_signed(&key)?.pem())
     };
     secrets.all().iter().map(pem).collect()
+}
+
+/// The authority of the TLS ports of all nodes that have `secret`, as its certificate's parameters
+/// and its key. It is not that of the peer ports, and uses P-256, which every SDK accepts.
+pub fn of_tls_ports(secret: &Secret) -> Result<(CertificateParams, KeyPair), Error> {
+    let mut params = CertificateParams::default();
+    let name = format!("Tristream clients of {}", secret.id());
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
+    // About one in 2^32 numbers is no key of the curve.
+    let candidates = (0..4).map(|n| secret.derive(&format!("authority {n} of the TLS ports")));
+    let mut keys = candidates.filter_map(|bytes| p256::SecretKey::from_slice(&bytes).ok());
+    let key = keys.next().ok_or("the secret yields no key")?;
+    let der = key.to_pkcs8_der().map_err(|error| error.to_string())?;
+    let der = PrivatePkcs8KeyDer::from(der.as_bytes());
+    Ok((params, KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256)?))
 }
 
 /// The name of a zone can be any text, so it is hashed.

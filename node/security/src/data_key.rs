@@ -107,7 +107,7 @@ mod tests {
             partition_key: PartitionKey::new(&key).expect("a legal key"),
             explicit_hash_key: hash.map(HashKey),
             data: Bytes::copy_from_slice(&data),
-            origin: ordinal.map(|ordinal| Origin { call: CallId([9; 16]), ordinal }),
+            origin: ordinal.map(|ordinal| Origin::new(CallId([9; 16]), ordinal)),
         });
         (any::<u64>(), proptest::collection::vec(record, 1..5))
             .prop_map(|(arrival, records)| Batch { arrival: Timestamp(arrival), records })

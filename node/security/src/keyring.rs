@@ -79,6 +79,13 @@ impl Keyring {
         Ok(keyring)
     }
 
+    /// The keyring of storage keys, which have no lineage. It wraps with the newest one.
+    pub fn of_storage_keys(keys: &Secrets) -> Keyring {
+        let wrapping_key = |key: &Secret| (key.id().to_owned(), key.derive(WRAPPING));
+        let current = keys.newest().id().to_owned();
+        Keyring { current, keys: keys.all().iter().map(wrapping_key).collect() }
+    }
+
     fn of(secret: &Secret) -> Keyring {
         let current = secret.id().to_owned();
         Keyring { keys: [(current.clone(), secret.derive(WRAPPING))].into(), current }

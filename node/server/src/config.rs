@@ -75,7 +75,7 @@ pub struct Config {
     /// The stream into which the audit log is copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit_stream: Option<StreamName>,
-    /// Web pages that may use the node in addition to local ones: origins, host names, or `*`. The
+    /// Web pages that may use the node besides those on loopback: origins, host names, or `*`. The
     /// console also accepts these host names in `Host`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_origins: Vec<String>,
@@ -317,22 +317,43 @@ fn http_idle_seconds_default() -> u64 {
     180
 }
 
+/// Names the line of a mistake without quoting it, because it may hold the fault token.
+fn without_secrets(text: &str, error: &toml::de::Error) -> anyhow::Error {
+    let before = error.span().and_then(|span| text.get(..span.start));
+    let Some(before) = before else { return anyhow!("{}", error.message()) };
+    let index = before.matches('\n').count();
+    let number = index + 1;
+
+    let line = text.lines().nth(index).unwrap_or_default();
+    if line.trim_start().starts_with("fault_token") {
+        return anyhow!("line {number}: fault_token must be given once, as a string in quotes");
+    }
+    anyhow!("line {number}: {}", error.message())
+}
+
 impl Config {
     /// Reads and checks `node.toml`.
     pub fn load(path: &Path) -> anyhow::Result<Config> {
-        let text = std::fs::read_to_string(path)
-            .with_context(|| format!("cannot read settings from {}", path.display()))?;
-        let config: Config =
-            Config::parse(&text).with_context(|| format!("bad settings in {}", path.display()))?;
+        let config = Config::read(path)?;
         config.validate()?;
         Ok(config)
     }
 
+    /// Reads `node.toml` without [`Config::validate`], so that flags can complete it.
+    pub fn read(path: &Path) -> anyhow::Result<Config> {
+        let text = std::fs::read_to_string(path)
+            .with_context(|| format!("cannot read settings from {}", path.display()))?;
+        Config::parse(&text).with_context(|| format!("bad settings in {}", path.display()))
+    }
+
     /// Parses the text of a settings file, except for its table `archive`.
-    pub fn parse(text: &str) -> Result<Config, toml::de::Error> {
-        let mut table: toml::Table = toml::from_str(text)?;
-        // Only an error from the text names its line.
-        if table.remove("archive").is_some() { table.try_into() } else { toml::from_str(text) }
+    pub fn parse(text: &str) -> anyhow::Result<Config> {
+        let parse = || {
+            let mut table: toml::Table = toml::from_str(text)?;
+            // Only an error from the text names its line.
+            if table.remove("archive").is_some() { table.try_into() } else { toml::from_str(text) }
+        };
+        parse().map_err(|error| without_secrets(text, &error))
     }
 
     /// Checks what the types cannot.

@@ -39,6 +39,8 @@ use tristream_base::world::World;
 use tristream_boxed::boxed;
 use tristream_control::founding::{Arrival, SelfPortrait};
 use tristream_control::securing::{self, Keeper};
+use tristream_router::access::PlainHttp;
+use tristream_security::Secrets;
 
 use self::listeners::{Acceptors, Addresses, OptionalListeners};
 use crate::config::Config;
@@ -59,6 +61,9 @@ pub struct Options {
     keyed_proxy: Option<http::Proxies>,
     archive: Option<tristream_archive::Settings>,
     zone_delay: Duration,
+    storage_keys: Option<Secrets>,
+    allows_plain_http: bool,
+    founding_refusal: Option<String>,
 }
 
 impl Options {
@@ -98,6 +103,22 @@ impl Options {
     #[doc(hidden)]
     pub fn with_zone_delay(self, zone_delay: Duration) -> Options {
         Options { zone_delay, ..self }
+    }
+
+    /// The keys with which a cluster without a secret encrypts streams.
+    pub fn with_storage_keys(self, storage_keys: Option<Secrets>) -> Options {
+        Options { storage_keys, ..self }
+    }
+
+    /// Whether to serve AWS calls from other machines without TLS, although the cluster was founded
+    /// secured.
+    pub fn allowing_plain_http(self, allows_plain_http: bool) -> Options {
+        Options { allows_plain_http, ..self }
+    }
+
+    /// With a reason, the node may only join a cluster, and fails if it turns out to be a founder.
+    pub fn refusing_to_found(self, founding_refusal: Option<String>) -> Options {
+        Options { founding_refusal, ..self }
     }
 
     /// For a simulated [`World`]: omits the audit log, which writes real files, and also the
@@ -155,6 +176,9 @@ impl Node {
             trusts_all_sdks,
             waits_for_streams,
             zone_delay,
+            storage_keys,
+            allows_plain_http,
+            founding_refusal,
         } = options;
         config.validate()?;
 
@@ -190,7 +214,9 @@ impl Node {
         // All ports share the guard, which admits and audits requests, and the memory budgets.
         let (audit, audit_copier) =
             if core_only { Default::default() } else { audit::start(&config, &metrics, &tasks) };
-        let guard = security::guard(&config, &world, trust.clone(), audit);
+        let plain_http =
+            if allows_plain_http { PlainHttp::Anywhere } else { PlainHttp::Within(kinesis.ip()) };
+        let guard = security::guard(&config, &world, trust.clone(), audit, plain_http);
         let budgets = Budgets::within(config.memory_limit_bytes);
         metrics.register_collector(budgets.responses.clone());
 
@@ -253,6 +279,8 @@ impl Node {
             ready: ready_tx,
             layers: layers.clone(),
             core_only,
+            storage_keys,
+            founding_refusal,
         };
 
         // Attach the parts that wait for the layers that `Boot` starts, and serve HTTP.

@@ -1,8 +1,9 @@
 //! The generated certificate of `up` and of `node --tls-dir`, and the local authority that signs
 //! it.
 //!
-//! Invariants: the authority's key is never stored, so nobody can sign other certificates for those
-//! who trust it; only the owner can read the certificate's key.
+//! Invariants: the authority's key is never stored. It is random, or else derives from the cluster
+//! secret, so that nodes on different machines share it. Only the owner can read the
+//! certificate's key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
 use tristream_base::net;
 use tristream_cli::durable;
+use tristream_security::{Secrets, authority};
 
 /// How clients on this machine may call a node.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -31,6 +33,21 @@ const LEFT_DAYS_MIN: u32 = 30;
 
 /// The file that lists the additional names, so that a renewed certificate keeps them.
 const NAMES_FILE: &str = "names.txt";
+/// Exists if the authority derives from the cluster secret, and has the IDs of those secrets.
+const SECRETS_FILE: &str = "secrets.txt";
+
+/// What the certificates of a secured cluster have in common.
+pub(super) struct Cluster {
+    pub(super) secrets: Secrets,
+    /// The hosts that the nodes advertise.
+    pub(super) hosts: Vec<String>,
+}
+
+impl Cluster {
+    fn secret_ids(&self) -> String {
+        self.secrets.all().iter().map(|secret| format!("{}\n", secret.id())).collect()
+    }
+}
 
 /// The flag, which `tristream node` and `tristream up` share.
 #[derive(Debug, Default, clap::Args)]
@@ -80,6 +97,16 @@ impl Files {
     /// The files in `dir`. Generates them if one is missing, expires soon, or lacks one of the
     /// `added` names. Several processes may do this in the same directory at once.
     pub(super) fn find_or_make(dir: &Path, added: &[String]) -> anyhow::Result<Files> {
+        Files::find_or_make_for(None, dir, added)
+    }
+
+    /// The same, with the authority and the hosts of a secured `cluster`. A directory that has a
+    /// random authority keeps it, because clients trust it.
+    pub(super) fn find_or_make_for(
+        cluster: Option<&Cluster>,
+        dir: &Path,
+        added: &[String],
+    ) -> anyhow::Result<Files> {
         let lock = durable::create_dir_all(dir, 0o777).and_then(|()| fs::File::open(dir));
         let lock = lock.with_context(|| format!("cannot create {}", dir.display()))?;
         lock.lock().with_context(|| format!("cannot lock {}", dir.display()))?;
@@ -91,19 +118,34 @@ impl Files {
             key: dir.join("node.key"),
             names: NAMES.map(str::to_owned).to_vec(),
         };
-        for name in saved.split_whitespace().chain(added.iter().map(String::as_str)) {
+
+        let existed = files.authority.exists();
+        let derived_from = durable::read(&dir.join(SECRETS_FILE))?;
+        let cluster = if existed && derived_from.is_none() { None } else { cluster };
+        let hosts = cluster.iter().flat_map(|cluster| &cluster.hosts);
+        for name in saved.split_whitespace().chain(added.iter().chain(hosts).map(String::as_str)) {
             if !files.names.iter().any(|known| known == name) {
                 files.names.push(name.to_owned());
             }
         }
-        if files.check(UnixTime::now()).is_err() {
-            let existed = files.authority.exists();
+
+        let secret_ids = cluster.map(Cluster::secret_ids);
+        let has_other_secrets = secret_ids.is_some() && secret_ids != derived_from;
+        if has_other_secrets || files.check(UnixTime::now()).is_err() {
             // The names go first, because they are not written again once the certificate is valid.
             let names = files.names[NAMES.len()..].iter().map(|name| format!("{name}\n"));
             durable::write(&list, names.collect::<String>().as_bytes(), 0o644)?;
-            files.make(UnixTime::now()).context("cannot generate a certificate")?;
+            if cluster.is_some() && !existed {
+                durable::write(&dir.join(SECRETS_FILE), b"none yet\n", 0o644)?;
+            }
+
+            let secrets = cluster.map(|cluster| &cluster.secrets);
+            files.make(secrets, UnixTime::now()).context("cannot generate a certificate")?;
+            if let Some(ids) = &secret_ids {
+                durable::write(&dir.join(SECRETS_FILE), ids.as_bytes(), 0o644)?;
+            }
             files.check(UnixTime::now()).context("the new certificate is invalid")?;
-            if existed {
+            if existed && (cluster.is_none() || has_other_secrets) {
                 let path = files.authority.display();
                 tracing::warn!("replaced the TLS certificate: clients must trust the new {path}");
             }
@@ -130,7 +172,7 @@ impl Files {
         Ok(())
     }
 
-    fn make(&self, now: UnixTime) -> anyhow::Result<()> {
+    fn make(&self, secrets: Option<&Secrets>, now: UnixTime) -> anyhow::Result<()> {
         let begin = date_time_ymd(1970, 1, 1) + (time(now).saturating_sub(DAY));
         let params = |names: &[String], title: &str| {
             let mut params = CertificateParams::new(names)?;
@@ -139,19 +181,31 @@ impl Files {
             params.distinguished_name.push(DnType::CommonName, title);
             anyhow::Ok(params)
         };
-        let mut authority = params(&[], "Tristream on this machine")?;
-        authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+
+        // During a rotation, clients are given both authorities, and the older one signs.
+        let mut authorities = Vec::new();
+        for secret in secrets.into_iter().flat_map(Secrets::all) {
+            let (params, key) =
+                authority::of_tls_ports(secret).map_err(anyhow::Error::from_boxed)?;
+            authorities.push(CertifiedIssuer::self_signed(params, key)?);
+        }
+        if authorities.is_empty() {
+            let mut authority = params(&[], "Tristream on this machine")?;
+            authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+            authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+            authorities.push(CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?);
+        }
+        let signer = authorities.last().context("there is no authority")?;
 
         let mut node = params(&self.names, NAMES[0])?;
         node.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         node.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         node.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
-        let node = node.signed_by(&key, &authority)?;
+        let node = node.signed_by(&key, signer)?;
 
-        durable::write(&self.authority, authority.pem().as_bytes(), 0o644)?;
+        let trusted = String::from_iter(authorities.iter().map(CertifiedIssuer::pem));
+        durable::write(&self.authority, trusted.as_bytes(), 0o644)?;
         durable::write(&self.certificate, node.pem().as_bytes(), 0o644)?;
         durable::write(&self.key, key.serialize_pem().as_bytes(), 0o600)
     }

@@ -117,8 +117,7 @@ const BLOCKING_THREADS_MAX: usize = 1_024;
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     let _flush = screen::log::FlushOnDrop;
-    let command = variables::parse::<Cli>().command;
-    match run(command) {
+    match run(parse()) {
         Ok(code) => code,
         // Who reads our output has enough: `tristream tail | head`.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
@@ -126,6 +125,21 @@ pub fn main() -> ExitCode {
             screen::say(format!("{NAME}: {error:#}"));
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Reads the command line. The file of `tristream node --config` wins over the variables of its
+/// settings, because the image sets some of them.
+fn parse() -> Command {
+    match variables::parse::<Cli>().command {
+        Command::Node(with_variables) if with_variables.has_settings_file() => {
+            let mut command = variables::parse_ignoring::<Cli>(&node::yields_to_file).command;
+            if let Command::Node(args) = &mut command {
+                args.note_ignored(*with_variables);
+            }
+            command
+        }
+        command => command,
     }
 }
 

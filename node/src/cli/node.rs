@@ -1,12 +1,15 @@
 //! `tristream node`: runs one node until SIGINT, SIGTERM, SIGHUP, or a failure that it must not
 //! survive. Its subcommand `remove` is a client command.
 
+mod certificate;
+mod exposure;
 mod proxy;
 
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::FalseyValueParser;
@@ -23,14 +26,15 @@ use tristream_server::config::{Config, NodeAddress};
 use tristream_server::node::{CannotListen, Node, Options};
 
 use super::archive::ArchiveFlags;
-use super::certificates::{Files, NameFlag};
+use super::certificates::NameFlag;
 use super::exit::Refusal;
 use super::halts::{FaultFlags, Halts};
 use super::security::{self, SecurityFlags};
 use super::streams::{self, StreamFlag};
-use super::tuning::Tuning;
+use super::tuning::{Setting, Tuning};
 use super::zone_delay::ZoneDelay;
 use super::{listen, restart, tls_file};
+use exposure::ExposureFlags;
 pub(super) use proxy::KEY_FILE;
 use proxy::ProxyFlags;
 
@@ -38,11 +42,12 @@ use proxy::ProxyFlags;
 const HELP: &str = "\
 A node needs a settings file, or --az, --data-dir and --nodes. SIGTERM, Ctrl-C or a
 closed terminal stops it gracefully: it first transfers leadership to the other nodes.
+A node that other machines can reach also needs the cluster secret, or --open.
 
 Examples:
   tristream node --config /etc/tristream/node.toml
   tristream node --config /etc/tristream/node.toml --join
-  tristream node --az az-a --data-dir /var/lib/tristream \\
+  tristream node --az az-a --data-dir /var/lib/tristream --secret-file /etc/tristream/secret \\
     --nodes az-a=a:5567/a:4567,az-b=b:5567/b:4567,az-c=c:5567/c:4567
   tristream node --join --az az-a --name az-a-2 --advertise d:5567/d:4567 \\
     --data-dir /var/lib/tristream --nodes az-a=a:5567/a:4567,az-b=b:5567/b:4567,az-c=c:5567/c:4567
@@ -54,7 +59,7 @@ Examples:
 pub(super) struct Args {
     #[command(subcommand)]
     pub(super) action: Option<Action>,
-    /// Settings file (TOML). With it, the node ignores the flags and variables for settings. A
+    /// Settings file (TOML). Flags win over it, and it wins over the variables of its settings. A
     /// relative `data_dir` in the file is resolved against the file's directory.
     #[arg(long, env = "TRISTREAM_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
@@ -130,6 +135,8 @@ pub(super) struct Args {
     #[command(flatten)]
     security: SecurityFlags,
     #[command(flatten)]
+    exposure: ExposureFlags,
+    #[command(flatten)]
     streams: StreamFlag,
     #[command(flatten)]
     tuning: Tuning,
@@ -139,6 +146,37 @@ pub(super) struct Args {
     faults: FaultFlags,
     #[command(flatten)]
     zone_delay: ZoneDelay,
+    /// What `tuning` would be with the variables that the settings file overrides.
+    #[arg(skip)]
+    ignored: Tuning,
+}
+
+/// The arguments beside those of [`Tuning`] whose variables a settings file overrides.
+const YIELD_TO_FILE: [&str; 15] = [
+    "az",
+    "name",
+    "advertise",
+    "data_dir",
+    "nodes",
+    "kinesis_listen",
+    "peer_listen",
+    "tls_listen",
+    "tls_certificate",
+    "tls_key",
+    "tls_dir",
+    "tls_name",
+    "memory_limit_mib",
+    "secret_file",
+    "secrets",
+];
+
+/// Whether a settings file overrides the variable of this argument.
+pub(super) fn yields_to_file(arg: &clap::Arg) -> bool {
+    static TUNING: LazyLock<clap::Command> =
+        LazyLock::new(|| <Tuning as clap::Args>::augment_args(clap::Command::new(NAME)));
+
+    let id = arg.get_id();
+    YIELD_TO_FILE.contains(&id.as_str()) || TUNING.get_arguments().any(|it| it.get_id() == id)
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -168,6 +206,10 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
 
+    let founding_refusal = args.exposure.check(&config, args.proxy.address())?;
+    certificate::add_default_port(&mut config, &args.tls_names.names());
+    let storage_keys = args.security.storage_keys(&config)?;
+
     let data_dir = config.data_dir.clone();
     let allows_faults = config.enable_faults;
     let az = config.az.clone();
@@ -183,6 +225,9 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let options = options.waiting_for_streams(args.streams.wait_for_streams);
     let zone_delay = args.zone_delay.of_node(args.config.as_deref(), allows_faults)?;
     let options = options.with_zone_delay(zone_delay);
+    let options = options.with_storage_keys(storage_keys);
+    let options = options.allowing_plain_http(args.exposure.allow_plain_http);
+    let options = options.refusing_to_found(founding_refusal);
 
     let started = tokio::select! {
         started = Node::start_with(config, World::real(), options) => started,
@@ -273,55 +318,82 @@ impl Args {
         Ok(ExitCode::from(refusal as u8))
     }
 
-    fn settings(&self) -> anyhow::Result<Config> {
-        let mut config = match &self.config {
-            Some(path) => self.file_settings(path)?,
-            None => self.flag_settings()?,
-        };
-        self.security.apply(&mut config, self.config.is_some())?;
-        Ok(Config { join: config.join || self.join, rejoin: self.rejoin, ..config })
+    pub(super) fn has_settings_file(&self) -> bool {
+        self.config.is_some()
     }
 
-    fn file_settings(&self, path: &Path) -> anyhow::Result<Config> {
-        let config = load(path)?;
-        if let Some((setting, _)) = self.tuning.contradiction(&config) {
-            let flag = setting.flag;
-            let key = setting.key;
+    /// Notes the arguments as they are with all variables, to warn of those that have no effect.
+    pub(super) fn note_ignored(&mut self, with_variables: Args) {
+        self.ignored = with_variables.tuning;
+    }
+
+    fn settings(&self) -> anyhow::Result<Config> {
+        let mut config = match &self.config {
+            Some(path) => read(path)?,
+            None => self.required_settings()?,
+        };
+        self.apply_flags(&mut config)?;
+        self.security.apply(&mut config)?;
+        self.generate_certificate(&mut config)?;
+        config.validate()?;
+
+        if let Some(path) = &self.config
+            && let Some((Setting { flag, key, .. }, _)) = self.ignored.contradiction(&config)
+        {
             let path = path.display();
             tracing::warn!(
-                "{flag} and its variable are ignored with --config: set {key} in {path}"
+                "the variable of {flag} is ignored with --config: pass the flag, or set {key} in {path}"
             );
         }
         Ok(config)
     }
 
-    fn flag_settings(&self) -> anyhow::Result<Config> {
-        let (Some(az), Some(data_dir), Some(nodes)) = (&self.az, &self.data_dir, &self.nodes)
-        else {
+    /// The settings of a node without a file. `Config` has defaults for the rest.
+    fn required_settings(&self) -> anyhow::Result<Config> {
+        let (Some(az), Some(data_dir), Some(_)) = (&self.az, &self.data_dir, &self.nodes) else {
             bail!(
                 "a node needs --config FILE, or --az, --data-dir and --nodes \
                  (or TRISTREAM_AZ, TRISTREAM_DATA_DIR and TRISTREAM_NODES)"
             );
         };
+
         let mut table = toml::Table::new();
         table.insert("az".to_owned(), az.clone().into());
         let data_dir = data_dir.to_str().context("--data-dir is not UTF-8")?;
         table.insert("data_dir".to_owned(), data_dir.into());
-        table.insert("nodes".to_owned(), toml::Value::try_from(parse_nodes(nodes)?)?);
-        // `Config` has defaults for the rest.
-        let mut config: Config = table.try_into()?;
-        config.name = self.name.clone().filter(|name| !name.is_empty() && name != az);
-        self.add_own_address(&mut config)?;
-        config.kinesis_listen = self.kinesis_listen.clone();
-        config.peer_listen = self.peer_listen.clone();
-        config.tls_listen = self.tls_listen.clone();
-        config.tls_certificate = self.tls_certificate.clone();
-        config.tls_key = self.tls_key.clone();
-        config.memory_limit_bytes = self.memory_limit_mib.map(|mib| u64::from(mib) << 20);
-        self.tuning.apply(&mut config);
-        self.generate_certificate(&mut config)?;
-        config.validate()?;
-        Ok(config)
+        table.insert("nodes".to_owned(), toml::Value::Array(Vec::new()));
+        Ok(table.try_into()?)
+    }
+
+    /// Overrides `config` where flags were given.
+    fn apply_flags(&self, config: &mut Config) -> anyhow::Result<()> {
+        if let Some(az) = &self.az {
+            config.az.clone_from(az);
+        }
+        if let Some(name) = &self.name {
+            config.name = (!name.is_empty() && *name != config.az).then(|| name.clone());
+        }
+        if let Some(data_dir) = &self.data_dir {
+            config.data_dir.clone_from(data_dir);
+        }
+        if let Some(nodes) = &self.nodes {
+            config.nodes = parse_nodes(nodes)?;
+        }
+        self.add_own_address(config)?;
+
+        config.kinesis_listen = self.kinesis_listen.clone().or(config.kinesis_listen.take());
+        config.peer_listen = self.peer_listen.clone().or(config.peer_listen.take());
+        config.tls_is_optional &= self.tls_listen.is_none();
+        config.tls_listen = self.tls_listen.clone().or(config.tls_listen.take());
+        config.tls_certificate = self.tls_certificate.clone().or(config.tls_certificate.take());
+        config.tls_key = self.tls_key.clone().or(config.tls_key.take());
+
+        let memory_limit_bytes = self.memory_limit_mib.map(|mib| u64::from(mib) << 20);
+        config.memory_limit_bytes = memory_limit_bytes.or(config.memory_limit_bytes);
+        config.join |= self.join;
+        config.rejoin = self.rejoin;
+        self.tuning.apply(config);
+        Ok(())
     }
 
     /// Applies `--advertise`. An entry in `--nodes` takes precedence, because the other nodes use
@@ -348,16 +420,15 @@ impl Args {
         let names = self.tls_names.names();
         let Some(dir) = &self.tls_dir else {
             ensure!(
-                names.is_empty(),
+                names.is_empty()
+                    || config.tls_listen.is_none() && security::secret_file(config).exists(),
                 "--tls-name applies to a generated certificate: add --tls-dir"
             );
             return Ok(());
         };
         ensure!(config.tls_listen.is_some(), "--tls-dir requires a port: add --tls-listen");
         if config.tls_certificate.is_none() && config.tls_key.is_none() {
-            let files = Files::find_or_make(dir, &names)?;
-            config.tls_certificate = Some(files.certificate);
-            config.tls_key = Some(files.key);
+            certificate::generate(config, dir, &names)?;
         }
         Ok(())
     }
@@ -366,7 +437,14 @@ impl Args {
 /// Reads a settings file, and the one beside it with the TLS port of a node of `up`. Relative paths
 /// start from the directory of the file, so that both can be moved.
 pub(super) fn load(path: &Path) -> anyhow::Result<Config> {
-    let mut config = Config::load(path).map_err(|error| match io_kind(&error) {
+    let config = read(path)?;
+    config.validate()?;
+    Ok(config)
+}
+
+/// Like [`load`], for settings that flags may still complete.
+fn read(path: &Path) -> anyhow::Result<Config> {
+    let mut config = Config::read(path).map_err(|error| match io_kind(&error) {
         Some(io::ErrorKind::InvalidData) => anyhow!("{error:#} (save the file as UTF-8 text)"),
         _ => error,
     })?;
@@ -490,6 +568,8 @@ mod tests {
             tls_names: NameFlag::default(),
             streams: StreamFlag::default(),
             tuning: Tuning::default(),
+            exposure: ExposureFlags::default(),
+            ignored: Default::default(),
         }
     }
 

@@ -9,7 +9,7 @@ use serde_json::json;
 use tristream_archive::Archive;
 use tristream_base::clock::{Clock, SystemClock};
 use tristream_base::tasks::Tasks;
-use tristream_cli::{screen, secrets, when};
+use tristream_cli::{screen, secrets, storage_key, when};
 use tristream_proto::domain::Timestamp;
 use tristream_security::Secrets;
 
@@ -32,6 +32,8 @@ that node and two nodes with empty directories, and they found a new cluster wit
 
 All records keep their sequence numbers. Every open shard is closed and continues in a new child, so
 that no sequence number is used twice. A secured cluster can be restored only with its secret.
+
+Deliveries, channels and mappings are paused until `tristream group resume`.
 
 Records that were buffered at the backup may be delivered twice, and access keys that were revoked
 since then are valid again.
@@ -61,14 +63,25 @@ pub(super) struct Args {
     /// The secret of a secured cluster: its file, or the directory that holds the file `secret`.
     #[arg(long, env = "TRISTREAM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// The storage key of the encrypted streams of a cluster without a secret: its file, or the
+    /// directory that holds the file `storage-key`. By default that of the new cluster's secrets
+    /// directory.
+    #[arg(long, env = storage_key::VARIABLE, value_name = "FILE")]
+    storage_key_file: Option<PathBuf>,
+    /// With --az: the secrets directory of the new nodes, which gets the storage key.
+    #[arg(long, env = "TRISTREAM_SECRETS", value_name = "DIR")]
+    secrets: Option<PathBuf>,
     /// Restore the newest backup in SOURCE even if it is partial, instead of the last complete one.
     #[arg(long)]
     partial: bool,
     /// Take the old cluster's archive over: that cluster stops writing to it, and the new one
-    /// deletes what expires and what it has not restored. Without it, the old cluster can still
-    /// delete records that the new one needs.
+    /// deletes what expires and what it has not restored. An archive needs this or --drill.
     #[arg(long)]
     adopt: bool,
+    /// Leave the archive to the old cluster, which can delete records that the new one needs. For
+    /// tests of a restore.
+    #[arg(long, conflicts_with_all = ["adopt", "verify"])]
+    drill: bool,
     /// Also replace this cluster, which has adopted the restore point, for example after a wrong
     /// restore. Stop it first. The new cluster deletes the records that only it has.
     #[arg(long, value_name = "ID", requires = "adopt", conflicts_with = "verify")]
@@ -76,7 +89,7 @@ pub(super) struct Args {
     /// The cluster to restore, if the archive holds several.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
-    /// Use the archive's last restore point before this time, such as 2h or 2026-01-31T12:00.
+    /// Use the last restore point or backup before this time, such as 2h or 2026-01-31T12:00.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     before: Option<Timestamp>,
     /// Only read every object of the archive's restore point, and check it.
@@ -115,8 +128,8 @@ fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
 async fn open_archive(args: &Args) -> anyhow::Result<Option<(ArchiveFlags, Point)>> {
     let url = args.source.to_string_lossy().into_owned();
     if !url.contains("://") && !is_archive(&args.source) && !args.source.join("marker").is_file() {
-        let is_plain = args.cluster.is_none() && args.before.is_none() && !args.verify;
-        ensure!(is_plain, "{url} is not an archive, which --cluster, --before and --verify need");
+        let is_plain = args.cluster.is_none() && !args.verify;
+        ensure!(is_plain, "{url} is not an archive, which --cluster and --verify need");
         ensure!(args.discard.is_empty(), "{url} is not an archive, which --discard needs");
         return Ok(None);
     }
@@ -175,6 +188,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ensure!(is_free, "{} holds another secret: move it away", dir.display());
     }
 
+    let secrets_dir = up_secrets.as_ref().or(args.secrets.as_ref());
+    let storage_keys = match &args.storage_key_file {
+        Some(dir) if dir.is_dir() => Some(storage_key::read(&dir.join(storage_key::NAME))?),
+        Some(file) => Some(storage_key::read(file)?),
+        None => secrets_dir.map(|dir| storage_key::find(dir)).transpose()?.flatten(),
+    };
+
     let (dir, az, next) = match args.az.as_deref() {
         Some(az) => {
             let next = format!(
@@ -192,7 +212,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
 
     let now = SystemClock.now();
-    let choice = restore::Choice { point, accepts_partial: args.partial, adopts: args.adopt };
+    let choice = restore::Choice {
+        point,
+        accepts_partial: args.partial,
+        adopts: args.adopt,
+        is_drill: args.drill,
+        before: args.before,
+        storage_keys: storage_keys.clone(),
+    };
     let restoring = restore::run_newest(&args.source, choice, secrets.as_ref(), &dir, az, now);
     let mut outcome = Box::pin(restoring).await?;
     outcome.warnings.extend(archive.as_ref().map(|_| UNCHECKED.to_owned()));
@@ -201,9 +228,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     {
         archive.save(&dir)?;
     }
-    let Outcome { report, rewound_groups, warnings } = &outcome;
+    let Outcome { report, rewound_groups, warnings, storage_key_ids, paused_jobs } = &outcome;
     if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
         secrets::ensure_with(dir, secrets)?;
+    }
+    if let (Some(keys), Some(dir)) = (&storage_keys, secrets_dir)
+        && !storage_key_ids.is_empty()
+    {
+        storage_key::add(dir, keys)?;
     }
 
     if args.json {
@@ -230,6 +262,20 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         && up_secrets.is_none()
     {
         screen::say(format!("The cluster is secured: all three nodes need the secret {id}."));
+    }
+    if secrets_dir.is_none() {
+        for id in storage_key_ids {
+            screen::say(format!(
+                "Some streams are encrypted: all nodes need the storage key {id}."
+            ));
+        }
+    }
+    if !paused_jobs.is_empty() {
+        screen::say(format!(
+            "Paused jobs: {}. They would write to the old cluster's destinations, so resume them \
+             with `tristream group resume` only if the new cluster replaces it.",
+            paused_jobs.len()
+        ));
     }
 
     screen::say(format!("The data begins a new cluster. {next}."));

@@ -6,9 +6,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::builder::FalseyValueParser;
-use tristream_cli::secrets;
+use tristream_cli::{secrets, storage_key};
 use tristream_control::securing;
 use tristream_proto::domain::StreamName;
+use tristream_security::Secrets;
 use tristream_server::config::Config;
 
 /// The secrets directory of `tristream up`, beside the directories of its nodes.
@@ -28,10 +29,14 @@ pub(super) struct SecurityFlags {
     #[arg(long, env = "TRISTREAM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Secrets directory that all nodes share. With --secure, the first node creates the secret,
-    /// the root key and ca.pem there.
+    /// the root key and ca.pem there, and otherwise the storage key.
     #[arg(long, env = SECRETS_VARIABLE, value_name = "DIR")]
     // The type must be that of the flag of `node remove`, whose value clap copies here.
     secrets: Option<OsString>,
+    /// File with the storage key, with which a cluster without a secret encrypts streams. By
+    /// default, `storage-key` in --secrets or beside the secret file. Also applies with --config.
+    #[arg(long, env = storage_key::VARIABLE, value_name = "FILE")]
+    storage_key_file: Option<PathBuf>,
     /// Proxy (address or CIDR block) whose X-Forwarded-For and X-Forwarded-Proto count. Repeat the
     /// flag, or separate proxies with commas. Also applies with --config.
     #[arg(long, env = "TRISTREAM_TRUSTED_PROXIES", value_name = "CIDR", value_delimiter = ',')]
@@ -45,27 +50,62 @@ pub(super) struct SecurityFlags {
 }
 
 impl SecurityFlags {
-    /// Adds the flags to the settings. Those that name the secret do not apply to a settings file.
-    pub(super) fn apply(&self, config: &mut Config, is_from_file: bool) -> anyhow::Result<()> {
+    /// Adds the flags to the settings.
+    pub(super) fn apply(&self, config: &mut Config) -> anyhow::Result<()> {
         config.secure |= self.secure;
         config.audit_data_calls |= self.audit_data_calls;
         config.audit_stream = self.audit_stream.clone().or(config.audit_stream.take());
         config
             .trusted_proxies
             .extend(self.trusted_proxy.iter().filter(|it| !it.is_empty()).cloned());
-        if !is_from_file {
-            let shared = self.secrets.as_ref().filter(|dir| !dir.is_empty()).map(Path::new);
-            let shared = if self.secret_file.is_none() { shared } else { None };
-            config.secret_file =
-                shared.map(|dir| dir.join(secrets::SECRET)).or(self.secret_file.clone());
-            if let Some(dir) = shared
-                && config.secure
-            {
+
+        if let Some(file) = &self.secret_file {
+            config.secret_file = Some(file.clone());
+        } else if let Some(dir) = self.shared_dir() {
+            config.secret_file = Some(dir.join(secrets::SECRET));
+            if config.secure {
                 ensure(dir, [&*config.data_dir])?;
             }
         }
-        config.validate()
+        Ok(())
     }
+
+    /// The node's storage keys. An open node generates one in `--secrets` if that has none.
+    pub(super) fn storage_keys(&self, config: &Config) -> anyhow::Result<Option<Secrets>> {
+        if let Some(file) = &self.storage_key_file {
+            return storage_key::read(file).map(Some);
+        }
+        if let Some(dir) = self.shared_dir()
+            && !is_or_will_be_secured(config)
+        {
+            return storage_key::ensure(dir).map(Some);
+        }
+
+        let beside_secret = config.secret_file.as_deref().and_then(Path::parent);
+        let dir = self.shared_dir().or(beside_secret);
+        dir.map_or(Ok(None), storage_key::find)
+    }
+
+    fn shared_dir(&self) -> Option<&Path> {
+        self.secrets.as_ref().filter(|dir| !dir.is_empty()).map(Path::new)
+    }
+}
+
+/// Where the node looks for the cluster secret.
+pub(super) fn secret_file(config: &Config) -> PathBuf {
+    config.secret_file.clone().unwrap_or_else(|| config.data_dir.join(secrets::SECRET))
+}
+
+/// The node's secrets, if it has any.
+pub(super) fn secrets(config: &Config) -> anyhow::Result<Option<Secrets>> {
+    let file = secret_file(config);
+    file.exists().then(|| secrets::read(&file)).transpose()
+}
+
+/// Whether the node enforces keys, is in a trial, or will be as soon as all nodes have the secret.
+/// If it lacks the secret for that, its start fails with a message that says so.
+pub(super) fn is_or_will_be_secured(config: &Config) -> bool {
+    config.secure || secret_file(config).exists() || is_enforced(&config.data_dir)
 }
 
 /// Creates a secret in `dir`, unless one of the nodes has had one. If that is lost, the node says

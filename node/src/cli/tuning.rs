@@ -25,8 +25,7 @@ pub(super) struct Tuning {
     pub(super) region: Option<String>,
     /// Allow web pages from this origin (https://app.example) or host name (app.example) to use the
     /// API, and serve the console under that host name. `*` allows every page on the internet.
-    /// Repeat the flag, or separate entries with commas. Pages from localhost and private addresses
-    /// are always allowed.
+    /// Repeat the flag, or separate entries with commas. Pages from localhost are always allowed.
     #[arg(
         long,
         env = "TRISTREAM_ALLOW_ORIGIN",
@@ -275,6 +274,7 @@ impl Tuning {
         }
         config.deduplicate = dedupe.map_or(config.deduplicate, Switch::is_on);
         config.durability = self.durability.unwrap_or(config.durability);
+        config.kms_endpoint = self.kms_endpoint.clone().or(config.kms_endpoint.take());
         config.http_idle_seconds = http_idle.unwrap_or(config.http_idle_seconds);
         let placement = &mut config.placement;
         placement.repair_after_seconds =

@@ -12,6 +12,7 @@ mod balancer;
 mod child;
 mod endpoint;
 mod layout;
+mod one_start;
 mod probe;
 mod settings;
 mod size;
@@ -27,8 +28,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use tokio::signal::unix::{SignalKind, signal};
 use tristream_cli::pid_file::PidFile;
-use tristream_cli::screen;
 use tristream_cli::stop_signals::StopSignals;
+use tristream_cli::{screen, storage_key};
 
 use super::archive::ArchiveFlags;
 use super::certificates::NameFlag;
@@ -56,9 +57,10 @@ const NODE_VARIABLES: [(&str, &str); 4] = [
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 The nodes keep their files in DIR/az-a, DIR/az-b and DIR/az-c: settings in node.toml, log lines in
-node.log, process id in node.pid. At every start, the flags are saved in node.toml, so later starts
-keep them: --enable-faults lasts until --enable-faults=off. Only --account, --region and
---retention-override cannot be changed later, because that could hide or delete records.
+node.log, process id in node.pid. The flags are saved in node.toml, so later starts keep them.
+Those that lower safety last for one start: --durability, --enable-faults, --zone-delay-ms, a
+--retention-override below 24h, and --listen unless the cluster is secured. A later start cannot
+change --account or --region, or shorten the retention, because that could hide or delete records.
 
 Ctrl-C, SIGTERM or a closed terminal stops all nodes; `nohup tristream up` survives the terminal. A
 node that dies stays down, unless --respawn is given: start it with `tristream node --config
@@ -99,8 +101,8 @@ pub(super) struct Args {
         value_parser = clap::value_parser!(u16).range(3..=i64::from(size::MAX))
     )]
     nodes: Option<u16>,
-    /// IP address of the Kinesis and TLS ports. By default 127.0.0.1, or the value saved in the
-    /// data directory. Without --secure, anyone who can reach the address can read and delete
+    /// IP address of the Kinesis and TLS ports. By default 127.0.0.1, or the saved value of a
+    /// secured cluster. Without --secure, anyone who can reach the address can read and delete
     /// streams. The peer ports stay on loopback.
     #[arg(long, env = "TRISTREAM_UP_LISTEN", value_name = "ADDRESS", value_parser = listen::parse)]
     listen: Option<IpAddr>,
@@ -159,10 +161,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     }
 
+    let reset_address = match args.listen {
+        None => one_start::address_to_reset(&args.data_dir, args.secure),
+        Some(_) => None,
+    };
+    let listen = args.listen.or(reset_address);
     let layout = Layout::find(
         &args.data_dir,
         args.nodes,
-        args.listen,
+        listen,
         args.port,
         args.peer_port,
         &adopted::without_repeated(&args.data_dir, &args.tuning).await?,
@@ -179,13 +186,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let archive = args.archive.of_cluster(&configs).await?;
     let mut zone_delay = Duration::ZERO;
     for place in &layout.places {
-        zone_delay = args.zone_delay.of_node(Some(&place.config), layout.allows_faults(place)?)?;
+        zone_delay = args.zone_delay.or_none().of_node(None, layout.allows_faults(place)?)?;
     }
 
     layout.write()?;
-    args.zone_delay.save(&layout.dir)?;
+    let mut reset = layout.reset.clone();
+    reset.extend(args.zone_delay.save(&layout.dir)?.then_some("--zone-delay-ms"));
+    reset.extend(reset_address.map(|_| one_start::LISTEN));
     if let ms @ 1.. = zone_delay.as_millis() {
-        screen::say(format!("tristream: the zones are {ms} ms apart, until --zone-delay-ms 0"));
+        screen::say(format!("tristream: the zones are {ms} ms apart"));
     }
     if let Some(archive) = archive {
         configs
@@ -194,7 +203,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             .try_for_each(|dir| archive.save(dir))?;
     }
 
-    if let Some(notice) = layout.change_notice() {
+    let directories = || layout.places.iter().filter_map(|place| place.config.parent());
+    let is_secure = args.secure || directories().any(security::is_enforced);
+    let change_notice = layout.change_notice(&one_start::flags(&args.tuning, is_secure));
+    for notice in [change_notice, one_start::reset_notice(&reset)].into_iter().flatten() {
         screen::say(format!("tristream: {notice}"));
     }
     if args.nodes.is_some_and(|wanted| usize::from(wanted) > layout.places.len()) {
@@ -204,13 +216,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ));
     }
 
-    let tls = TlsPorts::prepare(&layout, args.listen, args.tls_port, args.tls_names.names())?;
+    let tls = TlsPorts::prepare(&layout, listen, args.tls_port, args.tls_names.names())?;
     let endpoint = Endpoint::open(&layout, args.endpoint_port).await?;
-    let directories = || layout.places.iter().filter_map(|place| place.config.parent());
+    let secrets_dir = layout.dir.join(security::UP_SECRETS);
     if args.secure {
-        security::ensure(&layout.dir.join(security::UP_SECRETS), directories())?;
+        security::ensure(&secrets_dir, directories())?;
+    } else if !is_secure {
+        storage_key::ensure(&secrets_dir)?;
     }
-    let is_secure = args.secure || directories().any(security::is_enforced);
 
     if let Some(mut notice) = lacking {
         let flags = advice::client_flags(&layout, &layout.places, is_secure);

@@ -8,14 +8,20 @@ const MAY_BE_EMPTY: &str = "TRISTREAM_ALLOW_ORIGIN";
 
 /// Like [`Parser::parse`].
 pub(super) fn parse<T: Parser>() -> T {
-    let mut matches = without_empty(T::command()).get_matches();
+    parse_ignoring(&|_| false)
+}
+
+/// The same, without the variables of the arguments that are `ignored`.
+pub(super) fn parse_ignoring<T: Parser>(ignored: &dyn Fn(&Arg) -> bool) -> T {
+    let mut matches = without_variables(T::command(), ignored).get_matches();
     T::from_arg_matches_mut(&mut matches).unwrap_or_else(|it| it.format(&mut T::command()).exit())
 }
 
-fn without_empty(command: Command) -> Command {
+fn without_variables(command: Command, ignored: &dyn Fn(&Arg) -> bool) -> Command {
     let unset = |arg: Arg| {
         let value = arg.get_env().filter(|name| *name != MAY_BE_EMPTY).and_then(std::env::var_os);
-        if value.is_some_and(|it| it.is_empty()) { arg.env(None) } else { arg }
+        let is_unset = value.is_some_and(|it| it.is_empty()) || ignored(&arg);
+        if is_unset { arg.env(None) } else { arg }
     };
-    command.mut_args(unset).mut_subcommands(without_empty)
+    command.mut_args(unset).mut_subcommands(|command| without_variables(command, ignored))
 }

@@ -19,8 +19,7 @@ const MS_MAX: u64 = 100;
 #[serde(deny_unknown_fields)]
 pub(super) struct ZoneDelay {
     /// Delay every message between zones by this many milliseconds in each direction, up to 100.
-    /// Requires --enable-faults, and outlasts `tristream fault heal`. By default 0, or the value
-    /// that `up` has saved.
+    /// Requires --enable-faults, and outlasts `tristream fault heal`. By default 0.
     #[arg(long, env = VARIABLE, value_name = "MS")]
     zone_delay_ms: Option<u64>,
 }
@@ -50,12 +49,21 @@ impl ZoneDelay {
         Ok(Duration::from_millis(ms))
     }
 
-    /// Saves the flag in the directory of a cluster, if it changes the delay.
-    pub(super) fn save(self, cluster: &Path) -> anyhow::Result<()> {
-        if self.zone_delay_ms.is_none() || self.zone_delay_ms == saved_ms(cluster).ok() {
-            return Ok(());
+    /// The delay of a start of `up`, which does not inherit that of an earlier one.
+    pub(super) fn or_none(self) -> ZoneDelay {
+        ZoneDelay { zone_delay_ms: self.zone_delay_ms.or(Some(0)) }
+    }
+
+    /// Saves the delay of this start in the directory of a cluster. Returns whether that has ended
+    /// an earlier delay, although the flag was not given.
+    pub(super) fn save(self, cluster: &Path) -> anyhow::Result<bool> {
+        let wanted = self.or_none();
+        if wanted.zone_delay_ms == saved_ms(cluster).ok() {
+            return Ok(false);
         }
-        durable::write(&cluster.join(SAVED), toml::to_string(&self)?.as_bytes(), 0o666)
+
+        durable::write(&cluster.join(SAVED), toml::to_string(&wanted)?.as_bytes(), 0o666)?;
+        Ok(self.zone_delay_ms.is_none())
     }
 }
 

@@ -42,6 +42,7 @@ use tristream_log::ages::{Aged, Ages};
 use tristream_log::{self as log, Log};
 use tristream_proto::domain::{GroupId, NodeId, SequenceNumber, Shard, StreamName, Timestamp};
 use tristream_raft::Piece;
+use tristream_router::consumer_groups::jobs;
 use tristream_router::consumer_groups::lag::clamp::{self, Ends};
 use tristream_security::Secrets;
 use tristream_state::metadata::{Stream, StreamStatus, Tables, View, offline};
@@ -75,6 +76,10 @@ pub(crate) struct Outcome {
     /// The groups whose checkpoints were moved back, each as `GROUP on STREAM`.
     pub(crate) rewound_groups: BTreeSet<String>,
     pub(crate) warnings: Vec<String>,
+    /// The IDs of the storage keys that the new nodes need.
+    pub(crate) storage_key_ids: Vec<String>,
+    /// The ARNs of the jobs, which no worker runs until they are resumed.
+    pub(crate) paused_jobs: Vec<String>,
 }
 
 /// One shard of the lost cluster.
@@ -113,12 +118,18 @@ pub(crate) struct Choice {
     pub(crate) accepts_partial: bool,
     /// Whether the new cluster takes the old one's archive over.
     pub(crate) adopts: bool,
+    /// Whether the new cluster may depend on an archive that it does not own.
+    pub(crate) is_drill: bool,
+    /// The latest time at which the backup in a directory may have begun.
+    pub(crate) before: Option<Timestamp>,
+    /// The keys of encrypted streams, if their cluster had no secret.
+    pub(crate) storage_keys: Option<Secrets>,
 }
 
 /// Like [`run`], with a [`Choice`].
 pub(crate) async fn run_newest(
     source: &Path,
-    Choice { point, accepts_partial, adopts }: Choice,
+    mut choice: Choice,
     secrets: Option<&Secrets>,
     dir: &Path,
     az: &str,
@@ -128,11 +139,14 @@ pub(crate) async fn run_newest(
     let is_inside = existing.zip(source.canonicalize().ok()).is_some_and(|(a, b)| a.starts_with(b));
     ensure!(!is_inside, "{} lies within the source: choose another --data-dir", dir.display());
     let tasks = Tasks::new();
-    let opened = match point {
-        Some(point) => Source::Archive(Box::new(point)),
-        None => Source::open(source, accepts_partial, &tasks).await?,
+    let opened = match (choice.point.take(), choice.before) {
+        (Some(point), _) => Source::Archive(Box::new(point)),
+        (None, None) => Source::open(source, choice.accepts_partial, &tasks).await?,
+        (None, Some(time)) => {
+            Source::open(source, choice.accepts_partial, &tasks).await?.last_before(time)?
+        }
     };
-    let report = write_directory(&opened, adopts, secrets, dir, az, now, &tasks).await;
+    let report = write_directory(&opened, &choice, secrets, dir, az, now, &tasks).await;
     opened.close().await;
     tasks.shutdown().await;
     report.with_context(|| format!("cannot restore {}", source.display()))
@@ -181,16 +195,22 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 async fn write_directory(
     source: &Source,
-    adopts: bool,
+    choice: &Choice,
     secrets: Option<&Secrets>,
     dir: &Path,
     az: &str,
     now: Timestamp,
     tasks: &Tasks,
 ) -> anyhow::Result<Outcome> {
+    let adopts = choice.adopts;
     let mut old = source.view().await?;
     let mut warnings = source.warnings(&old);
     ensure!(!adopts || old.archive.is_some(), "its cluster has no archive, so omit --adopt");
+    ensure!(
+        adopts || choice.is_drill || old.archive.is_none(),
+        "its old records stay in the archive, from which the old cluster can delete them. Pass \
+         --adopt if the new cluster replaces that one, or --drill if it is only a test"
+    );
     if let Some(state) = &mut Arc::make_mut(&mut old).archive {
         let mut next = state.succeeded(adopts);
         next.adopted.extend(source.takeover().into_iter().flat_map(|it| it.discarded.clone()));
@@ -199,8 +219,7 @@ async fn write_directory(
             "Once the new cluster has started, the old one can no longer write to it. After --archive-history, the new \
                  one deletes the old restore points, and all archived records that it has not restored."
         } else {
-            "Without --adopt, the old cluster still owns them, and whatever it deletes is lost here too. In a drill, \
-                 start no workers (`up --no-worker`), because they would deliver to the live destinations."
+            "In a drill, the old cluster still owns them, and whatever it deletes is lost here too."
         };
         warnings.push(format!(
             "Old records stay in the archive, so every new node needs --archive. {owner}"
@@ -208,6 +227,8 @@ async fn write_directory(
     }
 
     check_secret(&old, secrets)?;
+    let storage_key_ids = old.storage_key_ids();
+    check_storage_keys(&storage_key_ids, choice.storage_keys.as_ref())?;
     if old.shared.is_none() {
         tracing::warn!(
             "the source does not record its cluster's `account`, `region` and `retention_override_seconds`: if \
@@ -216,6 +237,11 @@ async fn write_directory(
     }
     let (rows, tables_incomplete) =
         source.tables(&old).await.context("cannot read the lease tables")?;
+
+    // The jobs would otherwise write to the destinations of a cluster that may still be running.
+    let jobs = rows.clone().map(jobs::in_rows).transpose().context("cannot read the jobs")?;
+    let paused = jobs.into_iter().flatten().map(|job| (job.arn, job.created));
+    Arc::make_mut(&mut old).paused_jobs = Arc::new(paused.collect());
 
     let voters = plan::voters(&old);
     let disk = Arc::new(RealDisk);
@@ -257,7 +283,8 @@ async fn write_directory(
 
     let secret_id = old.security.secret_id().map(str::to_owned);
     let report = Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete, secret_id };
-    Ok(Outcome { report, rewound_groups, warnings })
+    let paused_jobs = old.paused_jobs.keys().cloned().collect();
+    Ok(Outcome { report, rewound_groups, warnings, storage_key_ids, paused_jobs })
 }
 
 /// Refuses to restore a secured cluster whose keys could not be decrypted.
@@ -268,6 +295,17 @@ fn check_secret(view: &View, secrets: Option<&Secrets>) -> anyhow::Result<()> {
         view.security.keyring(secrets).is_ok(),
         "--secret-file does not hold the secret {id}, which its cluster had at that time"
     );
+    Ok(())
+}
+
+/// Refuses to restore encrypted streams whose keys could not be decrypted.
+fn check_storage_keys(needed_ids: &[String], given: Option<&Secrets>) -> anyhow::Result<()> {
+    for id in needed_ids {
+        ensure!(
+            given.is_some_and(|keys| keys.get(id).is_some()),
+            "its encrypted streams need the storage key {id}: pass it with --storage-key-file"
+        );
+    }
     Ok(())
 }
 

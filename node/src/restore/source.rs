@@ -19,7 +19,7 @@ use tristream_cli::backup::{Backup, Part, lock_for_reading};
 use tristream_log::ages::{Aged, Ages};
 use tristream_log::{Faulty, GroupLog, Log, Unreadable};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
-use tristream_proto::domain::{GroupId, Shard};
+use tristream_proto::domain::{GroupId, Shard, Timestamp};
 use tristream_raft::{Piece, Pieces};
 use tristream_state::metadata::{View, offline};
 use tristream_state::table_group;
@@ -79,6 +79,14 @@ impl Source {
         let ages = Ages::open(disk.clone(), dir).await;
         let log = open_log(log_dir.clone(), disk, tasks).await.with_context(unreadable)?;
         Ok(Source::Directory(Box::new(Directory { identity, log, ages, _lock: lock })))
+    }
+
+    /// The last backup in this directory that began no later than `time`.
+    pub(super) fn last_before(self, time: Timestamp) -> anyhow::Result<Source> {
+        let Source::Backup(backup) = self else {
+            bail!("--before needs a backup or an archive, not the directory of a node");
+        };
+        Ok(Source::Backup(Box::new(backup.last_before(time)?)))
     }
 
     pub(super) async fn close(&self) {

@@ -12,7 +12,7 @@ use prost::{DecodeError, Message};
 
 use super::BadMessage;
 use crate::domain::limits::PUT_RECORDS_COUNT_MAX;
-use crate::domain::{CallId, HashKey, Origin, PartitionKey, Record};
+use crate::domain::{CallId, FirstAttempt, HashKey, Origin, PartitionKey, Record};
 use crate::wire;
 
 /// The byte that begins the field `records` of a `PutRequest`.
@@ -21,8 +21,9 @@ const RECORD: u8 = bytes_field(6);
 /// `Record`.
 const FIELDS: [u8; 4] = [bytes_field(1), bytes_field(2), bytes_field(3), bytes_field(4)];
 const ORDINAL: u8 = 5 << 3;
+const FIRST_ATTEMPT: u8 = 6 << 3 | 1;
 /// The most bytes that a record needs besides its key and data.
-const OVERHEAD_BYTES_MAX: usize = 56;
+const OVERHEAD_BYTES_MAX: usize = 65;
 
 const fn bytes_field(number: u8) -> u8 {
     number << 3 | 2
@@ -97,8 +98,11 @@ fn put_record(out: &mut Vec<u8>, record: &Record) {
     let ordinal = record.origin.map_or(0, |origin| u64::from(origin.ordinal));
     let head_bytes = |number: u64| if number == 0 { 0 } else { 1 + encoded_len_varint(number) };
     let length: usize = values.iter().map(|it| head_bytes(it.len() as u64) + it.len()).sum();
+    let mark = FirstAttempt::encode(record.origin.and_then(|origin| origin.first_attempt));
+    let mark_bytes = if mark == 0 { 0 } else { 1 + size_of_val(&mark) };
+
     out.put_u8(RECORD);
-    encode_varint((length + head_bytes(ordinal)) as u64, out);
+    encode_varint((length + head_bytes(ordinal) + mark_bytes) as u64, out);
     for (field, value) in FIELDS.into_iter().zip(values).filter(|(_, value)| !value.is_empty()) {
         out.push(field);
         encode_varint(value.len() as u64, out);
@@ -108,24 +112,40 @@ fn put_record(out: &mut Vec<u8>, record: &Record) {
         out.push(ORDINAL);
         encode_varint(ordinal, out);
     }
+    if mark != 0 {
+        out.push(FIRST_ATTEMPT);
+        out.put_u64_le(mark);
+    }
 }
 
 /// Decodes a valid record that has a partition key, and its fields in order. `from` is a part of
 /// `message`.
 fn usual(message: &Bytes, mut from: &[u8]) -> Option<Record> {
     let [key, hash_key, data, call] = FIELDS.map(|field| take(&mut from, field));
-    let ordinal = match from.split_off_first() {
-        None => 0,
-        Some(&ORDINAL) => decode_varint(&mut from).ok().filter(|_| from.is_empty())?,
-        Some(_) => return None,
+    let mut ordinal = 0;
+    if let [ORDINAL, rest @ ..] = from {
+        from = rest;
+        ordinal = decode_varint(&mut from).ok()?;
+    }
+    let first_attempt = match from {
+        [] => None,
+        [FIRST_ATTEMPT, mark @ ..] => {
+            FirstAttempt::decode(u64::from_le_bytes(mark.try_into().ok()?))
+        }
+        _ => return None,
     };
+
     let explicit_hash_key = match hash_key? {
         [] => None,
         key => Some(HashKey(u128::from_be_bytes(key.try_into().ok()?))),
     };
     let origin = match call? {
         [] => None,
-        id => Some(Origin { call: CallId(id.try_into().ok()?), ordinal: ordinal.try_into().ok()? }),
+        id => Some(Origin {
+            call: CallId(id.try_into().ok()?),
+            ordinal: ordinal.try_into().ok()?,
+            first_attempt,
+        }),
     };
     let partition_key = PartitionKey::from_utf8(message.slice_ref(key?))?;
     Some(Record { partition_key, explicit_hash_key, data: message.slice_ref(data?), origin })
@@ -148,13 +168,22 @@ mod tests {
 
     use super::*;
 
+    fn origins() -> impl Strategy<Value = Option<Origin>> {
+        let origin = |(id, ordinal, mark): (_, _, Option<u64>)| Origin {
+            call: CallId(id),
+            ordinal,
+            first_attempt: mark.map(FirstAttempt::minted),
+        };
+        proptest::option::of(any::<([u8; 16], u16, Option<u64>)>().prop_map(origin))
+    }
+
     fn records() -> impl Strategy<Value = Vec<Record>> {
         let parts = (".{0,256}", any::<Option<u128>>(), vec(any::<u8>(), 0..200));
-        let record = (parts, any::<Option<([u8; 16], u16)>>()).prop_map(|(parts, origin)| Record {
+        let record = (parts, origins()).prop_map(|(parts, origin)| Record {
             partition_key: PartitionKey::or_absent(&parts.0).unwrap(),
             explicit_hash_key: parts.1.map(HashKey),
             data: parts.2.into(),
-            origin: origin.map(|(id, ordinal)| Origin { call: CallId(id), ordinal }),
+            origin,
         });
         vec(record, 0..4)
     }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::BadMessage;
 use crate::domain::{
-    CallId, GroupId, HashKey, HashKeyRange, NodeId, Origin, PartitionKey, Record, Shard, ShardId,
-    StoredRecord, Timestamp,
+    CallId, FirstAttempt, GroupId, HashKey, HashKeyRange, NodeId, Origin, PartitionKey, Record,
+    Shard, ShardId, StoredRecord, Timestamp,
 };
 use crate::wire;
 
@@ -37,6 +37,7 @@ impl wire::Record {
             data: record.data.clone(),
             call: last_call.clone(),
             ordinal: record.origin.map(|o| o.ordinal.into()).unwrap_or_default(),
+            first_attempt: FirstAttempt::encode(record.origin.and_then(|it| it.first_attempt)),
         }
     }
 }
@@ -59,7 +60,7 @@ impl TryFrom<wire::Record> for Record {
         };
         let origin = match record.call.len() {
             0 => None,
-            _ => Some(origin(&record.call, record.ordinal)?),
+            _ => Some(origin(&record.call, record.ordinal, record.first_attempt)?),
         };
         Ok(Record { partition_key, explicit_hash_key, data: record.data, origin })
     }
@@ -125,11 +126,11 @@ impl TryFrom<&wire::Shard> for Shard {
     }
 }
 
-fn origin(call: &[u8], ordinal: u32) -> Result<Origin, BadMessage> {
+fn origin(call: &[u8], ordinal: u32, first_attempt: u64) -> Result<Origin, BadMessage> {
     let call = call.try_into().map_err(|_| BadMessage::new("a call's id has 16 bytes"))?;
     let ordinal =
         u16::try_from(ordinal).map_err(|_| BadMessage::new("a call has at most 65,536 records"))?;
-    Ok(Origin { call: CallId(call), ordinal })
+    Ok(Origin { call: CallId(call), ordinal, first_attempt: FirstAttempt::decode(first_attempt) })
 }
 
 fn hash_key(bytes: &[u8]) -> Result<HashKey, BadMessage> {

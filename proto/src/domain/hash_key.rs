@@ -181,14 +181,14 @@ mod tests {
         for call in 0..20_u8 {
             let mut counts = [0; 8];
             for ordinal in 0..400 {
-                let origin = Origin { call: CallId([call; 16]), ordinal };
+                let origin = Origin::new(CallId([call; 16]), ordinal);
                 let key = HashKey::spread(origin);
                 assert_eq!(key, HashKey::spread(origin));
                 counts[ranges.iter().position(|range| range.contains(key)).expect("tiles")] += 1;
             }
             assert!(counts.iter().all(|count| (45..=55).contains(count)), "{counts:?}");
         }
-        let first = |call: u8| HashKey::spread(Origin { call: CallId([call; 16]), ordinal: 0 });
+        let first = |call: u8| HashKey::spread(Origin::new(CallId([call; 16]), 0));
         let firsts: Vec<usize> = (0..100)
             .filter_map(|call| ranges.iter().position(|range| range.contains(first(call))))
             .collect();

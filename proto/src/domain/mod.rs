@@ -15,7 +15,7 @@ mod sequence_number;
 mod shard_map;
 mod time;
 
-pub use call::{CallId, Origin};
+pub use call::{CallId, FirstAttempt, Origin};
 pub use durability::{Durability, InvalidDurability};
 pub use error::{Effect, Retry};
 pub use hash_key::{HashKey, HashKeyRange, InvalidHashKey};

@@ -8,8 +8,9 @@
 //!
 //! Format 2 says which calls the records came in with, in runs of records of one call: `bytes u32 |
 //! { call 16 bytes | start u32 | count u16 | kind u8 | ordinals }`, where the ordinals are a `first
-//! u16` when they are consecutive (kind 0), else `count` of `u16` (kind 1). A batch whose records
-//! have no origin is written in format 1.
+//! u16` when they are consecutive (kind 0), else `count` of `u16` (kind 1). If the kind also has
+//! the bit 2, the `u64` that marks a first attempt precedes the ordinals (since cluster version
+//! 10). A batch whose records have no origin is written in format 1.
 //!
 //! Format 3 is encrypted. It begins like format 2, possibly without any call, and continues with an
 //! envelope and the ciphertext of the records. `tristream_security::DataKey` defines those two.
@@ -17,7 +18,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::limits::{BATCH_RECORDS_MAX, PARTITION_KEY_BYTES_MAX, PARTITION_KEY_CHARS_MAX};
-use super::{CallId, HashKey, Origin, Timestamp};
+use super::{CallId, FirstAttempt, HashKey, Origin, Timestamp};
 
 const FORMAT_PLAIN: u8 = 1;
 const FORMAT_WITH_CALLS: u8 = 2;
@@ -26,9 +27,10 @@ const FLAG_EXPLICIT_HASH_KEY: u8 = 1;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const RECORD_HEADER_BYTES: usize = 1 + 2 + 4;
 /// A run of one record, which has the most bytes per record.
-const RUN_BYTES_MAX: usize = 16 + 4 + 2 + 1 + 2;
+const RUN_BYTES_MAX: usize = 16 + 4 + 2 + 1 + 8 + 2;
 const CONSECUTIVE: u8 = 0;
 const LISTED: u8 = 1;
+const MARKED: u8 = 2;
 
 /// A partition key: 1 to 256 Unicode characters, or none, where the stream distributes records by
 /// itself.
@@ -136,6 +138,8 @@ pub struct Batch {
 pub struct CallRun {
     /// The call.
     pub call: CallId,
+    /// The mark of their request, if that was a first attempt.
+    pub first_attempt: Option<FirstAttempt>,
     /// Position of the first of them in the batch.
     pub start: u32,
     /// Their places in the call.
@@ -282,9 +286,9 @@ impl Batch {
         if payload.has_remaining() {
             return Err(BatchError("bytes after the last record"));
         }
-        for CallRun { call, start, ordinals } in runs {
+        for CallRun { call, first_attempt, start, ordinals } in runs {
             for (record, ordinal) in records[start as usize..].iter_mut().zip(ordinals) {
-                record.origin = Some(Origin { call, ordinal });
+                record.origin = Some(Origin { call, ordinal, first_attempt });
             }
         }
         Ok(Batch { arrival, records })
@@ -294,12 +298,18 @@ impl Batch {
 fn runs(records: &[Record]) -> Vec<CallRun> {
     let mut runs: Vec<CallRun> = vec![];
     for (position, record) in (0u32..).zip(records) {
-        let Some(Origin { call, ordinal }) = record.origin else { continue };
+        let Some(Origin { call, ordinal, first_attempt }) = record.origin else { continue };
+        let continues = |run: &CallRun| {
+            let is_same_request = run.call == call && run.first_attempt == first_attempt;
+            is_same_request && run.start + run.ordinals.len() as u32 == position
+        };
+
         match runs.last_mut() {
-            Some(run) if run.call == call && run.start + run.ordinals.len() as u32 == position => {
-                run.ordinals.push(ordinal);
+            Some(run) if continues(run) => run.ordinals.push(ordinal),
+            _ => {
+                let ordinals = vec![ordinal];
+                runs.push(CallRun { call, first_attempt, start: position, ordinals });
             }
-            _ => runs.push(CallRun { call, start: position, ordinals: vec![ordinal] }),
         }
     }
     runs
@@ -308,15 +318,23 @@ fn runs(records: &[Record]) -> Vec<CallRun> {
 fn put_runs(out: &mut BytesMut, runs: &[CallRun]) {
     let length_at = out.len();
     out.put_u32_le(0);
-    for CallRun { call, start, ordinals } in runs {
+    for CallRun { call, first_attempt, start, ordinals } in runs {
         out.put_slice(&call.0);
         out.put_u32_le(*start);
         out.put_u16_le(ordinals.len() as u16);
-        if ordinals.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1])) {
-            out.put_u8(CONSECUTIVE);
+
+        let is_consecutive = ordinals.windows(2).all(|it| it[0].checked_add(1) == Some(it[1]));
+        let kind = if is_consecutive { CONSECUTIVE } else { LISTED };
+        if first_attempt.is_some() {
+            out.put_u8(kind | MARKED);
+            out.put_u64_le(FirstAttempt::encode(*first_attempt));
+        } else {
+            out.put_u8(kind);
+        }
+
+        if is_consecutive {
             out.put_u16_le(ordinals[0]);
         } else {
-            out.put_u8(LISTED);
             ordinals.iter().for_each(|&ordinal| out.extend_from_slice(&ordinal.to_le_bytes()));
         }
     }
@@ -345,8 +363,17 @@ fn take_runs(from: &mut impl Buf, count: u32) -> Result<Vec<CallRun>, BatchError
         let start = from.get_u32_le();
         let length = from.get_u16_le();
         let kind = from.get_u8();
+
+        let mut first_attempt = None;
+        if kind & MARKED != 0 {
+            if from.remaining() - rest < 8 {
+                return Err(SHORT);
+            }
+            first_attempt = FirstAttempt::decode(from.get_u64_le());
+        }
+
         let room = (from.remaining() - rest) / 2;
-        let ordinals = match kind {
+        let ordinals = match kind & !MARKED {
             CONSECUTIVE if room >= 1 => {
                 let first = from.get_u16_le();
                 let last = first.checked_add(length.saturating_sub(1));
@@ -364,7 +391,7 @@ fn take_runs(from: &mut impl Buf, count: u32) -> Result<Vec<CallRun>, BatchError
         if length == 0 || !begins_after || end > count {
             return Err(BatchError("calls that fit no records"));
         }
-        runs.push(CallRun { call, start, ordinals });
+        runs.push(CallRun { call, first_attempt, start, ordinals });
     }
 
     if from.remaining() != rest {
@@ -413,7 +440,12 @@ mod tests {
                 partition_key: PartitionKey::or_absent(&key).expect("up to 40 characters"),
                 explicit_hash_key: hash.map(HashKey),
                 data: data.into(),
-                origin: origin.map(|(call, ordinal)| Origin { call: CallId([call; 16]), ordinal }),
+                origin: origin.map(|(call, ordinal)| Origin {
+                    call: CallId([call; 16]),
+                    ordinal,
+                    // Some neighbors of one call have the same mark, and some have another or none.
+                    first_attempt: FirstAttempt::decode(u64::from(ordinal / 2 % 3)),
+                }),
             })
     }
 

@@ -172,7 +172,7 @@ fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
             partition_key: PartitionKey::new(&entry.key).context("the checkpoint is corrupt")?,
             explicit_hash_key: None,
             data: Bytes::copy_from_slice(&entry.data),
-            origin: Some(Origin { call: CallId(batch.id), ordinal }),
+            origin: Some(Origin::new(CallId(batch.id), ordinal)),
         })
     };
     (0..).zip(&batch.entries).map(record).collect()

@@ -76,6 +76,9 @@ pub struct Args {
     /// Leave out the records that arrived at or after this time.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "window")]
     to: Option<Timestamp>,
+    /// If no majority responds, query what one node has instead of failing.
+    #[arg(long, conflicts_with = "window")]
+    allow_stale: bool,
     /// Print a JSON object per row instead of a table.
     #[arg(long, conflicts_with = "window")]
     json: bool,

@@ -32,6 +32,7 @@ pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
     }
     let patience = Patience::new(&args.endpoints, false);
     let mut source = Remote::open(args.endpoints.client()?, &args.stream, patience).await?;
+    source.allows_stale = args.allow_stale;
     let mut shards = Shards::new(&source.stream.map, BTreeMap::new(), from);
     let mut spool = Spool::new(Columns::new(&args.query, &args.column))?;
     let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);

@@ -65,7 +65,7 @@ impl Results<'_> {
             partition_key: PartitionKey::new(&key).context("the partition key is invalid")?,
             explicit_hash_key: None,
             data: data.into(),
-            origin: Some(Origin { call, ordinal: number as u16 }),
+            origin: Some(Origin::new(call, number as u16)),
         })
     }
 }

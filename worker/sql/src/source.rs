@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+use tristream_cli::CONFIRM_TIME;
 use tristream_cli::endpoints::{Endpoints, explain};
 use tristream_client::{Client, Error, Event, Start, StreamDescription, Subscription};
 use tristream_proto::domain::{
@@ -135,7 +136,11 @@ pub(crate) struct Remote<'a> {
     client: Client,
     patience: Patience<'a>,
     subscription: Option<Subscription>,
-    is_stale: bool,
+    /// Since when no node has confirmed the tip that is being read.
+    stale_since: Option<Instant>,
+    /// Whether a range query accepts a tip that no quorum has confirmed.
+    pub(crate) allows_stale: bool,
+    has_gap: bool,
 }
 
 impl<'a> Remote<'a> {
@@ -145,7 +150,15 @@ impl<'a> Remote<'a> {
         mut patience: Patience<'a>,
     ) -> anyhow::Result<Remote<'a>> {
         let stream = patience.describe(&client, name).await?;
-        Ok(Remote { stream, client, patience, subscription: None, is_stale: false })
+        Ok(Remote {
+            stream,
+            client,
+            patience,
+            subscription: None,
+            stale_since: None,
+            allows_stale: false,
+            has_gap: false,
+        })
     }
 
     async fn attempt(&mut self, shard: ShardId, start: Start) -> Result<Event, Error> {
@@ -156,28 +169,43 @@ impl<'a> Remote<'a> {
         let event = subscription.next().await?;
         if let Some(gap) = subscription.take_gap() {
             notice(gap.to_string());
+            self.has_gap = true;
         }
         self.subscription = Some(subscription);
         event.ok_or_else(|| Error::Protocol(format!("{shard} was read beyond its end")))
     }
 
-    /// A range query accepts a tip that no quorum has confirmed, with a warning. A window waits for
-    /// a quorum.
-    fn judge(&mut self, mut event: Event) -> Event {
+    /// A window waits for a quorum to confirm a tip. A range query waits as long as a failover
+    /// takes, and fails if its result would be incomplete.
+    fn judge(&mut self, mut event: Event) -> anyhow::Result<Event> {
+        let is_range = !self.patience.is_patient;
+        ensure!(
+            !(is_range && self.has_gap),
+            "the query did not run, because records expired before they were read: try a later --from"
+        );
+
         let is_stale = event.stale && event.millis_behind == 0;
-        let is_news = !std::mem::replace(&mut self.is_stale, is_stale);
         if !is_stale {
-            return event;
+            self.stale_since = None;
+            return Ok(event);
         }
 
+        let is_news = self.stale_since.is_none();
+        let stale_time = self.stale_since.get_or_insert_with(Instant::now).elapsed();
         let cause = format!("no reachable node can confirm that {} is up to date", event.shard);
-        if !self.patience.is_patient {
+        if self.allows_stale {
             notice(format!("{cause}: newer records may be missing"));
             event.stale = false;
+        } else if is_range {
+            ensure!(
+                stale_time < CONFIRM_TIME,
+                "the query did not run, because {cause}: see `tristream status`, or add \
+                 --allow-stale to query what one node has"
+            );
         } else if is_news {
             notice(format!("{cause}: its windows wait"));
         }
-        event
+        Ok(event)
     }
 }
 
@@ -209,7 +237,7 @@ impl Source for Remote<'_> {
                 }
                 result => {
                     if let Some(event) = self.patience.check(result).await? {
-                        return Ok(Some(self.judge(event)));
+                        return self.judge(event).map(Some);
                     }
                 }
             }

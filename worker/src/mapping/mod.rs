@@ -181,7 +181,7 @@ impl Handler {
                         .unwrap_or_else(PartitionKey::absent),
                     explicit_hash_key: None,
                     data: document(false),
-                    origin: Some(Origin { call: CallId(id.to_be_bytes()), ordinal: 0 }),
+                    origin: Some(Origin::new(CallId(id.to_be_bytes()), 0)),
                 };
                 let put = || async {
                     let stored = Box::pin(client.put(stream, record.clone())).await;

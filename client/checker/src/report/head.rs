@@ -49,7 +49,7 @@ impl Head {
         for (at, _, note) in run.notes() {
             match note {
                 Note::Run(_) if head.runs.len() == RUNS_MAX => head.more_runs += 1,
-                Note::Run(run) => head.runs.push(run.clone()),
+                Note::Run(run) => head.runs.push(without_data(run)),
                 Note::Durability { durability } if !head.turned_down => {
                     head.turned_down = durability != FULL_DURABILITY;
                     head.durability = Some(durability.clone());
@@ -66,4 +66,13 @@ impl Head {
         head.seed = head.runs.iter().find_map(|run| run.seed).map(|seed| seed.to_string());
         head
     }
+}
+
+/// The arguments of `put` can be a record's data and key, and a report is made to be shared.
+fn without_data(run: &Run) -> Run {
+    let mut shown = run.clone();
+    if run.kind == "put" {
+        shown.command = "tristream put …".to_owned();
+    }
+    shown
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
-use tristream_proto::domain::GroupId;
+use tristream_proto::domain::{GroupId, Timestamp};
 use tristream_proto::wire;
 
 use super::manifest::{self, CHECKPOINT, DataFile, Manifest, ShardLog};
@@ -70,6 +70,29 @@ impl Backup {
             );
         };
         Ok(Backup { dir: dir.to_owned(), manifest, complete, has_partial, _lock: lock })
+    }
+
+    /// The last backup in this directory that began no later than `time`: this one, or one that is
+    /// kept for its deleted streams.
+    pub fn last_before(mut self, time: Timestamp) -> anyhow::Result<Backup> {
+        let mut all = self.earlier()?;
+        all.extend(self.complete.take());
+        all.push(self.manifest.clone());
+
+        let times = Vec::from_iter(all.iter().map(|it| when::show(it.begun))).join(", ");
+        let chosen = all.into_iter().rfind(|manifest| manifest.begun <= time);
+        let manifest = chosen.with_context(|| {
+            let dir = self.dir.display();
+            let time = when::show(time);
+            format!("{dir} holds no backup from before {time}, only those of {times}")
+        })?;
+        let has_partial = self.has_partial && manifest == self.manifest;
+        Ok(Backup { manifest, has_partial, ..self })
+    }
+
+    /// The earlier backups that this one keeps for their deleted streams.
+    pub(super) fn earlier(&self) -> anyhow::Result<Vec<Manifest>> {
+        kept_manifests(&self.dir, &self.manifest)
     }
 
     /// Whether the directory holds a partial backup that is newer than this one.
@@ -268,8 +291,9 @@ impl Writer {
         // The name of the manifest must be durable first, also if an interrupted run wrote it.
         self.sync()?;
         let complete = self.complete.iter().filter(|_| manifest.is_some_and(Manifest::is_partial));
+        let earlier = manifest.map(|it| kept_manifests(&self.dir, it)).transpose()?;
         let mut kept = BTreeSet::new();
-        for manifest in complete.chain(manifest) {
+        for manifest in complete.chain(manifest).chain(earlier.iter().flatten()) {
             kept.extend(manifest.files().map(|file| file.name.clone()).chain([manifest.name()]));
         }
         let mut names = list(&self.dir)?;
@@ -290,7 +314,7 @@ impl Writer {
 
 /// The file gets its name only when its content is durable.
 fn write(dir: &Path, name: &str, content: &[u8]) -> anyhow::Result<()> {
-    durable::write(&dir.join(name), content, 0o666)
+    durable::write(&dir.join(name), content, 0o600)
 }
 
 fn is_ours(name: &str) -> bool {
@@ -307,6 +331,13 @@ fn list(dir: &Path) -> anyhow::Result<Vec<String>> {
 fn newest_manifest(dir: &Path, names: &[String]) -> anyhow::Result<Option<Manifest>> {
     let run = names.iter().filter_map(|name| manifest::run_of(name)).max();
     run.map(|run| read_manifest(dir, &manifest::manifest_name(run))).transpose()
+}
+
+/// The earlier backups that `manifest` keeps, apart from those whose manifests were deleted.
+fn kept_manifests(dir: &Path, manifest: &Manifest) -> anyhow::Result<Vec<Manifest>> {
+    let names = list(dir)?;
+    let kept = manifest.kept.iter().map(|kept| manifest::manifest_name(kept.run));
+    kept.filter(|name| names.contains(name)).map(|name| read_manifest(dir, &name)).collect()
 }
 
 /// The number of the backup that follows a complete one.

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tristream_proto::domain::{GroupId, Timestamp};
 
+use super::kept::Kept;
+
 /// Rises when a backup gains something that an older binary must not ignore, such as another kind
 /// of group.
 pub(super) const FORMAT: u32 = 2;
@@ -34,6 +36,12 @@ pub(super) struct Manifest {
     /// The ID of the cluster secret that a restore needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) secret_id: Option<String>,
+    /// The IDs of the storage keys that a restore needs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) storage_key_ids: Vec<String>,
+    /// The earlier backups that stay in the directory, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept: Vec<Kept>,
     pub(super) metadata: DataFile,
     /// The rows of the lease tables, if the cluster has any. Format 1 lacks them.
     pub(super) tables: Option<DataFile>,
@@ -222,6 +230,8 @@ mod tests {
             let metadata = file(0, CHECKPOINT);
             Manifest {
                 secret_id: None,
+                storage_key_ids: Vec::new(),
+                kept: Default::default(),
                 gaps: BTreeMap::from_iter((run % 2 == 0).then(|| (GroupId::META, cluster.clone()))),
                 format: FORMAT,
                 run,

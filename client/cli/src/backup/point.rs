@@ -21,13 +21,21 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(endpoints: &Endpoints, is_json: bool) -> anyhow::Result<()> {
-    let wire::WriteRestorePointResponse { url, prefix, begun_ms, shards, bytes, secret_id } =
-        write(endpoints).await?;
+    let wire::WriteRestorePointResponse {
+        url,
+        prefix,
+        begun_ms,
+        shards,
+        bytes,
+        secret_id,
+        storage_key_ids,
+    } = write(endpoints).await?;
     let begun = when::show(Timestamp(begun_ms));
     let secret_id = Some(secret_id).filter(|id| !id.is_empty());
     screen::line(if is_json {
         json!({
             "archive": url, "cluster": prefix, "begun": begun, "shards": shards, "bytes": bytes, "secret_id": secret_id,
+            "storage_key_ids": storage_key_ids,
         }).to_string()
     } else {
         format!(
@@ -35,7 +43,7 @@ pub(super) async fn run(endpoints: &Endpoints, is_json: bool) -> anyhow::Result<
             HumanBytes(bytes)
         )
     })?;
-    super::remind_of_secret(secret_id.as_ref());
+    super::remind_of_keys(secret_id.as_ref(), &storage_key_ids);
     Ok(())
 }
 

@@ -88,7 +88,7 @@ pub(super) async fn run(
     nodes.add(&first.peers)?;
 
     let begun = Timestamp(first.begun_ms);
-    let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, .. }) =
+    let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, storage_key_ids, .. }) =
         if first.has_tables {
             let file = nodes
                 .tables(&cluster, writer, previous)
@@ -123,17 +123,20 @@ pub(super) async fn run(
 
     let gaps = run.nodes.gaps.into_inner();
     let secret_id = Some(secret_id).filter(|id| !id.is_empty());
-    Ok(Manifest {
+    let manifest = Manifest {
         format: if gaps.is_empty() { FORMAT } else { FORMAT_PARTIAL },
         run: next_run(writer.complete.as_ref()),
         gaps,
         cluster: cluster.clone(),
         begun,
         secret_id,
+        storage_key_ids,
+        kept: Vec::new(),
         metadata,
         tables,
         shards,
-    })
+    };
+    Ok(Manifest { kept: super::kept::after(writer.complete.as_ref(), &manifest), ..manifest })
 }
 
 /// Refuses to replace the backup `held` if it may have records that the cluster has lost rather

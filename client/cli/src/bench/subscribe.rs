@@ -87,7 +87,8 @@ struct Seat {
 async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>> {
     let count = (args.rate * (args.seconds + WARM_UP.as_secs() as u32)) as usize;
     let status = ground.control.cluster_status().await;
-    let nodes = status.map_err(|error| explain(error, &args.endpoints))?.nodes;
+    let status = status.map_err(|error| explain(error, &args.endpoints))?;
+    let nodes = &status.nodes;
 
     let mut reading = JoinSet::new();
     let mut seats = vec![];
@@ -118,7 +119,7 @@ async fn measure(ground: &Ground<'_>, args: &Args) -> anyhow::Result<Vec<Reader>
 
     // A stream has no room for a consumer at each node of a large cluster.
     for node in nodes.iter().take(CONSUMERS_MAX) {
-        let port = Port::of(&native, node.kinesis.clone());
+        let port = Port::for_calls(&native, &status, node.kinesis.clone());
         crate::reach::any(std::slice::from_ref(&port)).await?;
         let consumer = register(&port, ground, node.name()).await?;
         let answer = subscribe(&port, &consumer).await?;

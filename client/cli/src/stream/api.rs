@@ -91,11 +91,6 @@ impl Api {
         Ok(Api { ports, scope: None })
     }
 
-    /// Whether calls are signed with a key of the cluster, which then has a secret.
-    pub(super) fn has_key(&self) -> bool {
-        self.ports.iter().any(|port| port.key.is_some())
-    }
-
     /// The API as another account and region sees it.
     pub(crate) fn within(self, scope: Option<(&str, &str)>) -> Api {
         Api { scope: scope.map(|(account, region)| (account.into(), region.into())), ..self }
@@ -189,8 +184,16 @@ impl Stream {
     }
 
     /// The existing stream that the user means: a plain name also finds the only such stream of any
-    /// account and region.
-    pub(super) async fn find(client: &Client, name: &StreamName) -> anyhow::Result<Stream> {
+    /// account and region, unless the command will change it.
+    pub(super) async fn find(
+        client: &Client,
+        name: &StreamName,
+        will_change: bool,
+    ) -> anyhow::Result<Stream> {
+        if will_change && name.scope().is_none() {
+            client.check_own_stream(name).await?;
+        }
+
         let meant = match name.scope() {
             Some(_) => name.clone(),
             None => client.describe_stream(name).await?.name.clone(),

@@ -33,7 +33,8 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
-    let stream = Stream::find(client, &args.name).await?;
+    let will_change = !args.register.is_empty() || !args.deregister.is_empty();
+    let stream = Stream::find(client, &args.name, will_change).await?;
     let arn = stream.arn(None).await?;
     for (operation, names) in
         [("DeregisterStreamConsumer", args.deregister), ("RegisterStreamConsumer", args.register)]

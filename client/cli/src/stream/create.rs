@@ -180,8 +180,11 @@ impl InitialStreams {
         retrying: impl Fn(String),
     ) -> anyhow::Result<()> {
         for (name, shards) in &self.0 {
-            let port =
-                Port { address: address.to_owned(), key: credentials.cloned().map(Signer::fixed) };
+            let port = Port {
+                address: address.to_owned(),
+                key: credentials.cloned().map(Signer::fixed),
+                tls: None,
+            };
             let stream = Stream::new(Api::at(port), name.clone());
             loop {
                 let attempt = async {

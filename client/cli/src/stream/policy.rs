@@ -36,7 +36,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
     let policy = args.set.as_deref().map(text_file::read).transpose()?;
-    let stream = Stream::find(client, &args.name).await?;
+    let stream = Stream::find(client, &args.name, policy.is_some() || args.delete).await?;
     let api = &stream.api;
     let arn = stream.arn(args.consumer.as_deref()).await?;
     if let Some(policy) = policy {

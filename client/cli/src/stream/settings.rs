@@ -11,7 +11,7 @@ use tristream_proto::domain::StreamName;
 use super::api::{Stream, items, text};
 use super::change::Mode;
 use super::print_fields;
-use crate::{screen, when};
+use crate::when;
 
 /// The shard-level metrics of the Kinesis API.
 const METRICS: [&str; 7] = [
@@ -55,7 +55,7 @@ pub(super) struct Settings {
     /// Largest record in KiB, from 1024 to 10240.
     #[arg(long, value_name = "KIB", value_parser = clap::value_parser!(u32).range(1024..=10_240))]
     max_record_size: Option<u32>,
-    /// KMS key ID with which to encrypt new records, or `off`. Only a secured cluster encrypts.
+    /// KMS key ID with which to encrypt new records, or `off`.
     #[arg(long, value_name = "KEY|off")]
     encryption: Option<String>,
     /// Shard-level metrics to report, separated by commas, such as IncomingBytes; or `all` or
@@ -84,7 +84,7 @@ enum Distribution {
 struct Metrics(Vec<&'static str>);
 
 pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
-    let stream = Stream::find(client, &args.name).await?;
+    let stream = Stream::find(client, &args.name, !args.settings.is_empty()).await?;
     let summary = if args.settings.is_empty() {
         stream.summary().await?
     } else {
@@ -120,9 +120,6 @@ impl Settings {
             input["StreamARN"] = summary["StreamARN"].clone();
             stream.api.call(operation, input).await?;
             summary = stream.wait(&["ACTIVE"]).await?;
-        }
-        if self.encryption.as_ref().is_some_and(|key| key != "off") && !stream.api.has_key() {
-            screen::say("tristream: records are not encrypted unless the cluster is secured");
         }
         Ok(summary)
     }

@@ -32,7 +32,8 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(client: &Client, args: Args) -> anyhow::Result<()> {
-    let stream = Stream::find(client, &args.name).await?;
+    let will_change = !args.tags.is_empty() || !args.remove.is_empty();
+    let stream = Stream::find(client, &args.name, will_change).await?;
     let api = &stream.api;
     let arn = stream.arn(args.consumer.as_deref()).await?;
     if !args.remove.is_empty() {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tristream_client::{Client, Error, Start};
+use tristream_client::{Client, Error, Gap, Start};
 use tristream_proto::domain::{SequenceNumber, ShardId, StreamName};
 use tristream_proto::wire::{GroupSelector, ShardLag};
 
@@ -18,6 +18,8 @@ pub(super) struct Backlog {
     stream: StreamName,
     group: GroupSelector,
     rest: StopAt,
+    /// Records after a checkpoint that have expired.
+    gaps: Vec<Gap>,
 }
 
 impl Backlog {
@@ -25,20 +27,15 @@ impl Backlog {
     /// checkpoints.
     pub(super) async fn find(client: &Client, args: &Args, name: &str) -> Result<Backlog, Error> {
         let rest = StopAt::find(client, args).await?;
-        if let Some(shard) = rest.stale.first() {
-            return Err(Error::Unavailable(format!(
-                "no reachable node can confirm the last record of {shard}"
-            )));
-        }
         let stream = client.describe_stream(&args.stream).await?.name.clone();
         let group =
             GroupSelector { name: name.into(), stream: stream.to_string(), kind: "native".into() };
         client.group_lag(&group).await?;
-        Ok(Backlog { client: client.clone(), stream, group, rest })
+        Ok(Backlog { client: client.clone(), stream, group, rest, gaps: Vec::new() })
     }
 
-    /// Returns when the group has committed them.
-    pub(super) async fn committed(mut self) -> Result<(), Error> {
+    /// Returns when the group has committed them, with the gaps that it has met instead.
+    pub(super) async fn committed(mut self) -> Result<Vec<Gap>, Error> {
         loop {
             let group = self.client.group_lag(&self.group).await?.pop().unwrap_or_default();
             // Shards that have expired meanwhile are not listed.
@@ -53,13 +50,13 @@ impl Backlog {
                 }
             }
             if is_done {
-                return Ok(());
+                return Ok(self.gaps);
             }
             tokio::time::sleep(PERIOD).await;
         }
     }
 
-    async fn has_reached(&self, row: &ShardLag, tip: SequenceNumber) -> Result<bool, Error> {
+    async fn has_reached(&mut self, row: &ShardLag, tip: SequenceNumber) -> Result<bool, Error> {
         let next =
             row.checkpoint.parse().ok().map(SequenceNumber::position_after).unwrap_or_default();
         if next.counter() >= tip.counter {
@@ -73,6 +70,11 @@ impl Backlog {
         let start = Start::At(SequenceNumber::of_place(tip.shard, tip.creation_second, next));
         let mut events = self.client.subscribe(&self.stream, tip.shard, start).await?;
         while let Some(event) = events.next().await? {
+            // A group that has no checkpoint yet has lost nothing.
+            let gap =
+                events.take_gap().filter(|gap| next.counter() > 0 && !self.gaps.contains(gap));
+            self.gaps.extend(gap);
+
             if let Some(first) = event.records.first() {
                 return Ok(first.sequence_number.counter >= tip.counter);
             }

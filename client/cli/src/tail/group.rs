@@ -8,9 +8,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tristream_client::{Batch, Client, Commit, Error, GroupOptions, Start};
+use tristream_client::{Batch, Client, Commit, Error, Gap, GroupOptions, Start};
 use tristream_proto::domain::Retry;
 
 use super::caught_up::Backlog;
@@ -51,6 +52,9 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
     // At most one per shard. They overlap, so that no shard waits for the commits of the others.
     let mut commits = JoinSet::<Result<Commit, Error>>::new();
 
+    let mut gaps = Vec::new();
+    let mut has_expired = false;
+
     let outcome = loop {
         let batch = tokio::select! {
             biased;
@@ -60,7 +64,12 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
                 while let Some(commit) = commits.join_next().await {
                     commit?.map_err(explain)?;
                 }
-                return ended?.map(|()| ExitCode::SUCCESS).map_err(explain);
+
+                let unread = std::iter::from_fn(|| member.next_gap().now_or_never().flatten());
+                for gap in unread.chain(ended?.map_err(explain)?) {
+                    report(gap, &mut gaps);
+                }
+                return super::finish(has_expired || !gaps.is_empty());
             }
             // A fenced commit needs no message: the next holder of the shard goes on.
             Some(commit) = commits.join_next() => {
@@ -72,7 +81,7 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
                 continue;
             }
             Some(gap) = member.next_gap() => {
-                screen::say(format!("tristream: {gap}"));
+                report(gap, &mut gaps);
                 continue;
             }
             batch = member.next() => batch,
@@ -89,6 +98,7 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
             }
         };
 
+        has_expired |= batch.expired > 0;
         let mut printing = Box::pin(print(batch, &mut show));
         let (printed, is_stopped) = tokio::select! {
             biased;
@@ -111,6 +121,17 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
     let _ = timeout(STOP_TIME, async { while commits.join_next().await.is_some() {} }).await;
     outcome?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Tells the user of a gap, unless it is the last one that was reported for its shard.
+fn report(gap: Gap, last_gaps: &mut Vec<Gap>) {
+    if last_gaps.contains(&gap) {
+        return;
+    }
+
+    screen::say(format!("tristream: {gap}"));
+    last_gaps.retain(|earlier| earlier.shard != gap.shard);
+    last_gaps.push(gap);
 }
 
 /// Returns the batch once its lines are flushed.

@@ -45,9 +45,9 @@ pub fn options(is_secure: bool) -> Options {
     Options { up_arguments, ..Options::default() }
 }
 
-/// The secrets directory, which an open cluster does not have.
+/// The secrets directory, unless the cluster is open.
 pub fn secrets_dir(cluster: &Cluster) -> Option<PathBuf> {
-    Some(cluster.data_dir().join("secrets")).filter(|dir| dir.exists())
+    Some(cluster.data_dir().join("secrets")).filter(|dir| dir.join("secret").exists())
 }
 
 /// The root key; none if the cluster is open.

@@ -1,4 +1,4 @@
-//! Encryption at rest on a secured cluster: what its files hold, what clients are told, and what a
+//! Encryption at rest: what a cluster's files hold, what clients are told, and what a
 //! restore needs.
 
 mod kms;
@@ -13,8 +13,7 @@ use aws_sdk_kinesis::types::{
     EncryptionType, Record, ShardIteratorType, StartingPosition, SubscribeToShardEventStream,
 };
 use tristream_blackbox::clients::sdk;
-use tristream_blackbox::clusters::admin;
-use tristream_blackbox::clusters::processes::{Cluster, Options, PROCESS_LIMIT};
+use tristream_blackbox::clusters::processes::{Cluster, Options, PROCESS_LIMIT, ZONES};
 use tristream_blackbox::command;
 use tristream_security::Secrets;
 
@@ -253,26 +252,59 @@ async fn encrypted_records_are_in_no_file_and_are_restored_only_with_the_secret(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_cluster_warns_and_encrypts_once_it_has_a_secret() -> anyhow::Result<()> {
-    let cluster = Cluster::start(Options::default()).await?;
+async fn an_open_cluster_encrypts_with_its_storage_key() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(Options::default()).await?;
     let open = client(&cluster, 0, "test", "test");
     sdk::create_stream(&open, STREAM, 1).await?;
+    ensure!(!put(&open, "before").await?);
     start(&open, "a").await?;
-    ensure!(put(&open, "noted").await?);
-    ensure!(read_all(&open).await? == [("noted".to_owned(), true)]);
-    let wait_for_warning = async |is_wanted: bool| {
-        admin::wait("a change of the warning", PROCESS_LIMIT, async || {
-            let output = command::output(&mut cluster.tristream("status"), PROCESS_LIMIT).await?;
-            let said =
-                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            Ok((said.contains("records are not encrypted") == is_wanted).then_some(()))
-        })
-        .await
-    };
-    wait_for_warning(true).await?;
+    ensure!(put(&open, "open").await?);
+    let mut expected = vec![("before".to_owned(), false), ("open".to_owned(), true)];
+    ensure!(read_all(&open).await? == expected);
+
+    let elsewhere = tempfile::tempdir()?;
+    let [key, backup] = ["key", "backup"].map(|it| elsewhere.path().join(it));
+    let mut back_up = cluster.tristream(&format!("backup {}", backup.display()));
+    let backed_up = command::output(&mut back_up, PROCESS_LIMIT).await?;
+    cluster.stop().await?;
+    check_files(cluster.data_dir().parent().context("no parent")?, &expected)?;
+    check_files(&backup, &expected)?;
+    ensure!(String::from_utf8_lossy(&backed_up.stderr).contains("needs the storage key"));
+
+    std::fs::copy(cluster.data_dir().join("secrets/storage-key"), &key)?;
+    std::fs::remove_dir_all(cluster.data_dir())?;
+    let line = format!("restore {} --data-dir {}", backup.display(), cluster.data_dir().display());
+    let refused = run(&cluster, &line).await.unwrap_err().to_string();
+    ensure!(refused.contains("need the storage key"), "{refused}");
+    run(&cluster, &format!("{line} --storage-key-file {}", key.display())).await?;
+    cluster.up().await?;
+    ensure!(read_all(&open).await? == expected);
+
+    run(&cluster, "secure").await?;
+    put_everywhere(&cluster, "secured", true, &mut expected).await?;
+    cluster.stop().await?;
+    cluster.up().await?;
+    ensure!(read_all(&root(&cluster, 1)?).await? == expected);
+    check_files(&cluster.data_dir(), &expected)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_without_any_key_refuses_to_encrypt() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(Options::default()).await?;
+    cluster.stop().await?;
+    std::fs::remove_dir_all(cluster.data_dir().join("secrets"))?;
+    ZONES.into_iter().try_for_each(|zone| cluster.restart(zone))?;
+    cluster.wait_ready("az-a").await?;
+    let open = client(&cluster, 0, "test", "test");
+    sdk::create_stream(&open, STREAM, 1).await?;
+
+    let refused = format!("{:?}", start(&open, "a").await.unwrap_err());
+
+    ensure!(refused.contains("storage key"), "{refused}");
+    ensure!(!put(&open, "plain").await?);
+
     run(&cluster, "secure --trial").await?;
-    wait_for_warning(false).await?;
-    ensure!(put(&open, "secured").await.is_ok());
-    ensure!(read_all(&open).await? == [("noted".to_owned(), false), ("secured".to_owned(), true)]);
+    start(&open, "a").await?;
+    ensure!(put(&open, "secured").await?);
     Ok(())
 }

@@ -28,9 +28,11 @@ mod memory;
 mod operations;
 mod orderly_stop;
 mod placement;
+mod repeated_calls;
 mod replaced_files;
 mod replacement;
 mod reshard_soak;
+mod safe_defaults;
 mod slow_disks;
 #[cfg(target_os = "linux")]
 mod slow_readers;

@@ -93,6 +93,7 @@ pinned! {
         refusal_before_deduplication "refusal-before-deduplication",
         stale_leader_read "stale-leader-read",
         no_dedupe "no-dedupe",
+        repeated_id_is_retry "repeated-id-is-retry",
         split_without_seal "split-without-seal",
         no_relay "no-relay",
         proposes_after_seal "proposes-after-seal",

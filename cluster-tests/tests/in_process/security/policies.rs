@@ -105,7 +105,11 @@ async fn only_a_first_description_spells_out_the_name_of_a_shared_stream() -> Re
 
     let first = native(&cluster, &guest)?.describe_stream(&"orders".parse()?).await?;
     assert_eq!(first.name.to_string(), format!("{HOME}/us-east-1/orders"));
-    let again = wire::DescribeStreamRequest { name: "orders".to_owned(), map_version_min: 1 };
+    let again = wire::DescribeStreamRequest {
+        name: "orders".to_owned(),
+        map_version_min: 1,
+        is_for_change: false,
+    };
     let grpc = Grpc::over_tls(&cluster).await?;
     let again = once(again.encode_to_vec());
     let said = grpc.call("Tristream/DescribeStream", Signer::Key(&guest), again).await?;

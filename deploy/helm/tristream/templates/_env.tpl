@@ -24,6 +24,15 @@
 # Without this, the node would try to write the root key into the read-only directory.
 - { name: TRISTREAM_SECRET_FILE, value: /etc/tristream/secrets/secret }
 {{- end }}
+{{- if .Values.open }}
+- { name: TRISTREAM_OPEN, value: "1" }
+{{- end }}
+{{- if .Values.allowPlainHttp }}
+- { name: TRISTREAM_ALLOW_PLAIN_HTTP, value: "1" }
+{{- end }}
+{{- if .Values.storageKeySecret }}
+- { name: TRISTREAM_STORAGE_KEY_FILE, value: /etc/tristream/storage/storage-key }
+{{- end }}
 {{- if .Values.tlsSecret }}
 - { name: TRISTREAM_TLS_CERTIFICATE, value: /etc/tristream/tls/tls.crt }
 - { name: TRISTREAM_TLS_KEY, value: /etc/tristream/tls/tls.key }

@@ -7,6 +7,12 @@
 {{- if ne (values .Values.zones | uniq | len) 3 }}
 {{- fail "zones must name three different zones, or the loss of one would stop the cluster" }}
 {{- end }}
+{{- if not (or .Values.clusterSecret .Values.open) }}
+{{- fail "set clusterSecret to require keys, or open=true to let every pod read, write and delete streams" }}
+{{- end }}
+{{- if and .Release.IsInstall .Values.clusterSecret (not (or .Values.tlsSecret .Values.allowPlainHttp)) }}
+{{- fail "a cluster with clusterSecret serves AWS calls only over TLS: set tlsSecret, or allowPlainHttp=true" }}
+{{- end }}
 {{- $count := include "tristream.nodesPerZone" . | int }}
 {{- /* A node exits when it has been removed, so a ready pod is still a member. `helm template` finds no pods. */}}
 {{- range $az, $_ := .Values.zones }}
@@ -138,13 +144,20 @@ spec:
             {{- if .Values.clusterSecret }}
             - { name: secrets, mountPath: /etc/tristream/secrets, readOnly: true }
             {{- end }}
+            {{- if .Values.storageKeySecret }}
+            - { name: storage-key, mountPath: /etc/tristream/storage, readOnly: true }
+            {{- end }}
             {{- if .Values.tlsSecret }}
             - { name: tls, mountPath: /etc/tristream/tls, readOnly: true }
             {{- end }}
-      {{- if or .Values.clusterSecret .Values.tlsSecret }}
+      {{- if or .Values.clusterSecret .Values.storageKeySecret .Values.tlsSecret }}
       volumes:
         {{- with .Values.clusterSecret }}
         - name: secrets
+          {{ include "tristream.secret" . }}
+        {{- end }}
+        {{- with .Values.storageKeySecret }}
+        - name: storage-key
           {{ include "tristream.secret" . }}
         {{- end }}
         {{- with .Values.tlsSecret }}

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tristream_aws::Exception;
 
 use super::reply::Answer;
+use crate::services::kinesis::messages_until;
 
 /// The open event streams of a server.
 pub(super) struct EventStreams {
@@ -36,7 +37,9 @@ impl EventStreams {
             let why = "The node has reached its limit of subscriptions. Try again later.";
             return Err(Exception::unavailable().with_message(why));
         };
-        let frames = messages.take_until(self.stop.clone().cancelled_owned()).map(move |message| {
+
+        let messages = messages_until(messages, self.stop.clone().cancelled_owned());
+        let frames = messages.map(move |message| {
             // The permit is released when the client has gone or the messages have ended.
             let _held = &permit;
             Ok(Frame::data(message))
@@ -44,5 +47,22 @@ impl EventStreams {
         // Without this, nginx holds events back until they fill one of its buffers.
         head.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
         Ok(head.map(|_| BodyExt::boxed_unsync(StreamBody::new(frames))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_that_opens_while_the_node_stops_has_its_initial_message() {
+        let stop = CancellationToken::new();
+        stop.cancel();
+        let streams = EventStreams { permits: Arc::new(Semaphore::new(1)), stop };
+        let messages = futures::stream::iter(["initial", "event"].map(Bytes::from)).boxed();
+
+        let response = streams.open(Response::default(), messages).unwrap();
+
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "initial");
     }
 }

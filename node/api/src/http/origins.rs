@@ -2,8 +2,8 @@
 //! (docs/reference/configuration.md, "Web pages").
 //!
 //! The node checks no credentials, so without this any page that a developer opens could reach a
-//! local cluster. Invariant: by default, nothing passes that a stranger on the internet can serve a
-//! page from. Pure. Must not know what a request asks for.
+//! local cluster. Invariant: by default, nothing passes that another machine than a node can serve
+//! a page from. Pure. Must not know what a request asks for.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -62,6 +62,8 @@ impl Origins {
             }
             match Origin::parse(&text) {
                 Some(origin) if self.allows(&origin) => {}
+                // The node has served this page itself. A name could have been pointed at it.
+                Some(origin) if address(&origin.host).is_some() && is_same_origin(parts) => {}
                 Some(origin) => {
                     return Err(format!(
                         "Web pages from {origin} may not use this node. To allow them, start it with \
@@ -135,11 +137,10 @@ fn host(parts: &Parts) -> Option<&str> {
     parts.uri.authority().map(Authority::as_str).or_else(in_header)
 }
 
-/// Whether a host is this machine, or an address of a private network.
+/// Whether a host is the machine of the browser.
 fn is_local(host: &str) -> bool {
     match address(host).map(|address| address.to_canonical()) {
-        Some(IpAddr::V4(v4)) => v4.is_loopback() || v4.is_unspecified() || v4.is_private(),
-        Some(IpAddr::V6(v6)) => v6.is_loopback() || v6.is_unspecified() || v6.is_unique_local(),
+        Some(ip) => ip.is_loopback() || ip.is_unspecified(),
         // RFC 6761 reserves the names below `localhost` for loopback.
         None => host == "localhost" || host.ends_with(".localhost"),
     }

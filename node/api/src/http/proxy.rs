@@ -124,6 +124,13 @@ impl Proxies {
     }
 }
 
+/// The same connection, and whether its first byte is that of TLS. `None` if it has ended.
+pub(super) async fn begins_with_tls(stream: Stream) -> Option<(Stream, bool)> {
+    let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
+    let is_tls = peek(&mut stream).await? == TLS_HANDSHAKE;
+    Some((Stream::new(stream), is_tls))
+}
+
 async fn peek(stream: &mut BufReader<Stream>) -> Option<u8> {
     stream.fill_buf().await.ok()?.first().copied()
 }

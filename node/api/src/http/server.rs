@@ -27,7 +27,7 @@ use tristream_base::faults::Faults;
 use tristream_base::memory::{Budgets, Responses};
 use tristream_base::metrics::Metrics;
 use tristream_base::net::{
-    Acceptor, Protocol, Reset, Signpost, Stream, Tls, WriteTimeout, is_grpc,
+    Acceptor, Protocol, Reset, Signpost, Stream, Tls, WriteTimeout, accept_as_node, is_grpc,
 };
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
@@ -247,7 +247,12 @@ impl Server {
             shedding::watch_health(server, tasks)
         });
         for (listener, tls, proxies) in listeners {
-            let greeter = Arc::new(Greeter { tls, proxies, signpost: listener.signpost() });
+            let greeter = Arc::new(Greeter {
+                tls,
+                proxies,
+                signpost: listener.signpost(),
+                guard: server.guard.clone(),
+            });
             let accept = accept_all(server.clone(), listener, greeter, tasks.clone());
             // Dropped as a whole when the node stops: no connection is accepted after that.
             tasks.spawn(Kind::Door, accept);
@@ -306,6 +311,7 @@ struct Greeter {
     tls: Option<Tls>,
     proxies: Option<Proxies>,
     signpost: Arc<Signpost>,
+    guard: Arc<Guard>,
 }
 
 /// Who is at the other end of a connection.
@@ -329,10 +335,23 @@ impl Greeter {
         from: SocketAddr,
         handshake_wait: Duration,
     ) -> Option<(Stream, Client)> {
-        let (stream, relayed) = match &self.proxies {
+        let (mut stream, relayed) = match &self.proxies {
             Some(proxies) => proxies.accept(stream, from.ip()).await?,
             None => (stream, None),
         };
+
+        // Our own commands trust the peer ports, but cannot know the TLS port or its authority.
+        if relayed.is_none() && !self.requires_tls() && self.guard.requires_tls() {
+            let is_tls;
+            (stream, is_tls) = super::proxy::begins_with_tls(stream).await?;
+            if is_tls {
+                let handshake = accept_as_node(&self.guard.parts.trust, stream);
+                let stream = tokio::time::timeout(handshake_wait, handshake).await.ok()??;
+                let remote = Remote { ip: Some(from.ip()), is_over_tls: true };
+                return Some((stream, Client { from, remote, is_relayed: false }));
+            }
+        }
+
         let remote =
             relayed.unwrap_or(Remote { ip: Some(from.ip()), is_over_tls: self.requires_tls() });
         let tls = if remote.is_over_tls { self.tls.as_ref() } else { None };

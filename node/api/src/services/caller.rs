@@ -5,10 +5,11 @@
 
 use http::request::Parts;
 use tristream_aws::request::{self, Credential};
-use tristream_proto::domain::{is_account, is_region};
+use tristream_proto::domain::{FirstAttempt, is_account, is_region};
 use tristream_router::access;
 
 use super::kinesis::Api;
+use super::retry;
 
 /// Stands for every caller with temporary credentials. No access key ID has a slash.
 const TEMPORARY: &str = "/temporary";
@@ -27,6 +28,8 @@ pub struct Caller<'a> {
     pub signer: &'a str,
     /// The ID that the client sends with every attempt of this call.
     pub call_id: Option<&'a str>,
+    /// The request's mark, if it has a `call_id` and says that it is the first attempt.
+    pub first_attempt: Option<FirstAttempt>,
     /// The ARN of a verified caller.
     pub arn: Option<&'a str>,
     /// Its admitted call, for permissions that only the operation can name.
@@ -47,11 +50,21 @@ impl<'a> Caller<'a> {
         let named = parts.headers.get(tristream_proto::sigv4::ACCOUNT_HEADER);
         let (own_account, own_region) =
             cluster.map_or(("", ""), |api| (&*api.account, &*api.region));
+
+        let call_id = retry::call_id(parts);
+        let first_attempt = match cluster {
+            Some(api) if call_id.is_some() && retry::is_first_attempt(parts) => {
+                Some(FirstAttempt::minted(api.entropy.u64()))
+            }
+            _ => None,
+        };
+
         Caller {
             account: if is_account(key) { key } else { own_account },
             region: region.filter(|region| is_region(region)).unwrap_or(own_region),
             signer: if request::has_session_token(parts) { TEMPORARY } else { key },
-            call_id: super::retry::call_id(parts),
+            call_id,
+            first_attempt,
             arn: None,
             call: None,
             parts,

@@ -19,12 +19,18 @@ const REPEATING_AGENT: &str = "aws-sdk-cpp/";
 #[derive(Clone, Copy)]
 pub(crate) struct TrustsAllSdks;
 
-/// The ID that all attempts of a call have, and no other call.
+/// The ID that all attempts of a call have.
 pub(super) fn call_id(parts: &Parts) -> Option<&str> {
     let id = invocation_id(&parts.headers)?;
     let is_trusted = !header(parts, "user-agent").contains(REPEATING_AGENT)
         || parts.extensions.get::<TrustsAllSdks>().is_some();
     is_trusted.then_some(id)
+}
+
+/// Whether the request says `amz-sdk-request: attempt=1`. Two such requests are two calls, whatever
+/// their IDs.
+pub(super) fn is_first_attempt(parts: &Parts) -> bool {
+    count(parts, "attempt=") == Some(1)
 }
 
 /// The other attempts of a call. A call without an ID has none.
@@ -43,30 +49,32 @@ impl Attempts {
         if call_id(parts).is_none() || header(parts, "user-agent").contains(KPL_AGENT) {
             return Attempts::default();
         }
-        let counts = header(parts, "amz-sdk-request");
-        let count = |name: &str| -> Option<u32> {
-            counts.split(';').find_map(|pair| pair.trim().strip_prefix(name))?.parse().ok()
-        };
         let is_first = |name| header(parts, name).starts_with("0/");
-        let attempt = count("attempt=")
+        let attempt = count(parts, "attempt=")
             .or_else(|| (is_first("aws-sdk-retry") || is_first("amz-sdk-retry")).then_some(1));
         Attempts {
             is_retry: attempt != Some(1) && !planted!(RefusalBeforeDeduplication),
-            will_repeat: count("max=").is_none_or(|max| attempt.unwrap_or(1) < max),
+            will_repeat: count(parts, "max=").is_none_or(|max| attempt.unwrap_or(1) < max),
         }
     }
 
-    /// The error for a put that was refused before it reached a shard. A 503 says that nothing was
-    /// stored, and only a shard can know that of earlier attempts.
+    /// The error for a put that was refused before it reached a shard, or for a change that was
+    /// refused. A 503 says that the call had no effect, which is not known of earlier attempts.
     pub(super) fn refusal(self, exception: Exception) -> Exception {
         if !self.is_retry || exception.status != StatusCode::SERVICE_UNAVAILABLE {
             return exception;
         }
         let why = exception.message.map(|(_, why)| why).unwrap_or_default();
         Exception::internal().with_message(format!(
-            "An earlier attempt of this call may have been stored. This attempt was refused: {why}"
+            "An earlier attempt of this call may have taken effect. This attempt was refused: {why}"
         ))
     }
+}
+
+/// The number after `name` in the header `amz-sdk-request`.
+fn count(parts: &Parts, name: &str) -> Option<u32> {
+    let counts = header(parts, "amz-sdk-request");
+    counts.split(';').find_map(|pair| pair.trim().strip_prefix(name))?.parse().ok()
 }
 
 fn header<'a>(parts: &'a Parts, name: &str) -> std::borrow::Cow<'a, str> {

@@ -190,6 +190,7 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create_new(how == Open::New);
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         RealFile::open(path, &options)
     }
 

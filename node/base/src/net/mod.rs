@@ -58,7 +58,7 @@ pub use proxy_name::ProxyName;
 #[doc(hidden)]
 pub use relay::{Chunks, Relayed, accept_tunnel};
 pub use repeated::Repeated;
-pub use secure::{Greeter, SecuredNet};
+pub use secure::{Greeter, SecuredNet, accept_as_node};
 pub use tcp::TcpNet;
 pub use tls::Tls;
 pub use tls::{Chain, certificates, provider};

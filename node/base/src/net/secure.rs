@@ -158,3 +158,14 @@ fn retirement(trust: &Trust, held: &Held) -> BoxFuture<'static, ()> {
         then.all().iter().any(|secret| now.secrets().is_none_or(|it| it.get(secret.id()).is_none()))
     })
 }
+
+/// The secure connection within `stream`, with the certificate of this node's peer port. `None` if
+/// the node has no secret, or the handshake fails.
+pub async fn accept_as_node(trust: &Trust, stream: Stream) -> Option<Stream> {
+    let settings = trust.now().held?.tls.server.clone();
+    let accepted = TlsAcceptor::from(settings).accept(stream).await;
+    accepted
+        .inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))
+        .ok()
+        .map(Stream::new)
+}

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
     use tristream_base::disk::RowStore;
     use tristream_state::metadata::{Command, cluster_version};
-    use tristream_state::table_group::CallId;
+    use tristream_state::table_group::{Attempt, CallId};
 
     /// Fails its next read or its next write, if told to.
     struct Fragile(BTreeMap<Bytes, Bytes>, Arc<[AtomicBool; 2]>);
@@ -208,10 +208,11 @@ mod tests {
             let call =
                 Call { operation: "CreateTable".into(), body: body.into(), ..Call::default() };
             let request = Arc::new(Request::parse(&call).unwrap());
+            let attempt = Attempt { call: CallId([id; 16]), first_attempt: None };
             for _ in 0..600 {
                 let replica = open.borrow().clone();
                 if let Some(replica) = replica
-                    && let Ok(response) = replica.write(CallId([id; 16]), request.clone(), 1).await
+                    && let Ok(response) = replica.write(attempt, request.clone(), 1).await
                 {
                     return response.code();
                 }

@@ -263,6 +263,7 @@ impl Securing {
             has_responded: true,
             stage: wire::Stage::from(stage.unwrap_or(Stage::Enforced)).into(),
             secret_ids: secrets,
+            storage_key_ids: self.router.storage_key_ids(),
             applied,
             refusals: if request.with_refusals {
                 self.guard.parts.audit.refusals()
@@ -288,7 +289,13 @@ impl Securing {
         }
         self.check_all("has not begun the trial", |node| node.stage() >= wire::Stage::Trial)
             .await?;
-        self.router.commit(&Command::Enforce, DEADLINE).await.map(drop)
+
+        // A cluster that never served without keys has no clients yet that depend on plain HTTP.
+        let knows_required_tls =
+            self.router.view().cluster_version >= cluster_version::REQUIRED_TLS;
+        let is_new = knows_required_tls && self.is_founding().await;
+        let command = if is_new { Command::EnforceWithTls } else { Command::Enforce };
+        self.router.commit(&command, DEADLINE).await.map(drop)
     }
 
     /// Makes the newest secret the current one, if it is the newest on all nodes.
@@ -337,6 +344,13 @@ impl Securing {
         is_unknown
             && (members.is_successor(members.me) || self.is_restored)
             && !self.keeper.settings.secure
+    }
+
+    /// Whether this node founds its cluster with a secret, and has not seen it enforced yet.
+    async fn is_founding(&self) -> bool {
+        let members = self.router.members();
+        let is_unknown = self.keeper.saved.lock().await.stage.is_none();
+        is_unknown && !members.is_successor(members.me) && !self.is_restored
     }
 
     /// Returns only if the node must stop.

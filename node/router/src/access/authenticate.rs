@@ -2,8 +2,6 @@
 //!
 //! Invariant: a key is looked up for every request, so no cache outlives its revocation.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -68,6 +66,12 @@ impl Principal {
     /// Whether it has the root key.
     pub fn is_root(&self) -> bool {
         self.holder == Holder::Root
+    }
+
+    /// Whether its key can be revoked in the metadata, unlike those that derive from the secret.
+    pub(super) fn is_revocable(&self) -> bool {
+        let signer = self.signer.as_deref().unwrap_or(self);
+        matches!(signer.holder, Holder::User(_))
     }
 
     /// Its identity policies, with their names.
@@ -175,8 +179,7 @@ impl Guard {
         secrets: &Secrets,
         is_final: bool,
     ) -> Result<Principal, Exception> {
-        let is_caught_up = || self.is_caught_up.load(Ordering::Acquire);
-        let is_current = |it: &Principal| !matches!(it.holder, Holder::User(_)) || is_caught_up();
+        let is_current = |it: &Principal| !it.is_revocable() || self.is_current();
         let found = self.holder_of(id, secrets, &self.view());
         if !is_final || found.as_ref().is_some_and(is_current) {
             return found.ok_or_else(unknown_key);

@@ -40,6 +40,9 @@ const TAGGED_MAX: usize = 100;
 /// destination.
 const OWN_ERRORS: [&str; 3] = ["Role.", "Stream.", "Worker."];
 
+const TLS_REQUIRED: &str = "This cluster serves calls from other machines only over TLS, so this one \
+    had no effect. Use an https endpoint, or start the nodes with TRISTREAM_ALLOW_PLAIN_HTTP=1.";
+
 /// A request whose sender is not known yet.
 #[derive(Clone, Copy)]
 pub struct Attempt<'a> {
@@ -130,6 +133,11 @@ impl Guard {
         let mut call = self.unverified(attempt);
         if call.stage == Stage::Open {
             return Ok(call);
+        }
+
+        let is_aws_call = matches!(proof, Proof::Signature(_));
+        if is_aws_call && !self.parts.plain_http.admits(call.remote) && self.requires_tls() {
+            return Err(call.refuse(TLS_REQUIRED));
         }
 
         let is_final = call.stage == Stage::Enforced;
@@ -402,7 +410,13 @@ impl Call {
         exception
     }
 
-    /// Resolves when a long-running call has lost its key or one of its permissions.
+    /// Whether the caller's key may have been revoked without this node's knowledge.
+    pub fn is_unverifiable(&self) -> bool {
+        self.principal.as_ref().is_some_and(Principal::is_revocable) && !self.guard.is_current()
+    }
+
+    /// Resolves when a long-running call has lost its key or one of its permissions, or when the
+    /// node can no longer tell.
     pub fn revocation(&self, needs: Vec<Need>) -> BoxFuture<'static, ()> {
         let call = self.clone();
         let trust = &self.guard.parts.trust;
@@ -424,7 +438,8 @@ impl Call {
                 let view = views.borrow_and_update().clone();
                 let is_lost = !call.guard.still_holds(&principal, &view)
                     || !call.guard.keeps_role(&view, (&principal, call.remote))
-                    || call.first_denial(&principal, &needs).is_some();
+                    || call.first_denial(&principal, &needs).is_some()
+                    || call.is_unverifiable();
                 if is_lost && posture.stage == Stage::Enforced {
                     return;
                 }
@@ -433,6 +448,7 @@ impl Call {
                 let left =
                     principal.session.as_ref().and_then(|it| it.expires.0.checked_sub(now.0));
                 let pause = Duration::from_millis(left.unwrap_or(u64::MAX).clamp(1, 60_000));
+                let pause = call.guard.current_for().map_or(pause, |current| current.min(pause));
                 // Conditions on the time change without any event.
                 tokio::select! {
                     Ok(()) = postures.changed() => {}

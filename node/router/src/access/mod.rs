@@ -15,6 +15,7 @@
 mod authenticate;
 mod call;
 mod channel;
+mod currency;
 mod delivery;
 mod need;
 mod queue;
@@ -24,7 +25,6 @@ mod source;
 mod stored_tags;
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
@@ -34,7 +34,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tristream_base::clock::{Clock, SystemClock};
 use tristream_base::trust::Trust;
-use tristream_boxed::boxed;
 use tristream_proto::domain::{Incarnation, StreamName};
 use tristream_proto::sigv4::SigningKey;
 use tristream_security::Secret;
@@ -50,7 +49,7 @@ pub use call::{Attempt, Call, Running};
 pub use need::{ADMIN, FAULTS, Need, OBSERVE, Part, Resource, WORK};
 pub use queue::QueueArn;
 pub use session::assumed_role_arn;
-pub use source::{Remote, parse_networks};
+pub use source::{PlainHttp, Remote, parse_networks};
 pub use stored_tags::stored_tags;
 
 /// The most entries in each cache. A full cache is emptied.
@@ -79,6 +78,8 @@ pub struct Parts {
     pub region: String,
     /// The proxies whose forwarding headers count.
     pub trusted_proxies: Vec<IpNet>,
+    /// Who may make AWS calls without TLS, if the cluster requires it.
+    pub plain_http: PlainHttp,
 }
 
 /// Admits the calls of one node.
@@ -88,9 +89,8 @@ pub struct Guard {
     /// Empty until the node has joined its cluster.
     metadata: OnceLock<Metadata>,
     router: OnceLock<Router>,
-    /// Whether a quorum has confirmed the view since the start. Until then it may predate a
-    /// revocation that this node enforced before it restarted.
-    is_caught_up: AtomicBool,
+    /// When the last view that a quorum has confirmed was requested.
+    confirmed_at: RwLock<Option<Instant>>,
     /// Cached signing keys, by access key ID and scope. A key is cached only after a valid
     /// signature.
     signing_keys: RwLock<HashMap<String, SigningKey>>,
@@ -107,7 +107,7 @@ impl Guard {
             parts,
             metadata: OnceLock::new(),
             router: OnceLock::new(),
-            is_caught_up: AtomicBool::new(false),
+            confirmed_at: RwLock::default(),
             signing_keys: RwLock::default(),
             policies: Mutex::default(),
             channel_readers: Mutex::default(),
@@ -123,6 +123,7 @@ impl Guard {
             account: "000000000000".to_owned(),
             region: "us-east-1".to_owned(),
             trusted_proxies: Vec::new(),
+            plain_http: PlainHttp::Anywhere,
         })
     }
 
@@ -140,6 +141,11 @@ impl Guard {
     /// The node's view, which is empty until it has joined its cluster.
     pub fn view(&self) -> Arc<View> {
         self.metadata.get().map(|metadata| metadata.views.borrow().clone()).unwrap_or_default()
+    }
+
+    /// Whether the cluster was founded to serve AWS calls from other machines only over TLS.
+    pub fn requires_tls(&self) -> bool {
+        self.metadata.get().is_some_and(|metadata| metadata.views.borrow().security.requires_tls)
     }
 
     /// The cluster's own account and region.
@@ -171,14 +177,6 @@ impl Guard {
             None if self.confirm().await => find(self.view()),
             found => found,
         }
-    }
-
-    #[boxed]
-    async fn confirm(&self) -> bool {
-        let Some(metadata) = self.metadata.get() else { return false };
-        let is_confirmed = (metadata.confirm)().await;
-        self.is_caught_up.fetch_or(is_confirmed, std::sync::atomic::Ordering::AcqRel);
-        is_confirmed
     }
 }
 

@@ -2,8 +2,6 @@
 //!
 //! Invariant: a session is valid only while its role, and the key that has assumed it, exist.
 
-use std::sync::atomic::Ordering;
-
 use tristream_aws::Exception;
 use tristream_aws::signature::unknown_key;
 use tristream_boxed::boxed;
@@ -43,8 +41,7 @@ impl Guard {
                 .with_query_code("ExpiredToken")
                 .with_message("The security token included in the request is expired"));
         }
-        let is_known = self.is_caught_up.load(Ordering::Acquire)
-            && self.role_of(&session, &self.view()).is_some();
+        let is_known = self.is_current() && self.role_of(&session, &self.view()).is_some();
         if is_final && !is_known && !self.confirm().await {
             return Err(unconfirmed());
         }

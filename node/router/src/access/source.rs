@@ -16,6 +16,22 @@ pub struct Remote {
     pub is_over_tls: bool,
 }
 
+/// Where AWS calls without TLS may come from.
+#[derive(Clone, Copy, Debug)]
+pub enum PlainHttp {
+    /// From any machine.
+    Anywhere,
+    /// From this machine: over loopback, or from this address, on which the node listens.
+    Within(IpAddr),
+}
+
+impl PlainHttp {
+    pub(super) fn admits(self, client: Remote) -> bool {
+        let PlainHttp::Within(own) = self else { return true };
+        client.is_over_tls || client.ip.is_some_and(|ip| ip.is_loopback() || ip == own)
+    }
+}
+
 impl Remote {
     /// The client of a request on this connection. Each proxy appends the address of its own caller
     /// to `X-Forwarded-For`.

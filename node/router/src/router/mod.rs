@@ -176,6 +176,8 @@ impl Error {
 #[derive(Clone)]
 pub struct Router {
     inner: Arc<Opaque<Inner>>,
+    /// The client's request for which this handle changes a stream: see [`Router::for_attempt`].
+    attempt: Option<tristream_state::metadata::Attempt>,
 }
 
 struct Inner {
@@ -270,7 +272,7 @@ impl Router {
             queues: queues::Queues::default(),
         };
 
-        let router = Router { inner: Arc::new(Opaque::new(inner)) };
+        let router = Router { inner: Arc::new(Opaque::new(inner)), attempt: None };
         router.start_traffic(&tasks);
         router
     }

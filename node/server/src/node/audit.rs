@@ -84,7 +84,7 @@ impl Copier {
                 partition_key: partition_key.clone(),
                 explicit_hash_key: None,
                 data: line.into(),
-                origin: Some(Origin { call, ordinal }),
+                origin: Some(Origin::new(call, ordinal)),
             };
             let records: Vec<Record> = lines.drain(..).zip(0..).map(record).collect();
             while let Err(error) = self.put(&router, records.clone()).await {

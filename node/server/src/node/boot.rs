@@ -75,6 +75,8 @@ pub(super) struct Boot {
     pub(super) ready: watch::Sender<Result<(), String>>,
     pub(super) layers: Arc<OnceLock<Layers>>,
     pub(super) core_only: bool,
+    pub(super) storage_keys: Option<tristream_security::Secrets>,
+    pub(super) founding_refusal: Option<String>,
 }
 
 /// The lower layers of a running node. A shutdown closes the groups first, and then the log.
@@ -279,7 +281,9 @@ impl Boot {
             Some(url) => Some(tristream_base::kms::client(url, &self.config.region, &self.world)?),
             None => None,
         };
-        Ok(Keys::new(metadata.watch(), self.trust.clone(), self.world.entropy.clone(), kms))
+        let storage_keys = self.storage_keys.clone();
+        let entropy = self.world.entropy.clone();
+        Ok(Keys::new(metadata.watch(), self.trust.clone(), storage_keys, entropy, kms))
     }
 
     /// The registry of this node's shards, with no shard open yet.

@@ -118,6 +118,9 @@ impl Boot {
         let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
         let roster = Roster::new(self.members()?);
         let members = roster.now();
+        if let Some(why) = &self.founding_refusal {
+            anyhow::ensure!(members.is_successor(members.me), "{why}");
+        }
         tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
 
         let responses = eligibility::ask_peers(directory, portrait, &roster, &others).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tristream_base::trust::Trust;
 use tristream_base::world::World;
-use tristream_router::access::{self, Guard, Metadata};
+use tristream_router::access::{self, Guard, Metadata, PlainHttp};
 use tristream_router::audit::Audit;
 use tristream_router::router::Router;
 
@@ -12,13 +12,19 @@ use super::boot::Boot;
 use crate::config::Config;
 
 /// The guard of all ports.
-pub(super) fn guard(config: &Config, world: &World, trust: Trust, audit: Audit) -> Arc<Guard> {
+pub(super) fn guard(
+    config: &Config,
+    world: &World,
+    trust: Trust,
+    audit: Audit,
+    plain_http: PlainHttp,
+) -> Arc<Guard> {
     // The settings were validated. If they were not, no proxy is trusted.
     let trusted_proxies = access::parse_networks(&config.trusted_proxies).unwrap_or_default();
     let account = config.account.clone();
     let region = config.region.clone();
     let clock = world.clock.clone();
-    Guard::new(access::Parts { trust, audit, clock, account, region, trusted_proxies })
+    Guard::new(access::Parts { trust, audit, clock, account, region, trusted_proxies, plain_http })
 }
 
 impl Boot {
@@ -32,6 +38,8 @@ impl Boot {
         });
         self.guard.attach_router(router.clone());
         self.guard.attach(Metadata { views, confirm });
+        self.tasks.spawn_loop("current keys", self.guard.clone(), Guard::stay_current);
+
         let is_restored = self.portrait.identity().founding.is_some_and(|it| it.is_restored);
         let securing = self
             .keeper

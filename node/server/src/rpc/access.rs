@@ -102,6 +102,7 @@ const METHODS: &[(&str, Rule, Class)] = &[
     ("Operator/Drain", Action(ADMIN), Change),
     ("Operator/SetMoveRate", Action(ADMIN), Change),
     ("Operator/RemoveNode", Action(ADMIN), Change),
+    ("Operator/ResumeJobs", Action(ADMIN), Change),
     ("Recovery/Recover", Action(ADMIN), Change),
     ("Archive/WriteRestorePoint", Action(ADMIN), Read),
     ("Backup/Begin", Action(ADMIN), Read),

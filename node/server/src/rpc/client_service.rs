@@ -27,7 +27,7 @@ use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::tristream_server::{Tristream, TristreamServer};
 use tristream_router::access::{Need, OBSERVE, Resource};
-use tristream_router::router::Router;
+use tristream_router::router::{self, Fresh, Router};
 use tristream_state::metadata::{Stream, StreamMode, StreamStatus};
 use tristream_state::shard;
 
@@ -88,7 +88,11 @@ impl ClientService {
         request: &wire::DescribeStreamRequest,
         is_first: bool,
     ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
-        let age = Age::Since(MapVersion(request.map_version_min), DESCRIBE_MAP_TIME);
+        let age = if request.is_for_change {
+            Age::Confirmed
+        } else {
+            Age::Since(MapVersion(request.map_version_min), DESCRIBE_MAP_TIME)
+        };
         let (router, stream) =
             self.streams.find(grant, DESCRIBE, &request.name, age).await?.resource;
 
@@ -160,6 +164,7 @@ impl ClientService {
 
         // Pass the records to the shard's appender, and wait until they are acknowledged.
         let replica = open_here(&router, shard)?;
+        let records = router.storable(records);
         let sent_count = records.len();
         let time_left = until.saturating_duration_since(Instant::now());
         if request.throttles_new {
@@ -223,7 +228,15 @@ impl Tristream for ClientService {
 
         // If permissions are enforced, a user other than root sees only the streams of its account.
         let user = grant.call().filter(|call| call.is_enforced()).and_then(|call| call.principal());
-        let view = router.fresh_view().await.view;
+
+        // The client repeats the call, so a longer wait here would only exceed its time limit.
+        let Fresh { view, is_confirmed, no_majority } = router.fresh_view().await;
+        if !is_confirmed && !request.get_ref().allows_stale {
+            let cause = no_majority.unwrap_or("no majority responded in time".to_owned());
+            let why = format!("the list of streams cannot be confirmed: {cause}");
+            return Err(failed(status::of_router(&router::Error::Unavailable(why))));
+        }
+
         let is_visible = |stream: &&Arc<Stream>| {
             let (owner, _) = stream.name.scope().unwrap_or(self.streams.home(&view));
             user.is_none_or(|user| user.is_root() || user.account == owner)

@@ -56,7 +56,7 @@ impl JobService {
         Ok(wire::WorkResponse {
             refusal: None,
             nodes: nodes(jobs.router()),
-            jobs: all.iter().map(order).collect(),
+            jobs: all.iter().filter(|job| !jobs.is_paused(job)).map(order).collect(),
             is_enforced: enforced.is_some(),
         })
     }

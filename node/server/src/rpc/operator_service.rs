@@ -1,5 +1,5 @@
-//! The gRPC service by which an operator maintains the cluster: drains, removals, and the rate of
-//! moves.
+//! The gRPC service by which an operator maintains the cluster: drains, removals, the rate of
+//! moves, and the jobs that a restore has paused.
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -51,6 +51,13 @@ impl Operator for OperatorService {
         let wire::RemoveNodeRequest { node, cancel } = *request.get_ref();
         let result = self.router()?.set_leaving(NodeId(node), !cancel).await;
         respond(&Grant::of(&request), json!({"node": node, "cancel": cancel}), result)
+    }
+
+    async fn resume_jobs(
+        &self,
+        request: Request<wire::ResumeJobsRequest>,
+    ) -> Result<Response<wire::OperatorResponse>, Status> {
+        respond(&Grant::of(&request), json!({}), self.router()?.resume_jobs().await)
     }
 
     async fn set_move_rate(

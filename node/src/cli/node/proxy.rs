@@ -27,6 +27,11 @@ pub(super) struct ProxyFlags {
 }
 
 impl ProxyFlags {
+    /// The address of the port for proxies, if there is one.
+    pub(super) fn address(&self) -> Option<&str> {
+        self.proxy_listen.as_deref().filter(|address| !address.is_empty())
+    }
+
     /// Adds the flags to `options`, and the key beside the `settings` file, if there is one.
     pub(super) fn apply(
         &self,
@@ -38,7 +43,7 @@ impl ProxyFlags {
         {
             options = options.with_proxy_key(&key);
         }
-        let Some(address) = self.proxy_listen.clone().filter(|it| !it.is_empty()) else {
+        let Some(address) = self.address().map(str::to_owned) else {
             return Ok(options);
         };
         let senders = self.proxy_from.iter().map(|it| it.trim().to_owned());

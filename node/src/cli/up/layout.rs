@@ -1,7 +1,7 @@
 //! The directory of a `tristream up`: the settings, files and ports of its nodes.
 //!
-//! Invariant: a settings file changes only where a flag asks for it, and only after all new texts
-//! are known to be valid. A start without flags uses the files as they are.
+//! Invariant: a settings file changes only where a flag asks for it or has lasted for one start,
+//! and only after all new texts are known to be valid.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,6 +37,8 @@ pub(super) struct Layout {
     unwritten: Vec<(Place, String)>,
     /// The flags that change an existing cluster.
     changed_by: BTreeSet<&'static str>,
+    /// The flags of an earlier start that no longer apply.
+    pub(super) reset: BTreeSet<&'static str>,
 }
 
 /// The directory, files and addresses of one node.
@@ -110,6 +112,7 @@ impl Layout {
 
         let mut unwritten = Vec::new();
         let mut changed_by = BTreeSet::new();
+        let mut reset = BTreeSet::new();
         for place in &mut places {
             let path = place.config.display();
             let exists = place.config.exists();
@@ -122,16 +125,17 @@ impl Layout {
             let listen = if exists { listen } else { listen.or(model.as_ref().and_then(wildcard)) };
             let edited = settings::apply(&text, tuning, &nodes, listen)
                 .with_context(|| format!("cannot apply the flags to {path}"))?;
-            if !exists || !edited.flags.is_empty() {
+            if !exists || !edited.flags.is_empty() || !edited.reset.is_empty() {
                 unwritten.push((place.clone(), edited.text));
             }
             if exists {
                 changed_by.extend(edited.flags);
             }
+            reset.extend(edited.reset);
             place.kinesis_listen = edited.kinesis_listen;
         }
 
-        Ok(Layout { dir: dir.to_owned(), places, ports, unwritten, changed_by })
+        Ok(Layout { dir: dir.to_owned(), places, ports, unwritten, changed_by, reset })
     }
 
     /// What the user must know of the durability in the nodes' settings; `None` if all have the
@@ -180,9 +184,10 @@ impl Layout {
         self.unwritten.iter().try_for_each(|(place, text)| write_settings(place, text))
     }
 
-    /// Tells the user which flags changed the settings of an existing cluster; `None` if none did.
-    pub(super) fn change_notice(&self) -> Option<String> {
-        let flags = Vec::from_iter(self.changed_by.iter().copied()).join(", ");
+    /// Tells the user which flags changed the settings of an existing cluster, apart from those
+    /// that last for `one_start`; `None` if none did.
+    pub(super) fn change_notice(&self, one_start: &BTreeSet<&'static str>) -> Option<String> {
+        let flags = Vec::from_iter(self.changed_by.difference(one_start).copied()).join(", ");
         let files = format!("{}/az-*/{CONFIG_NAME}", self.dir.display());
         (!flags.is_empty()).then(|| format!("saved {flags} in {files}, also for later starts"))
     }

@@ -8,23 +8,28 @@ use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
 use toml::de::{DeTable, DeValue};
+use tristream_proto::domain::Durability;
 use tristream_server::config::{Config, NodeAddress};
 
 use crate::cli::listen;
-use crate::cli::tuning::Tuning;
+use crate::cli::tuning::{Switch, Tuning};
 
 /// Keys that a flag must not change once a node has data, each with the harm that it would do.
-const FIXED: [(&str, &str); 3] = [
+const FIXED: [(&str, &str); 2] = [
     ("account", "the existing streams would no longer be visible"),
     ("region", "the existing streams would no longer be visible in their region"),
-    ("retention_override_seconds", "stored records could be deleted"),
 ];
+const RETENTION_KEY: &str = "retention_override_seconds";
+/// The override that leaves retention periods as they are.
+pub(super) const DAY_SECONDS: u64 = 24 * 60 * 60;
 
 /// The new text of a file, and the flags that changed it.
 #[derive(Debug)]
 pub(super) struct Edited {
     pub(super) text: String,
     pub(super) flags: Vec<&'static str>,
+    /// The flags of an earlier start that lowered safety, and were not repeated.
+    pub(super) reset: Vec<&'static str>,
     /// The value of `kinesis_listen` in the new text.
     pub(super) kinesis_listen: Option<String>,
 }
@@ -39,7 +44,7 @@ pub(super) fn apply(
 ) -> anyhow::Result<Edited> {
     let mut config = Config::parse(text)?;
     let kinesis_listen = kinesis_listen(&config, nodes, listen);
-    let mut edited = Edited { text: text.to_owned(), flags: vec![], kinesis_listen };
+    let mut edited = Edited { text: text.to_owned(), flags: vec![], reset: vec![], kinesis_listen };
 
     for (at, old) in config.nodes.iter().enumerate() {
         let new = nodes.iter().find(|new| new.name() == old.name()).unwrap_or(old);
@@ -70,16 +75,24 @@ pub(super) fn apply(
         edited.flags.push(if listen.is_some() { "--listen" } else { "--port" });
     }
 
-    while let Some((setting, old)) = tuning.contradiction(&config) {
+    let given = tuning.given();
+    let wanted = with_safe_values(tuning, &config);
+    while let Some((setting, old)) = wanted.contradiction(&config) {
         let flag = setting.flag;
         let key = setting.key;
+        let old = old.map_or(format!("no {key}"), |value| format!("{key} = {value}"));
         if let Some((_, harm)) = FIXED.iter().find(|(fixed, _)| *fixed == key) {
-            let old = old.map_or(format!("no {key}"), |value| format!("{key} = {value}"));
-            let may_edit = key == "retention_override_seconds";
-            let edit = if may_edit { " edit the files of all nodes," } else { "" };
             bail!(
                 "the saved settings have {old}, and if {flag} changed that, {harm}: \
-                 omit the flag,{edit} or choose another --data-dir"
+                 omit the flag, or choose another --data-dir"
+            );
+        }
+
+        let saved_day = config.retention_override_seconds.unwrap_or(DAY_SECONDS);
+        if key == RETENTION_KEY && wanted.retention_override.is_some_and(|day| day < saved_day) {
+            bail!(
+                "the saved settings have {old}, and if {flag} shortened that, stored records could \
+                 be deleted: omit the flag, edit the files of all nodes, or choose another --data-dir"
             );
         }
 
@@ -88,14 +101,31 @@ pub(super) fn apply(
                 "{flag} cannot change {key} as it is written there: edit the files of all nodes"
             )
         };
-        ensure!(!edited.flags.contains(&flag), by_hand());
+        ensure!(!edited.flags.contains(&flag) && !edited.reset.contains(&flag), by_hand());
         set(&mut edited.text, key, &setting.value);
         config = Config::parse(&edited.text).ok().with_context(by_hand)?;
-        edited.flags.push(flag);
+
+        let is_given = given.iter().any(|setting| setting.flag == flag);
+        if is_given {
+            edited.flags.push(flag);
+        } else {
+            edited.reset.push(flag);
+        }
     }
 
     Config::parse(&edited.text)?.validate()?;
     Ok(edited)
+}
+
+/// The flags, and the safe value of each flag that lasts for one start and was not given.
+fn with_safe_values(flags: &Tuning, saved: &Config) -> Tuning {
+    let is_shortened = saved.retention_override_seconds.is_some_and(|day| day < DAY_SECONDS);
+    Tuning {
+        durability: flags.durability.or(Some(Durability::default())),
+        enable_faults: flags.enable_faults.or(Some(Switch::Off)),
+        retention_override: flags.retention_override.or(is_shortened.then_some(DAY_SECONDS)),
+        ..flags.clone()
+    }
 }
 
 /// The text of one entry of `nodes`.

@@ -27,6 +27,7 @@ use super::tls::TlsPorts;
 use super::{advice, arrival, probe, security, size, worker};
 use crate::cli::exit::Refusal;
 use crate::cli::halts::STOPPED;
+use crate::cli::listen;
 use crate::cli::streams::StreamFlag;
 
 /// Longest wait until three nodes are ready, and what each additional node adds to it.
@@ -148,6 +149,7 @@ impl Up {
             [
                 is_lost.then_some(flag),
                 self.is_secure.then_some("--secure"),
+                listen::is_exposed(place.listens_at()).then_some("--open"),
                 self.waits_for_streams.then_some("--wait-for-streams"),
             ]
             .into_iter()

@@ -12,7 +12,22 @@ pub const FIRST: u32 = 1;
 /// A change that older programs cannot read (a command, a field of one, a format that peers or
 /// other nodes' disks get) raises it, and the version of the program with it. A new command also
 /// names it in `Command::since`.
-pub const NEWEST: u32 = 9;
+pub const NEWEST: u32 = 10;
+
+/// The first version that remembers which request was the first attempt of a call.
+pub const FIRST_ATTEMPTS: u32 = 10;
+
+/// The first version that remembers deleted streams, and the calls that have changed streams.
+pub const RECENT: u32 = 10;
+
+/// The first version in which a cluster without a secret encrypts records.
+pub const STORAGE_KEY: u32 = 10;
+
+/// The first version that can require TLS for AWS calls.
+pub const REQUIRED_TLS: u32 = 10;
+
+/// The first version that resumes the jobs that a restore has paused.
+pub const PAUSED_JOBS: u32 = 10;
 
 /// The first version whose commands carry the direction of a change of retention, and the condition
 /// that a stream is unused.

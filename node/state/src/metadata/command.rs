@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tristream_base::members::Successor;
 use tristream_proto::domain::{
-    GroupId, HashKey, Incarnation, MapVersion, NodeId, ShardId, StreamName, Timestamp,
+    CallId, GroupId, HashKey, Incarnation, MapVersion, NodeId, ShardId, StreamName, Timestamp,
 };
 use tristream_security::{Lineage, directory};
 
@@ -319,14 +319,49 @@ pub enum Command {
     },
     /// Ends the trial. Every node must connect over TLS by now.
     Enforce,
+    /// Like `Enforce`, for a cluster that is founded with its secret. It serves AWS calls from
+    /// other machines only over TLS.
+    EnforceWithTls,
+    /// Lets workers run the jobs that a restore has paused.
+    ResumeJobs,
     /// Changes users, keys or policies.
     ChangeAccess {
         /// The change.
         change: directory::Change,
     },
+    /// Changes a stream for a client's call, and remembers that call. A retry of a remembered call
+    /// is done without any change.
+    OfCall {
+        /// The client's request.
+        attempt: Attempt,
+        /// The stream.
+        name: StreamName,
+        /// When, by the proposer's clock.
+        now: Timestamp,
+        /// The change.
+        change: Box<Command>,
+    },
+}
+
+/// One request of a call that changes a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The call.
+    pub call: CallId,
+    /// Whether there may have been an earlier attempt. If not, the request is a new call, whatever
+    /// its ID.
+    pub is_retry: bool,
 }
 
 impl Command {
+    /// The command without the call that it is made for.
+    pub fn change(&self) -> &Command {
+        match self {
+            Command::OfCall { change, .. } => change,
+            plain => plain,
+        }
+    }
+
     /// Reads the form that a command has in the log and between nodes.
     // Inlined, the large deserializer would be compiled again in the caller's crate.
     #[inline(never)]
@@ -361,6 +396,7 @@ impl Command {
     /// The first cluster version whose nodes know the command.
     pub fn since(&self) -> u32 {
         match self {
+            Command::OfCall { change, .. } => cluster_version::RECENT.max(change.since()),
             Command::DeleteUnusedStream { .. }
             | Command::ProvisionUnusedStream { .. }
             | Command::NoteJob { .. }
@@ -405,6 +441,13 @@ impl Command {
             Command::AdoptSecret { .. } | Command::Enforce | Command::ChangeAccess { .. } => {
                 cluster_version::SECURITY
             }
+            Command::ChangeStream { change: Change::AddDataKey { key, .. }, .. }
+                if key.is_under_storage_key =>
+            {
+                cluster_version::STORAGE_KEY
+            }
+            Command::EnforceWithTls => cluster_version::REQUIRED_TLS,
+            Command::ResumeJobs => cluster_version::PAUSED_JOBS,
             Command::ChangeStream {
                 change: Change::AddDataKey { .. } | Change::EndEncryption { .. },
                 ..

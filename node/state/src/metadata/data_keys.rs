@@ -23,10 +23,13 @@ pub struct DataKeys {
 pub struct StoredKey {
     /// Its epoch.
     pub epoch: u32,
-    /// The key or KMS's ciphertext of it, under the cluster secret.
+    /// The key or KMS's ciphertext of it, under the cluster secret or a storage key.
     pub wrapped: Wrapped,
     /// Whether KMS has to decrypt it as well.
     pub is_from_kms: bool,
+    /// Whether a storage key has wrapped it, because the cluster had no secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_under_storage_key: bool,
 }
 
 impl StoredKey {
@@ -55,6 +58,11 @@ impl DataKeys {
     /// The key of an epoch.
     pub fn get(&self, epoch: u32) -> Option<&StoredKey> {
         self.all.binary_search_by_key(&epoch, |key| key.epoch).ok().map(|at| &self.all[at])
+    }
+
+    /// The IDs of the storage keys without which some of the records cannot be read.
+    pub fn storage_key_ids(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().filter(|key| key.is_under_storage_key).map(|key| key.wrapped.secret_id())
     }
 
     /// Whether the stream never had a key.

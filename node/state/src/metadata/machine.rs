@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tristream_base::invariant;
 use tristream_base::members::Successor;
 use tristream_log::EntryId;
-use tristream_proto::domain::{NodeId, ShardMap};
+use tristream_proto::domain::{NodeId, ShardMap, Timestamp};
 use tristream_raft as raft;
 use tristream_raft::MachineError;
 
@@ -22,6 +22,7 @@ use super::cluster_version;
 use super::command::{Command, Outcome};
 use super::invariants;
 use super::placement::Layout;
+use super::recent::Recent;
 use super::security::Security;
 use super::settings::Commitment;
 use super::shared_settings::SharedSettings;
@@ -74,6 +75,10 @@ struct Checkpoint {
     queues: Arc<BTreeMap<u64, Arc<super::Queue>>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     job_noted: Option<u64>,
+    #[serde(default, skip_serializing_if = "Recent::is_empty")]
+    recent: Arc<Recent>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    paused_jobs: Arc<BTreeMap<String, Timestamp>>,
     streams: Vec<Arc<Stream>>,
 }
 
@@ -159,7 +164,7 @@ impl raft::Machine for Machine {
         cluster_version::check_spoken(needed, self.cluster_version_max).map_err(MachineError)?;
 
         let before = self.view.borrow().clone();
-        let (after, outcome) = match command {
+        let (after, outcome) = match *command.change() {
             Command::DeleteUnusedStream { checked_at, .. }
             | Command::ProvisionUnusedStream { checked_at, .. }
                 if Some(checked_at) < self.job_noted =>
@@ -207,6 +212,8 @@ impl raft::Machine for Machine {
             archive: view.archive.clone(),
             queues: view.queues.clone(),
             job_noted: self.job_noted,
+            recent: view.recent.clone(),
+            paused_jobs: view.paused_jobs.clone(),
             streams: view.streams.values().cloned().collect(),
         };
         let bytes = serde_json::to_vec(&checkpoint).map_err(|it| MachineError(it.to_string()))?;
@@ -248,6 +255,8 @@ impl raft::Machine for Machine {
             shared: from.shared,
             archive: from.archive,
             queues: from.queues,
+            recent: from.recent,
+            paused_jobs: from.paused_jobs,
         }));
         Ok(())
     }

@@ -23,6 +23,7 @@ mod placement;
 mod queues;
 #[cfg(test)]
 mod rebuild_tests;
+mod recent;
 pub mod rescale_plan;
 mod responding;
 mod security;
@@ -50,10 +51,11 @@ use machine::Machine;
 #[doc(hidden)]
 pub use apply::apply;
 pub use change::Change;
-pub use command::{Command, Outcome};
+pub use command::{Attempt, Command, Outcome};
 pub use data_keys::{DataKeys, Period, StoredKey};
 pub use placement::{Health, Layout, Move, Node, Order, Reason};
 pub use queues::{Queue, QueueChange, QueueStart};
+pub use recent::{DoneCall, Recent};
 /// The released name.
 #[doc(hidden)]
 pub use rescale_plan as plan;

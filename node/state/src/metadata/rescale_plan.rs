@@ -205,5 +205,10 @@ pub(super) fn check(map: &ShardMap, goal: &Goal) -> Result<(), &'static str> {
     Ok(())
 }
 
+/// Whether AWS lets a stream go from `open` shards to `target` in one change.
+pub fn is_between_half_and_double(open: usize, target: usize) -> bool {
+    open <= target.saturating_mul(2) && target <= open.saturating_mul(2)
+}
+
 #[cfg(test)]
 mod tests;

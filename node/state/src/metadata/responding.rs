@@ -27,7 +27,7 @@ const CHECK_PAUSE: Duration = Duration::from_millis(10);
 /// Whether applying the command chooses nodes for new groups.
 pub(super) fn places_groups(command: &Command) -> bool {
     matches!(
-        command,
+        command.change(),
         Command::CreateStream { .. }
             | Command::SplitShard { .. }
             | Command::MergeShards { .. }

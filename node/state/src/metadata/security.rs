@@ -17,6 +17,9 @@ pub struct Security {
     pub lineage: Option<Lineage>,
     /// Whether the trial has ended.
     pub is_enforced: bool,
+    /// Whether AWS calls from other machines must use TLS, as in a cluster founded with a secret.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub requires_tls: bool,
     /// Users, keys and policies.
     pub directory: Directory,
 }

@@ -100,6 +100,7 @@ impl State {
 /// Whether users can make the metadata grow without end by such commands.
 fn may_grow(command: &Command) -> bool {
     match command {
+        Command::OfCall { change, .. } => may_grow(change),
         Command::CreateStream { .. } | Command::Rescale { .. } | Command::SetCommitment { .. } => {
             true
         }
@@ -138,6 +139,8 @@ fn may_grow(command: &Command) -> bool {
         | Command::CreateTables { .. }
         | Command::AdoptSecret { .. }
         | Command::Enforce
+        | Command::EnforceWithTls
+        | Command::ResumeJobs
         | Command::Agree { .. }
         | Command::SetArchive { .. }
         | Command::MarkStream { .. }

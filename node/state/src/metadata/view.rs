@@ -55,6 +55,10 @@ pub struct View {
     pub archive: Option<Arc<tristream_archive::points::State>>,
     /// The queues, by their IDs.
     pub queues: Arc<BTreeMap<u64, Arc<super::Queue>>>,
+    /// The streams that were deleted lately, and the calls that have changed streams.
+    pub recent: Arc<super::Recent>,
+    /// The jobs that a restore has paused: for each ARN, when that job was created.
+    pub paused_jobs: Arc<BTreeMap<String, Timestamp>>,
 }
 
 /// Where the group of the lease tables is.
@@ -85,6 +89,8 @@ impl Default for View {
             shared: None,
             archive: None,
             queues: Arc::default(),
+            recent: Arc::default(),
+            paused_jobs: Arc::default(),
         }
     }
 }
@@ -122,6 +128,13 @@ impl View {
             let is_ambiguous = meant.next().is_some();
             if is_ambiguous { None } else { Some(first) }
         })
+    }
+
+    /// The IDs of the storage keys that the records of the streams need.
+    pub fn storage_key_ids(&self) -> Vec<String> {
+        let streams = self.streams.values().filter(|it| it.status != StreamStatus::Deleting);
+        let ids = streams.flat_map(|stream| stream.settings.data_keys.storage_key_ids());
+        std::collections::BTreeSet::from_iter(ids).into_iter().map(str::to_owned).collect()
     }
 
     /// The newest successor of `node`, or `node` itself if it was not replaced.

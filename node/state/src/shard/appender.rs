@@ -5,7 +5,8 @@
 //!     |___ withdraws               |                       '--placed--> in flight (a few)
 //!                                  |                                       '--applied--> replies
 //!                                  |__ yes: answered with its sequence numbers
-//!                                  '__ in an entry in flight: parked until that entry has ended
+//!                                  |__ in an entry in flight: parked until that entry has ended
+//!                                  '__ by its own retry: parked until its claim has ended
 //!  seal(), inherit() -> Steps: proposed before the waiting puts; after a seal nothing is proposed
 //! ```
 //!
@@ -23,6 +24,7 @@
 mod control;
 mod early;
 mod in_flight;
+mod lookups;
 mod pacer;
 mod pending;
 mod quota;
@@ -53,6 +55,7 @@ use self::pacer::Pacer;
 use self::pending::{PendingCalls, PendingPut};
 use self::task::Task;
 use super::checked::Event;
+use super::command::Claim;
 use super::keys::ShardKeys;
 use super::machine::{self, Closed, Outcome, ShardMachine};
 use super::queue::{Put, Queue};
@@ -85,6 +88,10 @@ pub(super) trait Target: Send + Sync + 'static {
     /// For each of `records`, its sequence number if it was stored before. Returns `None` if none
     /// of them was.
     fn known(&self, records: &[Record]) -> Known;
+    /// See [`lookups::needed_claim`].
+    fn needed_claim(&self, records: &[Record]) -> Option<Claim>;
+    /// See [`lookups::separate_calls`].
+    fn separate_calls(&self, records: &mut [Record]);
     /// Watches which node leads the shard.
     fn watch_leader(&self) -> watch::Receiver<Leadership>;
     /// See [`Group::in_touch`].
@@ -130,7 +137,15 @@ impl Target for Group<ShardMachine> {
     }
 
     fn known(&self, records: &[Record]) -> Known {
-        self.inspect(|machine| known(machine, records))
+        self.inspect(|machine| lookups::known(machine, records))
+    }
+
+    fn needed_claim(&self, records: &[Record]) -> Option<Claim> {
+        self.inspect(|machine| lookups::needed_claim(machine, records))
+    }
+
+    fn separate_calls(&self, records: &mut [Record]) {
+        self.inspect(|machine| lookups::separate_calls(machine, records));
     }
 
     fn watch_leader(&self) -> watch::Receiver<Leadership> {
@@ -163,13 +178,6 @@ impl Target for Group<ShardMachine> {
     fn committed(&self, id: EntryId) {
         self.copies().committed(self.id(), id);
     }
-}
-
-fn known(machine: &ShardMachine, records: &[Record]) -> Known {
-    pending::calls(records).find(|call| machine.has_call(*call))?;
-    let number = |record: &Record| record.origin.and_then(|origin| machine.find(origin));
-    let first = records.iter().position(|record| number(record).is_some())?;
-    Some((0..).zip(records).map(|(at, r)| if at < first { None } else { number(r) }).collect())
 }
 
 /// The total bytes of queued and in-flight puts at all shards of this node, and the limit on the
@@ -396,10 +404,15 @@ impl Appender {
         if !self.leader.borrow().ready_here {
             return Err(AppendError::Unavailable("the new leader is not ready yet".to_owned()));
         }
-        match self.target.closed() {
-            Some(closed) => Err(closed.into()),
-            None => Ok(!self.pending.has_any(records) && self.target.known(records).is_none()),
+        if let Some(closed) = self.target.closed() {
+            return Err(closed.into());
         }
+
+        // A call leaves `pending` only after the window has it, so the order of the checks matters.
+        // The same holds for a claim, which makes an unclaimed record a known one.
+        Ok(!self.pending.has_any(records)
+            && self.target.needed_claim(records).is_none()
+            && self.target.known(records).is_none())
     }
 
     /// Seals the shard. Does nothing if it is sealed.

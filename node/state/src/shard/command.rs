@@ -12,6 +12,7 @@
 //! 5 Fence    epoch u32 | since u32 (keys.rs)
 //! 6 Expire   as 4, then the last record that expires: counter u64 | second u64. Since cluster version 8.
 //! 7 Archived ArchivedShard (proto/v1/archive.proto). Since cluster version 8.
+//! 8 Claim    call 16 bytes | first attempt u64 (dedupe_window.rs). Since cluster version 10.
 //! ```
 //!
 //! Invariant: an unknown tag is an error, never skipped. Must not know Raft or the state of a
@@ -22,7 +23,9 @@ use prost::Message;
 use tristream_proto::domain::limits::{
     BATCH_OVERHEAD_BYTES_MAX, BATCH_RECORDS_MAX, ENTRY_BYTES_MAX,
 };
-use tristream_proto::domain::{Batch, CallRun, SequenceNumber, ShardId, Timestamp};
+use tristream_proto::domain::{
+    Batch, CallId, CallRun, FirstAttempt, SequenceNumber, ShardId, Timestamp,
+};
 use tristream_proto::wire::ArchivedShard;
 use tristream_security::DataKey;
 
@@ -36,6 +39,7 @@ const TAG_TRIM: u8 = 4;
 const TAG_FENCE: u8 = 5;
 const TAG_EXPIRE: u8 = 6;
 const TAG_ARCHIVED: u8 = 7;
+const TAG_CLAIM: u8 = 8;
 /// The bytes of an append besides its records: tag, batch header, length of the call list, and
 /// encryption.
 const OVERHEAD_BYTES: usize = 1 + 13 + 4 + Batch::ENVELOPE_BYTES + Batch::TAG_BYTES;
@@ -84,6 +88,15 @@ pub enum Outline {
     },
     /// Says which objects of the archive hold the records.
     Archived(Box<ArchivedShard>),
+    /// Notes which first attempt is the original of a retry that was stored before it arrived.
+    Claim(Claim),
+}
+
+/// A first attempt, and the call whose retry has arrived before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub(super) call: CallId,
+    pub(super) first_attempt: FirstAttempt,
 }
 
 /// The command that stores `batch`.
@@ -126,6 +139,12 @@ pub(super) fn expire(upto: u64, last: SequenceNumber) -> Bytes {
 /// The command that stores which objects hold the records.
 pub(super) fn archived(archived: &ArchivedShard) -> Bytes {
     [vec![TAG_ARCHIVED], archived.encode_to_vec()].concat().into()
+}
+
+/// The command that gives a call to a first attempt.
+pub(super) fn claim(Claim { call, first_attempt }: Claim) -> Bytes {
+    let mark = FirstAttempt::encode(Some(first_attempt));
+    [&[TAG_CLAIM][..], &call.0, &mark.to_le_bytes()].concat().into()
 }
 
 /// The command that makes later leaders wait for the data key of `epoch`.
@@ -178,7 +197,11 @@ pub(super) fn stamp_ms(command: &[u8]) -> u64 {
         Ok(Outline::Seal { stamp }) => stamp.0,
         // An invalid command gets no timestamp here. The error is reported when it is applied.
         Ok(
-            Outline::Inherit | Outline::Trim { .. } | Outline::Fence { .. } | Outline::Archived(_),
+            Outline::Inherit
+            | Outline::Trim { .. }
+            | Outline::Fence { .. }
+            | Outline::Archived(_)
+            | Outline::Claim(_),
         )
         | Err(_) => 0,
     }
@@ -221,6 +244,14 @@ pub fn outline(command: &[u8]) -> Result<Outline, CommandError> {
         }
         Some((&TAG_FENCE, rest)) => Err(CommandError(format!("a fence of {} bytes", rest.len()))),
         Some((&TAG_ARCHIVED, rest)) => Ok(Outline::Archived(Message::decode(rest).map_err(bad)?)),
+
+        Some((&TAG_CLAIM, mut rest)) if rest.len() == 24 => {
+            let call = CallId(rest.get_u128().to_be_bytes());
+            let first_attempt = FirstAttempt::decode(rest.get_u64_le());
+            let first_attempt = first_attempt.ok_or_else(|| bad("a claim without a mark"))?;
+            Ok(Outline::Claim(Claim { call, first_attempt }))
+        }
+        Some((&TAG_CLAIM, rest)) => Err(CommandError(format!("a claim of {} bytes", rest.len()))),
         Some((tag, _)) => Err(CommandError(format!("unknown tag {tag}"))),
         None => Err(CommandError("no bytes".to_owned())),
     }

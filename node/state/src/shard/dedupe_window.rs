@@ -4,14 +4,18 @@
 //! A *row* describes records of one call that are adjacent in one entry. Invariant: the window is a
 //! set of rows, bounded by count, bytes and age; the oldest rows go first, and the same insertions
 //! give the same window on every replica. Pure. Must not know the log, or who asks.
+//!
+//! Clients can repeat their call IDs. An ID therefore belongs to the first request that was marked
+//! as a first attempt, and to all retries. Any other first attempt is a call of its own.
 
 mod table;
 
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
+use tristream_base::planted;
 use tristream_proto::domain::{
-    CallId, CallRun, Origin, RecordPosition, SequenceNumber, ShardId, Timestamp,
+    CallId, CallRun, FirstAttempt, Origin, RecordPosition, SequenceNumber, ShardId, Timestamp,
 };
 
 use self::table::Table;
@@ -33,6 +37,8 @@ const ENTRY_HEADER_BYTES: usize = 4 + 8 + 8 + 8 + 8 + 4;
 const ROW_HEADER_BYTES: usize = 16 + 4 + 2 + 1;
 const CONSECUTIVE: u8 = 0;
 const LISTED: u8 = 1;
+const MARKED: u8 = 2;
+const MARK_BYTES: usize = 8;
 
 /// The bounds of a window.
 #[derive(Clone, Copy, Debug)]
@@ -63,9 +69,12 @@ struct Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Row {
     call: CallId,
+    /// The first attempt that has stored the records, or has claimed them from its retry.
+    first_attempt: Option<FirstAttempt>,
     /// Creation second of the shard that stored the records.
     creation_second: u64,
-    /// The index of the entry that added the row to this window: an append, or an inherit command.
+    /// The index of the entry that added or last changed the row: an append, an inherit command or
+    /// a claim.
     learned: u64,
     ordinals: Ordinals,
 }
@@ -87,35 +96,95 @@ pub(super) struct DedupeWindow {
     rows: Table,
 }
 
+/// What a window knows about one record of a put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lookup {
+    /// An earlier attempt has stored it.
+    Stored(SequenceNumber),
+    /// A retry has stored it, and this is a first attempt. Only one first attempt can be that
+    /// retry's original, so it must claim the call before it is answered.
+    Unclaimed,
+    /// It is new, and is to be stored with this origin.
+    New(Origin),
+}
+
 impl DedupeWindow {
-    pub(super) fn has_call(&self, call: CallId) -> bool {
-        self.rows.of_call(call).next().is_some()
+    /// Whether the window has any row that a record of this origin's request could match.
+    pub(super) fn has_request(&self, origin: Origin) -> bool {
+        let has_call = |call| self.rows.of_call(call).next().is_some();
+        let own_id = origin.first_attempt.map(|mark| CallId(mark.own_id(origin.call.0)));
+        has_call(origin.call) || own_id.is_some_and(has_call)
     }
 
-    /// The sequence number of the record that came from `origin`, if the window has it.
-    pub(super) fn find(&self, origin: Origin) -> Option<SequenceNumber> {
+    pub(super) fn look_up(&self, origin: Origin) -> Lookup {
+        let found = self.find(origin);
+        let Some(mark) = origin.first_attempt else {
+            return found.map_or(Lookup::New(origin), |(number, _)| Lookup::Stored(number));
+        };
+
+        // The node may be repeating a request that was already stored as a call of its own.
+        let own = Origin::new(CallId(mark.own_id(origin.call.0)), origin.ordinal);
+        if let Some((number, _)) = self.find(own) {
+            return Lookup::Stored(number);
+        }
+
+        let owner = found.and_then(|(_, owner)| owner).or_else(|| self.owner(origin.call));
+        match (owner, found) {
+            (Some(owner), _) if owner != mark && !planted!(RepeatedIdIsRetry) => Lookup::New(own),
+            (Some(_), Some((number, _))) => Lookup::Stored(number),
+            (None, Some(_)) => Lookup::Unclaimed,
+            (_, None) => Lookup::New(origin),
+        }
+    }
+
+    /// The sequence number of the record at this place of a call, and the mark of its row.
+    fn find(&self, origin: Origin) -> Option<(SequenceNumber, Option<FirstAttempt>)> {
         let ranked = self.rows.of_call(origin.call);
         let ranked = ranked
             .filter_map(|(place, row)| Some((place, row, row.ordinals.rank(origin.ordinal)?)));
         let (place, row, rank) = ranked.min_by_key(|(place, ..)| **place)?;
+
         let position =
             RecordPosition { index: place.index, position: place.start.saturating_add(rank) };
-        Some(SequenceNumber {
+        let number = SequenceNumber {
             creation_second: row.creation_second,
             shard: place.shard,
             counter: position.counter(),
             record_second: place.arrival.seconds(),
-        })
+        };
+        Some((number, row.first_attempt))
+    }
+
+    /// The first attempt that a call's ID belongs to: that of its oldest marked row.
+    fn owner(&self, call: CallId) -> Option<FirstAttempt> {
+        let rows = self.rows.of_call(call);
+        let marked = rows.filter_map(|(place, row)| Some((*place, row.first_attempt?)));
+        marked.min().map(|(_, mark)| mark)
+    }
+
+    /// Gives a call to a first attempt through the entry at index `learned`, unless it already
+    /// belongs to one.
+    pub(super) fn claim(&mut self, call: CallId, mark: FirstAttempt, learned: u64) {
+        if self.owner(call).is_some() {
+            return;
+        }
+
+        // With the new index, a child that has copied the rows gets them again.
+        let first_attempt = Some(mark);
+        let rows = self.rows.of_call(call).cloned();
+        let claimed = rows.map(|(place, row)| (place, Row { first_attempt, learned, ..row }));
+        let claimed = claimed.collect();
+        self.rows.insert(claimed);
     }
 
     /// Adds the calls of an entry of this shard whose first record is `first`.
     pub(super) fn store(&mut self, first: SequenceNumber, arrival: Timestamp, runs: Vec<CallRun>) {
         let index = first.position().index;
-        let row = |CallRun { call, start, ordinals }| {
+        let row = |CallRun { call, first_attempt, start, ordinals }| {
             let place = Place { arrival, shard: first.shard, index, start };
             let creation_second = first.creation_second;
             let ordinals = Ordinals::new(&ordinals);
-            (place, Row { call, creation_second, learned: index, ordinals })
+            (place, Row { call, first_attempt, creation_second, learned: index, ordinals })
         };
         self.rows.insert(runs.into_iter().map(row).collect());
     }
@@ -176,6 +245,7 @@ impl DedupeWindow {
     ///   shard u32 | creation second u64 | index u64 | learned u64 | arrival u64 | rows u32
     ///   then per row:
     ///     call 16 | start u32 | count u16 | kind u8
+    ///     first attempt u64, if the kind has the bit 2 (since cluster version 10)
     ///     ordinals: first u16 (kind 0: consecutive), or count of u16 (kind 1)
     /// ```
     ///
@@ -235,8 +305,13 @@ impl Rows {
                 let count = row.get_u16_le();
                 let kind = row.get_u8();
                 let place = Place { arrival, shard, index, start };
-                let ordinals = Ordinals::decode(from, count, kind)?;
-                rows.push((place, Row { call, creation_second, learned, ordinals }));
+
+                let mut first_attempt = None;
+                if kind & MARKED != 0 {
+                    first_attempt = FirstAttempt::decode(take(from, MARK_BYTES)?.get_u64_le());
+                }
+                let ordinals = Ordinals::decode(from, count, kind & !MARKED)?;
+                rows.push((place, Row { call, first_attempt, creation_second, learned, ordinals }));
             }
         }
         Ok(Rows(rows))
@@ -252,7 +327,29 @@ impl Rows {
 
 impl Row {
     fn cost_bytes(&self) -> usize {
-        ENTRY_HEADER_BYTES + ROW_HEADER_BYTES + self.ordinals.bytes()
+        let mark_bytes = if self.first_attempt.is_some() { MARK_BYTES } else { 0 };
+        ENTRY_HEADER_BYTES + ROW_HEADER_BYTES + mark_bytes + self.ordinals.bytes()
+    }
+
+    /// Encodes what follows the call and the start.
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (count, kind) = match &self.ordinals {
+            Ordinals::Consecutive { count, .. } => (*count, CONSECUTIVE),
+            Ordinals::Listed(listed) => (listed.len() as u16, LISTED),
+        };
+        out.put_u16_le(count);
+
+        if self.first_attempt.is_some() {
+            out.put_u8(kind | MARKED);
+            out.put_u64_le(FirstAttempt::encode(self.first_attempt));
+        } else {
+            out.put_u8(kind);
+        }
+
+        match &self.ordinals {
+            Ordinals::Consecutive { first, .. } => out.put_u16_le(*first),
+            Ordinals::Listed(listed) => out.extend(listed.iter().flat_map(|it| it.to_le_bytes())),
+        }
     }
 }
 
@@ -284,21 +381,6 @@ impl Ordinals {
         match self {
             Ordinals::Consecutive { .. } => 2,
             Ordinals::Listed(listed) => 2 * listed.len(),
-        }
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Ordinals::Consecutive { first, count } => {
-                out.put_u16_le(*count);
-                out.put_u8(CONSECUTIVE);
-                out.put_u16_le(*first);
-            }
-            Ordinals::Listed(listed) => {
-                out.put_u16_le(listed.len() as u16);
-                out.put_u8(LISTED);
-                out.extend(listed.iter().flat_map(|ordinal| ordinal.to_le_bytes()));
-            }
         }
     }
 
@@ -346,7 +428,7 @@ fn encode<'a>(rows: impl Iterator<Item = (&'a Place, &'a Row)>) -> Bytes {
         out[count_at..count_at + 4].copy_from_slice(&count.to_le_bytes());
         out.put_slice(&row.call.0);
         out.put_u32_le(place.start);
-        row.ordinals.encode(&mut out);
+        row.encode(&mut out);
     }
     out.into()
 }

@@ -19,14 +19,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tristream_base::{invariant, planted};
 use tristream_log::EntryId;
-use tristream_proto::domain::{
-    CallId, Origin, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp,
-};
+use tristream_proto::domain::{Origin, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp};
 use tristream_proto::wire::ArchivedShard;
 use tristream_raft::{Machine, MachineError};
 
-use super::command::{self, Outline};
-use super::dedupe_window::{DedupeWindow, Rows};
+use super::command::{self, Claim, Outline};
+use super::dedupe_window::{DedupeWindow, Lookup, Rows};
 use super::keys::KeyUse;
 use super::{AppendError, Inherited, Opening, Sealed, WindowPart};
 
@@ -68,6 +66,8 @@ pub enum Outcome {
     /// Whether the list of archived objects was changed. This is `false` if another change was
     /// applied first.
     Archived(bool),
+    /// The call belongs to a first attempt, by this command or an earlier one.
+    Claimed,
     /// The command had no effect, because the shard was not open.
     NoEffect(Closed),
 }
@@ -260,15 +260,23 @@ impl ShardMachine {
     /// Deduplication: the sequence number of the record that came from `origin`, if it was stored
     /// before.
     pub fn find(&self, origin: Origin) -> Option<SequenceNumber> {
-        if planted!(NoDedupe) {
-            return None;
+        match self.look_up(origin) {
+            Lookup::Stored(number) => Some(number),
+            Lookup::Unclaimed | Lookup::New(_) => None,
         }
-        self.window.find(origin)
     }
 
-    /// Whether the dedupe window has any record of this call.
-    pub(super) fn has_call(&self, call: CallId) -> bool {
-        self.window.has_call(call)
+    /// What the dedupe window knows about the record that came from `origin`.
+    pub(super) fn look_up(&self, origin: Origin) -> Lookup {
+        if planted!(NoDedupe) {
+            return Lookup::New(origin);
+        }
+        self.window.look_up(origin)
+    }
+
+    /// Whether the dedupe window may know any record of this origin's request.
+    pub(super) fn has_request(&self, origin: Origin) -> bool {
+        self.window.has_request(origin)
     }
 
     /// The rows that entries after the index `after` added to the dedupe window, up to a size
@@ -392,6 +400,16 @@ impl ShardMachine {
         Ok(self.inherited())
     }
 
+    /// Applies a claim. The window of a sealed shard must not change, because its children may
+    /// already have it.
+    fn claim(&mut self, at: EntryId, claim: Claim) -> Outcome {
+        if let Some(closed) = self.closed() {
+            return Outcome::NoEffect(closed);
+        }
+        self.window.claim(claim.call, claim.first_attempt, at.index);
+        Outcome::Claimed
+    }
+
     /// Moves the trim point to `upto`. It never moves back, even for an outdated command, and it
     /// stays before the trim's own entry.
     fn trim(&mut self, at: EntryId, upto: u64) -> Outcome {
@@ -476,6 +494,7 @@ impl Machine for ShardMachine {
                 Outcome::Fenced
             }
             (Outline::Archived(archived), _) => self.set_archived(*archived),
+            (Outline::Claim(claim), _) => self.claim(at, claim),
         };
         self.mark_applied(at);
 

@@ -82,7 +82,8 @@ impl Extent {
             | Outline::Inherit
             | Outline::Trim { .. }
             | Outline::Fence { .. }
-            | Outline::Archived(_) => Ok(None),
+            | Outline::Archived(_)
+            | Outline::Claim(_) => Ok(None),
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use tristream_proto::domain::{
-    CallId, GroupId, HashKey, HashKeyRange, NodeId, Origin, PartitionKey, Record, Shard, ShardId,
+    CallId, FirstAttempt, GroupId, HashKey, HashKeyRange, NodeId, Origin, PartitionKey, Record,
+    Shard, ShardId,
 };
 
 /// One record per text, which is both its key and its data.
@@ -36,7 +37,7 @@ pub(super) fn child(parents: &[u32]) -> Shard {
 }
 
 pub(super) fn origin(call: u8, ordinal: u16) -> Origin {
-    Origin { call: CallId([call; 16]), ordinal }
+    Origin::new(CallId([call; 16]), ordinal)
 }
 
 /// Records of a call, whose keys tell where they came from: `7.0`, `7.1`.
@@ -47,4 +48,13 @@ pub(super) fn sent(call: u8, ordinals: &[u16]) -> Vec<Record> {
         record
     };
     ordinals.iter().map(record).collect()
+}
+
+/// The same from a request that is marked as the call's first attempt.
+pub(super) fn first_sent(call: u8, mark: u64, ordinals: &[u16]) -> Vec<Record> {
+    let mut records = sent(call, ordinals);
+    for origin in records.iter_mut().filter_map(|record| record.origin.as_mut()) {
+        origin.first_attempt = Some(FirstAttempt::minted(mark));
+    }
+    records
 }

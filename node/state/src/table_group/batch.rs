@@ -47,4 +47,7 @@ pub(super) struct Call {
     /// How long before the batch's time the call was made.
     #[prost(uint64, tag = "4")]
     pub(super) age_ms: u64,
+    /// The mark of the call's first attempt, or 0 if none has arrived. Since cluster version 10.
+    #[prost(fixed64, tag = "5")]
+    pub(super) first_attempt: u64,
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use tristream_base::planted;
+use tristream_proto::domain::FirstAttempt;
 use tristream_tables::{Call, Response};
 
 use super::batch;
@@ -44,24 +45,76 @@ impl CallId {
     }
 }
 
+/// One request of a call.
+#[derive(Clone, Copy, Debug)]
+pub struct Attempt {
+    /// The call.
+    pub call: CallId,
+    /// Set if the request says that it is the call's first attempt.
+    pub first_attempt: Option<FirstAttempt>,
+}
+
+/// What is remembered of a call.
+#[derive(Clone, Debug)]
+pub(super) struct Remembered {
+    pub(super) response: Response,
+    /// The first attempt that the call's ID belongs to, once one has arrived.
+    pub(super) first_attempt: Option<FirstAttempt>,
+}
+
+/// What is known about an attempt.
+pub(super) enum Lookup<'a> {
+    /// It repeats the call with this ID, which had this response.
+    Repeats(CallId, &'a Response),
+    /// It is a first attempt whose retry has arrived before it, and had this response. Only one
+    /// first attempt can be that retry's original, so the call must be remembered with its mark.
+    Unclaimed(&'a Response),
+    /// It is a new call, and is to be remembered as this attempt.
+    New(Attempt),
+}
+
+impl Attempt {
+    /// Clients can repeat their IDs. An ID therefore belongs to the first request that was marked
+    /// as a first attempt, and to all retries. Any other first attempt is a call of its own.
+    pub(super) fn look_up<'a>(self, find: impl Fn(CallId) -> Option<&'a Remembered>) -> Lookup<'a> {
+        let found = find(self.call);
+        let Some(mark) = self.first_attempt else {
+            return found.map_or(Lookup::New(self), |it| Lookup::Repeats(self.call, &it.response));
+        };
+
+        // The node may be repeating a request that has already run as a call of its own.
+        let own = CallId(mark.own_id(self.call.0));
+        if let Some(found) = find(own) {
+            return Lookup::Repeats(own, &found.response);
+        }
+
+        let Some(found) = found else { return Lookup::New(self) };
+        match found.first_attempt {
+            None => Lookup::Unclaimed(&found.response),
+            Some(owner) if owner == mark => Lookup::Repeats(self.call, &found.response),
+            Some(_) => Lookup::New(Attempt { call: own, first_attempt: None }),
+        }
+    }
+}
+
 /// The remembered calls.
 #[derive(Default)]
 pub(super) struct Calls {
-    responses: BTreeMap<CallId, Response>,
+    responses: BTreeMap<CallId, Remembered>,
     /// The time of each call, oldest first.
     times_ms: VecDeque<(u64, CallId)>,
     bytes: usize,
     tokens: Tokens,
 }
 
-fn cost(response: &Response) -> usize {
-    CALL_BYTES + response.body.len()
+fn cost(call: &Remembered) -> usize {
+    CALL_BYTES + call.response.body.len()
 }
 
 impl Calls {
-    pub(super) fn get(&self, id: CallId) -> Option<&Response> {
-        let response = self.responses.get(&id)?;
-        if planted!(ForgottenCall) { None } else { Some(response) }
+    pub(super) fn get(&self, id: CallId) -> Option<&Remembered> {
+        let call = self.responses.get(&id)?;
+        if planted!(ForgottenCall) { None } else { Some(call) }
     }
 
     pub(super) fn token(&self, id: CallId, now_ms: u64) -> Option<&Response> {
@@ -81,8 +134,11 @@ impl Calls {
                 self.tokens.add(id, now_ms.saturating_sub(call.age_ms), response);
                 continue;
             }
-            self.bytes += cost(&response);
-            match self.responses.insert(id, response) {
+
+            let first_attempt = FirstAttempt::decode(call.first_attempt);
+            let remembered = Remembered { response, first_attempt };
+            self.bytes += cost(&remembered);
+            match self.responses.insert(id, remembered) {
                 Some(former) => self.bytes -= cost(&former),
                 None => self.times_ms.push_back((now_ms.saturating_sub(call.age_ms), id)),
             }
@@ -121,13 +177,13 @@ impl Calls {
 
     /// All calls, for a checkpoint.
     pub(super) fn all(&self, now_ms: u64) -> impl Iterator<Item = batch::Call> {
-        let calls = self
-            .times_ms
-            .iter()
-            .filter_map(|(time_ms, id)| Some((*time_ms, *id, self.responses.get(id)?)));
-        self.tokens.all().chain(calls).map(move |(time_ms, id, response)| batch::Call {
+        let tokens = self.tokens.all().map(|(time_ms, id, it)| (time_ms, batch::Call::new(id, it)));
+        let calls = self.times_ms.iter().filter_map(|(time_ms, id)| {
+            Some((*time_ms, batch::Call::of(*id, self.responses.get(id)?)))
+        });
+        tokens.chain(calls).map(move |(time_ms, call)| batch::Call {
             age_ms: now_ms.saturating_sub(time_ms),
-            ..batch::Call::new(id, response)
+            ..call
         })
     }
 
@@ -140,7 +196,12 @@ impl batch::Call {
     pub(super) fn new(id: CallId, response: &Response) -> batch::Call {
         let id = Bytes::copy_from_slice(&id.0);
         let body = response.body.clone();
-        batch::Call { id, status: response.status.into(), body, age_ms: 0 }
+        batch::Call { id, status: response.status.into(), body, age_ms: 0, first_attempt: 0 }
+    }
+
+    pub(super) fn of(id: CallId, call: &Remembered) -> batch::Call {
+        let first_attempt = FirstAttempt::encode(call.first_attempt);
+        batch::Call { first_attempt, ..batch::Call::new(id, &call.response) }
     }
 }
 

@@ -38,7 +38,7 @@ use tristream_proto::domain::{GroupId, Timestamp};
 use tristream_raft::{Group, Groups, Leadership, ProposeError, Seed};
 use tristream_tables::{Changes, Draft, Request, Response, Rows};
 
-pub use calls::{CallId, REMEMBERED_MIN};
+pub use calls::{Attempt, CallId, REMEMBERED_MIN};
 pub use machine::OpenStore;
 
 use machine::Machine;
@@ -84,12 +84,12 @@ impl Handle {
     #[boxed]
     pub async fn write(
         &self,
-        id: CallId,
+        attempt: Attempt,
         request: Arc<Request>,
         bytes: usize,
     ) -> Result<Response, ProposeError> {
         self.replica.leading_term()?;
-        self.writer.write(id, request, bytes).await
+        self.writer.write(attempt, request, bytes).await
     }
 
     /// Runs a read on the applied rows. It is linearizable once the replica has applied a read

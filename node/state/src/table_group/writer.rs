@@ -20,9 +20,10 @@ use tristream_raft::ProposeError;
 use tristream_tables::{Draft, Request, Response};
 
 use super::batch::{self, Batch, Row};
+use super::calls::{Lookup, Remembered};
 use super::machine::Machine;
 use super::space::{LEASE_BYTES_MAX, admit, changed_bytes};
-use super::{CallId, Replica, evaluate, tokens};
+use super::{Attempt, CallId, Replica, evaluate, tokens};
 
 /// A batch takes no further call once it has this many bytes or calls.
 const BATCH_BYTES: usize = 1 << 20;
@@ -42,7 +43,7 @@ pub(super) struct Writer {
 type Reply = oneshot::Sender<Result<Response, ProposeError>>;
 
 struct Waiting {
-    id: CallId,
+    attempt: Attempt,
     request: Arc<Request>,
     reply: Reply,
     _bytes: OwnedSemaphorePermit,
@@ -57,14 +58,14 @@ impl Writer {
 
     pub(super) async fn write(
         &self,
-        id: CallId,
+        attempt: Attempt,
         request: Arc<Request>,
         bytes: usize,
     ) -> Result<Response, ProposeError> {
         let busy = || ProposeError::Unavailable("too many writes to the tables are waiting".into());
         let bytes = self.bytes.clone().try_acquire_many_owned(bytes.min(WAITING_BYTES_MAX) as u32);
         let (reply, response) = oneshot::channel();
-        let waiting = Waiting { id, request, reply, _bytes: bytes.map_err(|_| busy())? };
+        let waiting = Waiting { attempt, request, reply, _bytes: bytes.map_err(|_| busy())? };
         self.queue.try_send(waiting).map_err(|_| busy())?;
         response.await.unwrap_or_else(|_| Err(ProposeError::Unknown("the group stopped".into())))
     }
@@ -174,56 +175,72 @@ fn plan(
     let is_full = machine.calls.is_full(time_ms);
     let has_reserve = machine.calls.has_reserve(time_ms);
     let mut draft = Draft::new(machine.rows());
-    let mut responses = BTreeMap::new();
+    let mut responses = BTreeMap::<CallId, Remembered>::new();
     let mut rows_bytes = machine.bytes();
     let mut batch_bytes = 0;
     if expires {
         tristream_tables::expire(&mut draft, now, EXPIRED_PER_BATCH)?;
     }
-    for Waiting { id, request, reply, .. } in calls.filter(|call| !call.reply.is_closed()) {
-        if let Some(response) = machine.calls.get(id) {
-            let _ = reply.send(Ok(response.clone()));
-        } else if let Some(response) = responses.get(&id) {
-            replies.push((reply, Response::clone(response)));
-        } else {
-            let repeated = request.idempotency().and_then(|token| {
-                let id = CallId(token.id);
-                Some(tokens::repeat(
-                    token,
-                    machine.calls.token(id, time_ms).or(responses.get(&id))?,
-                ))
-            });
-            let new_token = if repeated.is_none() { request.idempotency() } else { None };
-            let (mut response, changes) = match repeated {
-                Some(response) => (response, Default::default()),
-                None => evaluate(&request, &draft, now)?,
-            };
-            if is_full && !(has_reserve && response.body.len() <= LEASE_BYTES_MAX) {
-                let why = "the tables cannot remember the responses to more writes".to_owned();
-                let _ = reply.send(Err(ProposeError::Unavailable(why)));
-                // The evaluation counts, so that refused calls cannot keep the batch open.
-                batch_bytes += response.body.len().max(BATCH_BYTES / BATCH_CALLS);
-                if batch_bytes >= BATCH_BYTES {
-                    break;
+    for Waiting { attempt, request, reply, .. } in calls.filter(|call| !call.reply.is_closed()) {
+        match attempt.look_up(|id| responses.get(&id).or_else(|| machine.calls.get(id))) {
+            Lookup::Repeats(id, response) if responses.contains_key(&id) => {
+                replies.push((reply, response.clone()));
+            }
+            Lookup::Repeats(_, response) => {
+                let _ = reply.send(Ok(response.clone()));
+            }
+            Lookup::Unclaimed(response) => {
+                let Attempt { call, first_attempt } = attempt;
+                let response = response.clone();
+                batch_bytes += response.body.len();
+                responses.insert(call, Remembered { response: response.clone(), first_attempt });
+                replies.push((reply, response));
+            }
+            Lookup::New(Attempt { call, first_attempt }) => {
+                let repeated = request.idempotency().and_then(|token| {
+                    let id = CallId(token.id);
+                    Some(tokens::repeat(
+                        token,
+                        machine
+                            .calls
+                            .token(id, time_ms)
+                            .or(responses.get(&id).map(|it| &it.response))?,
+                    ))
+                });
+                let new_token = if repeated.is_none() { request.idempotency() } else { None };
+                let (mut response, changes) = match repeated {
+                    Some(response) => (response, Default::default()),
+                    None => evaluate(&request, &draft, now)?,
+                };
+                if is_full && !(has_reserve && response.body.len() <= LEASE_BYTES_MAX) {
+                    let why = "the tables cannot remember the responses to more writes".to_owned();
+                    let _ = reply.send(Err(ProposeError::Unavailable(why)));
+                    // The evaluation counts, so that refused calls cannot keep the batch open.
+                    batch_bytes += response.body.len().max(BATCH_BYTES / BATCH_CALLS);
+                    if batch_bytes >= BATCH_BYTES {
+                        break;
+                    }
+                    continue;
                 }
-                continue;
-            }
-            match admit(&draft, &machine.sizes, rows_bytes, &changes)? {
-                Ok(after) => {
-                    rows_bytes = after;
-                    batch_bytes += changed_bytes(&changes);
-                    draft.extend(changes);
+                match admit(&draft, &machine.sizes, rows_bytes, &changes)? {
+                    Ok(after) => {
+                        rows_bytes = after;
+                        batch_bytes += changed_bytes(&changes);
+                        draft.extend(changes);
+                    }
+                    Err(refusal) => response = refusal.into(),
                 }
-                Err(refusal) => response = refusal.into(),
+                batch_bytes += response.body.len();
+                if let Some(token) = new_token
+                    && response.status == 200
+                {
+                    let response = tokens::entry(token, &response);
+                    responses
+                        .insert(CallId(token.id), Remembered { response, first_attempt: None });
+                }
+                responses.insert(call, Remembered { response: response.clone(), first_attempt });
+                replies.push((reply, response));
             }
-            batch_bytes += response.body.len();
-            if let Some(token) = new_token
-                && response.status == 200
-            {
-                responses.insert(CallId(token.id), tokens::entry(token, &response));
-            }
-            responses.insert(id, response.clone());
-            replies.push((reply, response));
         }
         if batch_bytes >= BATCH_BYTES || replies.len() >= BATCH_CALLS {
             break;
@@ -233,7 +250,7 @@ fn plan(
         version: machine.version,
         time_ms,
         rows: draft.into_changes().into_iter().map(|(key, value)| Row { key, value }).collect(),
-        calls: responses.iter().map(|(id, response)| batch::Call::new(*id, response)).collect(),
+        calls: responses.iter().map(|(id, call)| batch::Call::of(*id, call)).collect(),
         queues: None,
     })
 }
@@ -274,7 +291,10 @@ mod tests {
         let mut instants = Vec::new();
         for id in 0..=100 {
             instants.push(Instant::now());
-            tables.write(CallId([id; 16]), request(), 1).await.unwrap();
+            tables
+                .write(Attempt { call: CallId([id; 16]), first_attempt: None }, request(), 1)
+                .await
+                .unwrap();
             times_ms.push(tables.replica.group.inspect(|machine| machine.time_ms));
             tokio::time::advance(Duration::from_micros(900)).await;
         }
@@ -291,7 +311,12 @@ mod tests {
             machine.calls.add(&[batch::Call::new(CallId([0; 16]), &large)], 0).unwrap();
             let (reply, _response) = oneshot::channel();
             let _bytes = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-            let call = Waiting { id: CallId([1; 16]), request: request(), reply, _bytes };
+            let call = Waiting {
+                attempt: Attempt { call: CallId([1; 16]), first_attempt: None },
+                request: request(),
+                reply,
+                _bytes,
+            };
             let time = Time { now: Timestamp(0), elapsed: Duration::ZERO, expires: false };
             let batch = plan(&machine, [call].into_iter(), time, &mut Vec::new()).unwrap();
             assert_eq!(batch.calls.len(), admitted);

@@ -6,7 +6,6 @@ use std::io;
 
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
-use tristream_aws::partition;
 
 use super::definition::WARM_DEFAULT;
 use crate::layout::{self, Index, KeyAttribute, Table, Throughput};
@@ -37,9 +36,6 @@ pub(super) fn describe(rows: &Draft<'_>, table: &Table, status: &str) -> io::Res
             "LastUpdateToPayPerRequestDateTime": table.on_demand_since_ms.map(seconds),
         })),
         "TableClassSummary": table.class.as_ref().map(|class| json!({"TableClass": class})),
-        "SSEDescription": table.kms_key.as_ref().map(|key| {
-            json!({"Status": "ENABLED", "SSEType": "KMS", "KMSMasterKeyArn": key_arn(table, key)})
-        }),
     });
     Ok(with_throughput(description, &table.throughput))
 }
@@ -98,14 +94,6 @@ fn table_id(table: &Table) -> String {
     let digest = Md5::digest(format!("{} {} {}", table.arn(), table.id, table.created_ms));
     let hex = format!("{:032x}", u128::from_be_bytes(digest.into()));
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
-}
-
-fn key_arn(Table { account, region, .. }: &Table, key: &str) -> String {
-    let kind = if key.starts_with("alias/") { "" } else { "key/" };
-    if key.starts_with("arn:") {
-        return key.to_owned();
-    }
-    format!("arn:{}:kms:{region}:{account}:{kind}{key}", partition::of(region))
 }
 
 fn seconds(milliseconds: u64) -> f64 {

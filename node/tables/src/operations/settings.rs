@@ -100,13 +100,13 @@ pub(crate) fn update_backups(call: &Call) -> Result<Request> {
     Ok(Request::writing(move |rows, _| {
         let table = Table { recovery_days: days, ..table_for_backups(rows, &name)? };
         store::save_table(rows, &table);
-        Ok(backups(&table))
+        Ok(backups())
     }))
 }
 
 pub(crate) fn describe_backups(call: &Call) -> Result<Request> {
     let name = TableName::to_read(call, body::<Named>(call)?.table_name)?;
-    Ok(Request::reading(move |rows| Ok(backups(&table_for_backups(rows, &name)?))))
+    Ok(Request::reading(move |rows| table_for_backups(rows, &name).map(|_| backups())))
 }
 
 /// These two operations have their own exception for a missing table.
@@ -116,11 +116,9 @@ fn table_for_backups(rows: &Draft<'_>, name: &TableName) -> Result<Table> {
     })
 }
 
-fn backups(table: &Table) -> Json {
-    let recovery = match table.recovery_days {
-        Some(days) => json!({"PointInTimeRecoveryStatus": "ENABLED", "RecoveryPeriodInDays": days}),
-        None => json!({"PointInTimeRecoveryStatus": "DISABLED"}),
-    };
+/// A table cannot be restored to a point in time, whatever was requested.
+fn backups() -> Json {
+    let recovery = json!({"PointInTimeRecoveryStatus": "DISABLED"});
     let description =
         json!({"ContinuousBackupsStatus": "ENABLED", "PointInTimeRecoveryDescription": recovery});
     Json::new().with("ContinuousBackupsDescription", description)

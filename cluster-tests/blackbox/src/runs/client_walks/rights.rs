@@ -88,7 +88,7 @@ pub(super) const CONNECTOR: Actions = Actions {
 pub(super) const OPENTOFU: Actions = Actions {
     stream: &["CreateStream DescribeStreamSummary AddTagsToStream RemoveTagsFromStream \
         ListTagsForStream IncreaseStreamRetentionPeriod UpdateShardCount RegisterStreamConsumer \
-        DeleteStream"],
+        StartStreamEncryption DeleteStream"],
     consumer: "DescribeStreamConsumer ListTagsForResource TagResource UntagResource \
         DeregisterStreamConsumer",
     account: "DescribeLimits",

@@ -1,6 +1,6 @@
 //! What an SDK is told under faults is true, without any private header.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -12,6 +12,7 @@ use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
 use super::{LIMIT, hits, run, start};
 
 const FLAGS: [&str; 3] = ["--enable-faults", "--no-worker", "--stream=s:1"];
+const SHARD: &str = "shardId-000000000000";
 const THROTTLED: &str = "ProvisionedThroughputExceededException";
 
 /// An attempt of the call `id`, which puts two records.
@@ -62,9 +63,27 @@ async fn wait_unhealthy(address: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lag_of_zero_means_that_every_acknowledged_record_was_read() -> anyhow::Result<()> {
     let cluster = start(&FLAGS).await?;
-    let healthy = cluster.kinesis("az-a")?;
-    let behind = cluster.kinesis("az-c")?;
-    run(&cluster, "fault stalled-disk --az az-c --for 5m").await?;
+    let leader = admin::wait_leader(&cluster.kinesis("az-a")?, "s", SHARD, None, LIMIT).await?;
+    let follower = ZONES.into_iter().find(|zone| *zone != leader).context("no follower")?;
+    reads_all_at_a_stalled_node(&cluster, follower, &leader).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_leader_with_a_stalled_disk_reads_up_to_the_tip() -> anyhow::Result<()> {
+    let cluster = start(&FLAGS).await?;
+    let leader = admin::wait_leader(&cluster.kinesis("az-a")?, "s", SHARD, None, LIMIT).await?;
+    let follower = ZONES.into_iter().find(|zone| *zone != leader).context("no follower")?;
+    reads_all_at_a_stalled_node(&cluster, &leader, follower).await
+}
+
+async fn reads_all_at_a_stalled_node(
+    cluster: &Cluster,
+    zone: &str,
+    healthy_zone: &str,
+) -> anyhow::Result<()> {
+    let healthy = cluster.kinesis(healthy_zone)?;
+    let behind = cluster.kinesis(zone)?;
+    run(cluster, &format!("fault stalled-disk --az {zone} --for 5m")).await?;
     for id in 0..50 {
         admin::wait("a put", LIMIT, async || {
             let response = put(&healthy, "", &id.to_string(), 2).await?.json()?;
@@ -73,14 +92,14 @@ async fn a_lag_of_zero_means_that_every_acknowledged_record_was_read() -> anyhow
         .await?;
     }
     assert_eq!(count(&behind).await?, 100);
-    run(&cluster, "fault partition --az az-c --for 5m").await?;
+    run(cluster, &format!("fault partition --az {zone} --for 5m")).await?;
     let page = call(&behind, "GetRecords", &oldest(&behind).await?).await?;
     ensure!(page["MillisBehindLatest"].as_u64() > Some(0), "{page}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_calls_of_an_sdk_that_repeats_its_ids_are_stored() -> anyhow::Result<()> {
+async fn the_ids_of_an_sdk_that_repeats_them_are_ignored() -> anyhow::Result<()> {
     for (setting, calls_of_cpp) in [("", 4), ("on", 1)] {
         let variables = vec![("TRISTREAM_DEDUPE_ALL_SDKS", setting)];
         let up_arguments = FLAGS.map(Into::into).into();
@@ -88,7 +107,7 @@ async fn new_calls_of_an_sdk_that_repeats_its_ids_are_stored() -> anyhow::Result
             Cluster::start(Options { variables, up_arguments, ..Options::default() }).await?;
         let address = cluster.kinesis("az-a")?;
         for agent in ["aws-sdk-cpp/1.11.600 ua/2.1 lang/c++", "Boto3/1.45.11"].repeat(4) {
-            assert_eq!(put(&address, agent, agent, 1).await?.json()?["FailedRecordCount"], 0);
+            assert_eq!(put(&address, agent, agent, 2).await?.json()?["FailedRecordCount"], 0);
         }
         assert_eq!(count(&address).await?, 2 * (calls_of_cpp + 1));
     }
@@ -161,13 +180,10 @@ async fn an_isolated_node_closes_its_connections() -> anyhow::Result<()> {
     let mut connection = TcpStream::connect(&address).await?;
     run(&cluster, "fault partition --az az-c --for 5m").await?;
     wait_unhealthy(&address).await?;
-    let request = raw_http::kinesis_request(&address, "ListStreams", &[], "{}");
+    let request = raw_http::kinesis_request(&address, "ListShards", &[], r#"{"StreamName": "s"}"#);
     connection.write_all(request.as_bytes()).await?;
     let mut response = String::new();
     timeout(LIMIT, connection.read_to_string(&mut response)).await??;
-    ensure!(
-        response.contains("connection: close") && response.contains("StreamNames"),
-        "{response}"
-    );
+    ensure!(response.contains("connection: close") && response.contains("ShardId"), "{response}");
     Ok(())
 }

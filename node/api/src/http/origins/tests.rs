@@ -32,10 +32,6 @@ fn by_default_only_local_pages_pass() {
         "http://127.0.0.2",
         "http://0.0.0.0:8000",
         "http://[::1]:3000",
-        "http://10.1.2.3",
-        "http://172.31.0.1",
-        "http://192.168.0.9:5173",
-        "http://[fd00::1]",
         "https://node-a:6567",
         "not-a-url",
     ] {
@@ -51,7 +47,10 @@ fn by_default_only_local_pages_pass() {
         "http://127.0.0.1.other.example",
         "http://localhost@other.example",
         "http://other.example/.localhost",
-        "http://172.32.0.1",
+        "http://10.1.2.3",
+        "http://172.31.0.1",
+        "http://192.168.0.9:5173",
+        "http://[fd00::1]",
         "http://203.0.113.9",
         "http://[2001:db8::1]",
         "http://[::ffff:203.0.113.9]",
@@ -64,6 +63,16 @@ fn by_default_only_local_pages_pass() {
 
     let both = request(&[("origin", "http://localhost"), ("origin", "https://other.example")]);
     assert!(default.check_origin(&both).is_err());
+}
+
+#[test]
+fn a_page_that_the_node_has_served_at_its_address_passes() {
+    let default = origins(&[]).unwrap();
+    let check =
+        |origin, host| default.check_origin(&request(&[("origin", origin), ("host", host)]));
+    assert!(check("http://10.1.2.3:4567", "10.1.2.3:4567").is_ok());
+    assert!(check("http://10.1.2.3:8080", "10.1.2.3:4567").is_err());
+    assert!(check("http://other.example:4567", "other.example:4567").is_err());
 }
 
 #[test]

@@ -269,7 +269,7 @@ async fn scaling_beyond_the_account_is_refused_before_the_doubling() {
     assert!(text.contains("shard count for the account: 192. Limit: 200."), "{text}");
     assert!(text.contains("from this request: 9."), "{text}");
     assert_eq!(server.fake.changes(), Vec::<String>::new(), "nothing was proposed");
-    server.scale(10).await.is_error(400, LIMIT, "over double");
+    server.scale(10).await.is_error(400, "InvalidArgumentException", "over double");
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use tristream_router::access::{Class, Need, Resource};
 use tristream_router::router;
 use tristream_tables::{Call, OPERATIONS, Permission, Response, permissions, request_tags};
 
-use super::{Context, Done, Handler, NO_OPERATION, Request, Service};
+use super::{Caller, Context, Done, Handler, NO_OPERATION, Request, Service};
 
 /// DynamoDB.
 pub static SERVICE: Service = Service {
@@ -69,7 +69,7 @@ async fn admit_and_call(request: Request<'_>, name: &'static str) -> Result<Resp
     }
 
     let running = admitted.begin(|| json!({"tableArn": arn}));
-    let response = run(request.context, call, caller.call_id).await.unwrap_or_else(Response::from);
+    let response = run(request.context, call, caller).await.unwrap_or_else(Response::from);
     running.finish(Some(response.code()).filter(|code| *code != "ok"));
     Ok(response)
 }
@@ -83,13 +83,16 @@ fn class(operation: &str) -> Class {
     }
 }
 
-async fn run(context: &Context<'_>, call: Call, id: Option<&str>) -> Result<Response, Exception> {
-    context.cluster()?.streams.call_tables(call, id).await.map_err(|error| match error {
-        router::Error::Unknown(why) => Exception::new("InternalServerError")
-            .with_status(StatusCode::INTERNAL_SERVER_ERROR)
-            .with_message(format!("The request may have taken effect ({why}). Try again.")),
-        router::Error::Unavailable(why) => unavailable(why),
-        other => unavailable(other.to_string()),
+async fn run(context: &Context<'_>, call: Call, caller: Caller<'_>) -> Result<Response, Exception> {
+    let streams = &context.cluster()?.streams;
+    streams.call_tables(call, caller.call_id, caller.first_attempt).await.map_err(|error| {
+        match error {
+            router::Error::Unknown(why) => Exception::new("InternalServerError")
+                .with_status(StatusCode::INTERNAL_SERVER_ERROR)
+                .with_message(format!("The request may have taken effect ({why}). Try again.")),
+            router::Error::Unavailable(why) => unavailable(why),
+            other => unavailable(other.to_string()),
+        }
     })
 }
 

@@ -101,7 +101,7 @@ pub(super) async fn describe(call: &JobCall<'_>) -> Output {
         "FailureDescription": call.jobs.missing_stream(&job).map(|why| json!({"Type": "UNKNOWN_ERROR", "Details": why})),
         "DeliveryStreamType": kind(&job),
         "DeliveryStreamEncryptionConfiguration": {
-            "Status": if encryption.is_null() { "DISABLED" } else { "ENABLED" },
+            "Status": if direct_put::is_encrypted(call, &job) { "ENABLED" } else { "DISABLED" },
             "KeyType": encryption["KeyType"],
             "KeyARN": encryption["KeyARN"],
         },

@@ -84,7 +84,7 @@ async fn store(
     );
     let key = PartitionKey::new(&format!("{call:?}")).unwrap_or_else(PartitionKey::absent);
     let record = |(ordinal, data)| {
-        let origin = Some(Origin { call, ordinal });
+        let origin = Some(Origin { call, ordinal, first_attempt: caller.first_attempt });
         Record { partition_key: key.clone(), explicit_hash_key: None, data, origin }
     };
 
@@ -148,6 +148,11 @@ pub(super) async fn save(
     job: &mut Job,
     old: Option<&Job>,
 ) -> Result<(), Failure> {
+    let begins_encryption = is_to_encrypt(job) && !old.is_some_and(is_to_encrypt);
+    if begins_encryption {
+        call.jobs.router().check_can_encrypt()?;
+    }
+
     let mut saved = call.put(job, old).await;
     match &saved {
         Ok(()) if old.is_none() => saved = call.jobs.confirm(job).await.map_err(Failure::from),
@@ -162,6 +167,17 @@ pub(super) async fn save(
         Failure::from(Error::Unknown(why))
     });
     saved.and(matched)
+}
+
+fn is_to_encrypt(job: &Job) -> bool {
+    matches!(&job.kind, Kind::Delivery { encryption, .. } if !encryption.is_null())
+}
+
+/// Whether the new records of a delivery are encrypted.
+pub(super) fn is_encrypted(call: &JobCall<'_>, job: &Job) -> bool {
+    let router = call.jobs.router();
+    let stream = router.view().streams.get(&job.stream).cloned();
+    is_to_encrypt(job) && stream.is_some_and(|stream| router.key_in_force(&stream).is_some())
 }
 
 /// Gives the stream the key that the stored delivery names. Both are read again after each change.
@@ -204,6 +220,10 @@ pub(super) async fn create_stream(
     key: Option<String>,
 ) -> Result<Arc<Stream>, Failure> {
     let router = call.jobs.router();
+    if key.is_some() {
+        router.check_can_encrypt()?;
+    }
+
     let until = Instant::now() + DEADLINE;
     while Instant::now() < until {
         match router.confirmed_view().await?.stream(name) {

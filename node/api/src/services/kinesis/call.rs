@@ -6,7 +6,7 @@
 //! body are the same; a request without an invocation id gets a random one. Must not know HTTP.
 
 use bytes::Bytes;
-use tristream_proto::domain::{CallId, Incarnation, Origin, Record};
+use tristream_proto::domain::{CallId, FirstAttempt, Incarnation, Origin, Record};
 
 use super::Api;
 use crate::services::Caller;
@@ -25,6 +25,8 @@ pub struct Call {
     pub caller: String,
     /// The client's id of the call, if it sends one.
     pub invocation: Option<String>,
+    /// See [`Caller::first_attempt`].
+    pub first_attempt: Option<FirstAttempt>,
     /// The body as it came: attempts of one call repeat it byte by byte.
     pub body: Bytes,
 }
@@ -35,6 +37,7 @@ impl Call {
         Call {
             caller: caller.signer.to_owned(),
             invocation: caller.call_id.map(str::to_owned),
+            first_attempt: caller.first_attempt,
             body,
         }
     }
@@ -43,7 +46,7 @@ impl Call {
     /// invocation id, or `deduplicate` is off.
     async fn id(self, api: &Api, operation: &str, stream: Incarnation) -> CallId {
         let is_deduplicated = self.is_deduplicated(api);
-        let Call { caller, invocation, body } = self;
+        let Call { caller, invocation, body, .. } = self;
         let mint = || CallId::minted(api.entropy.u64(), api.entropy.u64());
         let invocation = match invocation {
             Some(invocation) if is_deduplicated => invocation,
@@ -59,6 +62,17 @@ impl Call {
         tokio::task::spawn_blocking(hash).await.unwrap_or_else(|_| mint())
     }
 
+    /// The ID of a call that changes a stream, if its retries are to be recognized.
+    pub(super) async fn id_of_change(self, api: &Api, operation: &str) -> Option<CallId> {
+        if !self.is_deduplicated(api) {
+            return None;
+        }
+
+        // The body names the stream only within the caller's account and region.
+        let operation = format!("{operation} {} {}", api.account, api.region);
+        Some(self.id(api, &operation, Incarnation(0)).await)
+    }
+
     /// Marks each record with the call and its place in it.
     pub(super) async fn mark(
         self,
@@ -67,9 +81,10 @@ impl Call {
         stream: Incarnation,
         records: &mut [Record],
     ) {
+        let first_attempt = if self.is_deduplicated(api) { self.first_attempt } else { None };
         let call = self.id(api, operation, stream).await;
         for (ordinal, record) in (0..).zip(records) {
-            record.origin = Some(Origin { call, ordinal });
+            record.origin = Some(Origin { call, ordinal, first_attempt });
         }
     }
 

@@ -52,10 +52,13 @@ impl Input {
     }
 
     /// The mode, and how many shards it starts with.
-    fn shape(&self) -> Result<(StreamMode, u32), Error> {
+    fn shape(&self, aws_quirks: bool) -> Result<(StreamMode, u32), Error> {
         let mode = self.mode.as_ref().and_then(|mode| mode.as_deref());
         let count = self.shard_count.and_then(|count| u32::try_from(count).ok());
         match (mode, count) {
+            (Some("ON_DEMAND"), Some(_)) if aws_quirks => Err(Error::InvalidArgument(
+                "ShardCount cannot be set while creating stream in On-Demand StreamMode".to_owned(),
+            )),
             (Some("ON_DEMAND"), _) | (None, None) => Ok((StreamMode::OnDemand, SHARDS_DEFAULT)),
             (_, Some(count)) => Ok((StreamMode::Provisioned, count)),
             (_, None) => Err(Error::InvalidArgument(
@@ -83,7 +86,7 @@ async fn settings(api: &Api, input: &Input, mode: StreamMode) -> Result<Settings
 pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
     let input = Input::take(input)?;
     input.check()?;
-    let (mode, shard_count) = input.shape()?;
+    let (mode, shard_count) = input.shape(api.aws_quirks)?;
     let settings = settings(api, &input, mode).await?;
     let plain = input.name.unwrap_or_default();
     let name = if settings.regional {

@@ -29,13 +29,6 @@ pub(super) async fn take(api: &Api, mut input: Members) -> Result<(Stream, Strin
     Ok((stream, key.unwrap_or_default()))
 }
 
-/// Whether a cluster without a secret reports the stream's records as encrypted, so that clients
-/// under test see what they would see on AWS.
-pub(super) fn is_pretended(api: &Api, stream: &Stream) -> bool {
-    stream.settings.encryption_key.is_some()
-        && api.streams.watch_view().borrow().security.lineage.is_none()
-}
-
 /// `EncryptionType` in the response to a put that has stored these records.
 pub(super) fn of_put(
     api: &Api,
@@ -43,6 +36,5 @@ pub(super) fn of_put(
     stored: impl Iterator<Item = SequenceNumber>,
 ) -> Option<&'static str> {
     stream.settings.encryption_key.as_ref()?;
-    let are_encrypted = || api.streams.are_encrypted(stream, &stored.collect::<Vec<_>>());
-    (is_pretended(api, stream) || are_encrypted()).then_some("KMS")
+    api.streams.are_encrypted(stream, &stored.collect::<Vec<_>>()).then_some("KMS")
 }

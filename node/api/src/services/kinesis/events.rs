@@ -5,7 +5,7 @@ use std::future::ready;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use tristream_aws::{Exception, event_stream};
 
 use super::{Event, Events, exception};
@@ -15,6 +15,19 @@ impl Events {
     pub fn into_messages(self) -> BoxStream<'static, Bytes> {
         stream::once(ready(event_stream::initial_response())).chain(self.0.map(message)).boxed()
     }
+}
+
+/// The messages of a response until `end`. The initial one is always sent, because SDKs do not
+/// retry a response that lacks it.
+pub(crate) fn messages_until(
+    mut messages: BoxStream<'static, Bytes>,
+    end: impl Future<Output = ()> + Send + 'static,
+) -> BoxStream<'static, Bytes> {
+    let cut = async move {
+        let initial = messages.next().await;
+        stream::iter(initial).chain(messages.take_until(end))
+    };
+    cut.flatten_stream().boxed()
 }
 
 fn message(event: Event) -> Bytes {

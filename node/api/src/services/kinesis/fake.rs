@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use tristream_base::clock::Clock;
 use tristream_base::entropy::OsEntropy;
 use tristream_proto::domain::{
-    GroupId, HashKey, HashKeyRange, Incarnation, MapVersion, Origin, ReadFrom, Record,
-    RecordPosition, SequenceNumber, Shard, ShardId, ShardMap, StoredRecord, StreamName, Timestamp,
-    TokenKey,
+    FirstAttempt, GroupId, HashKey, HashKeyRange, Incarnation, MapVersion, Origin, ReadFrom,
+    Record, RecordPosition, SequenceNumber, Shard, ShardId, ShardMap, StoredRecord, StreamName,
+    Timestamp, TokenKey,
 };
 use tristream_proto::wire;
 use tristream_router::router::{self, Error, Fresh, Held, Holds, NewStream, Portion};
@@ -307,7 +307,7 @@ impl State {
             record_second: now.seconds(),
         };
         let Record { partition_key, data, origin, .. } = record;
-        self.numbers.extend(origin.map(|origin| (origin, sequence_number)));
+        self.numbers.extend(origin.map(|origin| (origin.unmarked(), sequence_number)));
         log.push(StoredRecord { sequence_number, arrival: now, partition_key, data });
         sequence_number
     }
@@ -318,12 +318,18 @@ impl State {
         let rest = log.iter().filter(|record| record.sequence_number.position() >= from);
         let all: usize = rest.clone().count();
         let records: Vec<_> = rest.take(count_max).cloned().collect();
+
+        // The fake stores no ciphertext, so a stream's key applies to all of its records.
+        let mut streams = self.view.streams.values();
+        let stream = streams.find(|it| it.map.shards().iter().any(|own| own.group == shard.group));
+        let is_encrypted = stream.is_some_and(|it| it.settings.encryption_key.is_some());
+
         Page {
             next: records.last().map_or(from, |last| last.sequence_number.position().next()),
             at_tip: records.len() == all,
             at_end: records.len() == all && self.sealed.contains(&shard.group),
             newest_arrival: log.last().map(|newest| newest.arrival),
-            encrypted: vec![],
+            encrypted: vec![is_encrypted; records.len()],
             records,
         }
     }
@@ -361,6 +367,7 @@ impl Streams for Fake {
 
     fn confirmed_view(&self) -> BoxFuture<'_, Result<Arc<View>, Error>> {
         let state = self.state.lock();
+        assert!(!state.panics, "asked to panic");
         soon(if state.cut_off {
             Err(Error::Unavailable("no quorum".to_owned()))
         } else {
@@ -431,7 +438,7 @@ impl Streams for Fake {
         }
         let state = self.state.lock();
         let recall = |record: &Record| {
-            let number = record.origin.and_then(|origin| state.numbers.get(&origin));
+            let number = record.origin.and_then(|origin| state.numbers.get(&origin.unmarked()));
             number.copied().ok_or_else(|| Error::Throttled("by an injected fault".to_owned()))
         };
         soon(records.iter().map(recall).collect())
@@ -587,10 +594,19 @@ impl Streams for Fake {
         soon(status::cluster())
     }
 
+    fn are_encrypted(&self, stream: &Stream, _numbers: &[SequenceNumber]) -> bool {
+        stream.settings.encryption_key.is_some()
+    }
+
+    fn key_in_force<'a>(&self, stream: &'a Stream) -> Option<&'a str> {
+        stream.settings.encryption_key.as_deref()
+    }
+
     fn call_tables<'a>(
         &'a self,
         call: tristream_tables::Call,
         _id: Option<&'a str>,
+        _first_attempt: Option<FirstAttempt>,
     ) -> BoxFuture<'a, Result<tristream_tables::Response, Error>> {
         let no_quorum = Error::Unavailable("no quorum".to_owned());
         soon(tristream_tables::Request::parse(&call).err().ok_or(no_quorum))

@@ -16,7 +16,7 @@ use tristream_state::shard::Page;
 use super::address::Address;
 use super::record_lists::Records;
 use super::validate::{Checks, Text};
-use super::{Api, Error, Members, Name, Reply, Stream, Value, encryption, shapes};
+use super::{Api, Error, Members, Name, Reply, Stream, Value, shapes};
 
 const ITERATOR: Text = Text::new(1, 512);
 
@@ -76,7 +76,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     };
 
     let output = Members::new()
-        .with("Records", shown(api, &stream, page.records, page.encrypted))
+        .with("Records", shown(page.records, page.encrypted))
         .with_some("NextShardIterator", next)
         .with("MillisBehindLatest", behind)
         .with_some("ChildShards", children);
@@ -130,14 +130,6 @@ pub(super) fn millis_since(reached: Timestamp, now: Timestamp) -> u64 {
 }
 
 /// The records as a response shows them. `encrypted` is that of their [`Page`].
-pub(super) fn shown(
-    api: &Api,
-    stream: &Stream,
-    records: Vec<StoredRecord>,
-    mut encrypted: Vec<bool>,
-) -> Value {
-    if encryption::is_pretended(api, stream) {
-        encrypted = vec![true; records.len()];
-    }
+pub(super) fn shown(records: Vec<StoredRecord>, encrypted: Vec<bool>) -> Value {
     Value::direct(Records(records, encrypted))
 }

@@ -29,7 +29,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     };
     let count =
         limit.map_or(LIST_STREAMS_DEFAULT, |limit| (limit as usize).min(LIST_STREAMS_DEFAULT));
-    let view = api.streams.fresh_view().await.view;
+    let view = api.streams.confirmed_view().await?;
     let mut rest = api.own_streams(&view);
     rest.retain(|stream| !stream.is_of_delivery());
     rest.retain(|stream| after.as_deref().is_none_or(|after| stream.name.as_str() > after));

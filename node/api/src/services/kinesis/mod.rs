@@ -57,6 +57,7 @@ mod record_lists;
 mod request;
 mod resource;
 mod retention;
+mod retried_changes;
 pub(crate) mod settled;
 mod shapes;
 mod streams;
@@ -123,16 +124,18 @@ use tristream_proto::domain::limits::HTTP_BODY_BYTES_MAX;
 use tristream_proto::domain::{Incarnation, ShardId, TokenKey};
 use tristream_state::metadata::StreamStatus;
 
-use self::Work::{OfCall, Plain};
+use self::Work::{Change, OfCall, Plain};
 use self::access::Target;
 use self::attempt::Attempt;
 use self::named::Stream;
 use self::queues::{Side, Verb};
+use self::retried_changes::{EMPTY, Repeat};
 use super::{Attempts, Handler, Service};
 
 pub(crate) use attempt::is_put;
 pub use call::Call;
 pub use error::Error;
+pub(crate) use events::messages_until;
 pub(crate) use injected::LostResponse;
 pub use named::Name;
 pub use put::Put;
@@ -233,6 +236,8 @@ enum Work {
     Plain(Run),
     /// With the call that the request is an attempt of, so that a retry is not carried out twice.
     OfCall(RunCall),
+    /// A change of a stream, and the reply to a retry that finds it done.
+    Change(Run, Repeat),
     /// By `channels::serve`, which also decides on its permissions.
     Channel,
 }
@@ -243,10 +248,10 @@ const OPERATIONS: &[(&str, Target, Work)] = &[
     ("PutRecord", Target::Stream, OfCall(|api, input, call| Box::pin(put_record::run(api, input, call)))),
     ("PutRecords", Target::Stream, OfCall(|api, input, call| Box::pin(put_records::run(api, input, call)))),
     ("AddTagsToStream", Target::Stream, Plain(|api, input| Box::pin(add_tags_to_stream::run(api, input)))),
-    ("CreateStream", Target::NewStream, Plain(|api, input| Box::pin(create_stream::run(api, input)))),
+    ("CreateStream", Target::NewStream, Change(|api, input| Box::pin(create_stream::run(api, input)), EMPTY)),
     ("DecreaseStreamRetentionPeriod", Target::Stream, Plain(|api, input| Box::pin(decrease_stream_retention_period::run(api, input)))),
     ("DeleteResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(delete_resource_policy::run(api, input)))),
-    ("DeleteStream", Target::Stream, Plain(|api, input| Box::pin(delete_stream::run(api, input)))),
+    ("DeleteStream", Target::Stream, Change(|api, input| Box::pin(delete_stream::run(api, input)), EMPTY)),
     ("DeregisterStreamConsumer", Target::Consumer, Plain(|api, input| Box::pin(deregister_stream_consumer::run(api, input)))),
     ("DescribeAccountSettings", Target::Account, Plain(|api, input| Box::pin(describe_account_settings::run(api, input)))),
     ("DescribeLimits", Target::Account, Plain(|api, input| Box::pin(describe_limits::run(api, input)))),
@@ -264,11 +269,11 @@ const OPERATIONS: &[(&str, Target, Work)] = &[
     ("ListStreams", Target::Account, Plain(|api, input| Box::pin(list_streams::run(api, input)))),
     ("ListTagsForResource", Target::Resource, Plain(|api, input| Box::pin(list_tags_for_resource::run(api, input)))),
     ("ListTagsForStream", Target::Stream, Plain(|api, input| Box::pin(list_tags_for_stream::run(api, input)))),
-    ("MergeShards", Target::Stream, Plain(|api, input| Box::pin(merge_shards::run(api, input)))),
+    ("MergeShards", Target::Stream, Change(|api, input| Box::pin(merge_shards::run(api, input)), EMPTY)),
     ("PutResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(put_resource_policy::run(api, input)))),
     ("RegisterStreamConsumer", Target::Stream, Plain(|api, input| Box::pin(register_stream_consumer::run(api, input)))),
     ("RemoveTagsFromStream", Target::Stream, Plain(|api, input| Box::pin(remove_tags_from_stream::run(api, input)))),
-    ("SplitShard", Target::Stream, Plain(|api, input| Box::pin(split_shard::run(api, input)))),
+    ("SplitShard", Target::Stream, Change(|api, input| Box::pin(split_shard::run(api, input)), EMPTY)),
     ("StartStreamEncryption", Target::Stream, Plain(|api, input| Box::pin(start_stream_encryption::run(api, input)))),
     ("StopStreamEncryption", Target::Stream, Plain(|api, input| Box::pin(stop_stream_encryption::run(api, input)))),
     ("SubscribeToShard", Target::Consumer, Plain(|api, input| Box::pin(subscribe_to_shard::run(api, input)))),
@@ -276,7 +281,7 @@ const OPERATIONS: &[(&str, Target, Work)] = &[
     ("UntagResource", Target::Resource, Plain(|api, input| Box::pin(untag_resource::run(api, input)))),
     ("UpdateAccountSettings", Target::Account, Plain(|api, input| Box::pin(update_account_settings::run(api, input)))),
     ("UpdateMaxRecordSize", Target::Stream, Plain(|api, input| Box::pin(update_max_record_size::run(api, input)))),
-    ("UpdateShardCount", Target::Stream, Plain(|api, input| Box::pin(update_shard_count::run(api, input)))),
+    ("UpdateShardCount", Target::Stream, Change(|api, input| Box::pin(update_shard_count::run(api, input)), update_shard_count::repeat)),
     ("UpdateStreamMode", Target::Stream, Plain(|api, input| Box::pin(update_stream_mode::run(api, input)))),
     ("UpdateStreamRecordDistributionStrategy", Target::Stream, Plain(|api, input| Box::pin(update_stream_record_distribution_strategy::run(api, input)))),
     ("UpdateStreamWarmThroughput", Target::Stream, Plain(|api, input| Box::pin(update_stream_warm_throughput::run(api, input)))),
@@ -311,6 +316,10 @@ impl Operation {
         self.name
     }
 
+    fn is_change(self) -> bool {
+        matches!(self.work, Change(..))
+    }
+
     /// Carries it out for a request that is an attempt of `call`.
     pub async fn run(self, api: &Api, input: Members, call: Call) -> Result<Reply, Error> {
         self.attempt(api, input, &mut Attempt::new(api, call, Attempts::default())).await
@@ -330,6 +339,9 @@ impl Operation {
                 run(api, input).await
             }
             OfCall(run) => run(api, input, attempt).await,
+            Change(run, repeat) => {
+                retried_changes::run(api, self.name, input, attempt, run, repeat).await
+            }
             Work::Channel => Err(Error::NotYet(self.name)),
         }
     }

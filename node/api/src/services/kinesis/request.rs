@@ -5,7 +5,6 @@
 //! errors for requests that indicate no service.
 
 use bytes::Bytes;
-use futures::StreamExt;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use tristream_aws::request::{content_type, target};
@@ -62,7 +61,8 @@ pub async fn serve(request: Request<'_>) -> Done {
         let (api, needs) = named.permit(operation, &admitted, cluster, own).await?;
         Ok((admitted, api, needs))
     };
-    let others = if is_put(name) { Attempts::of(request.parts) } else { Attempts::default() };
+    let is_deduplicated = is_put(name) || operation.is_change();
+    let others = if is_deduplicated { Attempts::of(request.parts) } else { Attempts::default() };
     let (admitted, api, needs) = match permit.await {
         Ok(permitted) => permitted,
         Err(refused) => return Refused::Exception(others.refusal(refused), protocol).done(name),
@@ -112,7 +112,7 @@ pub async fn serve(request: Request<'_>) -> Done {
         Ok(Reply { events: Some(events), .. }) => {
             let head = response(StatusCode::OK, Some(event_stream::CONTENT_TYPE), Bytes::new());
             // The client subscribes again, and then learns what it lacks.
-            let events = events.into_messages().take_until(admitted.revocation(needs)).boxed();
+            let events = super::messages_until(events.into_messages(), admitted.revocation(needs));
             Done { events: Some(events), ..Done::new(head, name, "ok") }
         }
         Ok(reply) => {

@@ -125,7 +125,7 @@ impl Api {
 pub(super) fn description(api: &Api, stream: &Stream) -> Members {
     let metrics =
         Members::new().with("ShardLevelMetrics", monitoring::told(&stream.settings.shard_metrics));
-    let key = stream.settings.encryption_key.as_deref();
+    let key = api.streams.key_in_force(stream);
     head(api, stream)
         .with("RetentionPeriodHours", stream.retention_hours)
         .with("EnhancedMonitoring", vec![Value::Members(metrics)])

@@ -1,5 +1,5 @@
-//! StartStreamEncryption: encrypts new records with a new data key. A cluster without a secret only
-//! notes the setting (docs/operating/encryption.md).
+//! StartStreamEncryption: encrypts new records with a new data key
+//! (docs/operating/encryption.md).
 
 use tristream_state::metadata::Change;
 

@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use tokio::sync::watch;
 use tristream_proto::domain::{
-    HashKey, ReadFrom, Record, RecordPosition, SequenceNumber, Shard, ShardId, StreamName,
+    FirstAttempt, HashKey, ReadFrom, Record, RecordPosition, SequenceNumber, Shard, ShardId,
+    StreamName,
 };
 use tristream_proto::wire::ClusterStatusResponse;
 use tristream_router::router::{Error, Fresh, Held, NewStream, Portion, Router};
@@ -25,6 +26,7 @@ pub trait Streams: Send + Sync + 'static {
         &'a self,
         call: Call,
         id: Option<&'a str>,
+        first_attempt: Option<FirstAttempt>,
     ) -> BoxFuture<'a, Result<Response, Error>>;
     /// See [`Router::confirmed_view`].
     fn confirmed_view(&self) -> BoxFuture<'_, Result<Arc<View>, Error>>;
@@ -111,9 +113,9 @@ pub trait Streams: Send + Sync + 'static {
         false
     }
     /// See [`Router::are_encrypted`].
-    fn are_encrypted(&self, _stream: &Stream, _numbers: &[SequenceNumber]) -> bool {
-        false
-    }
+    fn are_encrypted(&self, stream: &Stream, numbers: &[SequenceNumber]) -> bool;
+    /// See [`Router::key_in_force`].
+    fn key_in_force<'a>(&self, stream: &'a Stream) -> Option<&'a str>;
     /// The router, which keeps the metrics for CloudWatch.
     fn router(&self) -> Option<&Router> {
         None
@@ -172,8 +174,9 @@ impl Streams for Router {
         &'a self,
         call: Call,
         id: Option<&'a str>,
+        first_attempt: Option<FirstAttempt>,
     ) -> BoxFuture<'a, Result<Response, Error>> {
-        Box::pin(self.call_tables(call, id))
+        Box::pin(self.call_tables(call, id, first_attempt))
     }
 
     fn fresh_view(&self) -> BoxFuture<'_, Fresh> {
@@ -288,6 +291,10 @@ impl Streams for Router {
 
     fn are_encrypted(&self, stream: &Stream, numbers: &[SequenceNumber]) -> bool {
         Router::are_encrypted(self, stream, numbers)
+    }
+
+    fn key_in_force<'a>(&self, stream: &'a Stream) -> Option<&'a str> {
+        Router::key_in_force(self, stream)
     }
 
     fn is_starting(&self) -> bool {

@@ -24,7 +24,7 @@ use tristream_state::shard::Page;
 use self::pace::Pace;
 use super::get_records::{millis_behind, millis_since, shown};
 use super::traffic::page_bytes;
-use super::{Api, Error, Members, Stream, Value, shapes};
+use super::{Api, Error, Members, Stream, shapes};
 
 /// How long a subscription lasts. Clients then subscribe again.
 const LIFE: Duration = Duration::from_secs(5 * 60);
@@ -221,13 +221,9 @@ impl Subscription {
     fn last_event(&mut self, children: &[Shard]) -> Members {
         self.progress = Progress::Over;
         Members::new()
-            .with("Records", self.shown(Page::default()))
+            .with("Records", shown(Vec::new(), Vec::new()))
             .with("MillisBehindLatest", 0_u64)
             .with("ChildShards", shapes::children(children))
-    }
-
-    fn shown(&self, page: Page) -> Value {
-        shown(&self.api, &self.subscriber.stream, page.records, page.encrypted)
     }
 
     fn event(&self, page: Page, behind: u64) -> Members {
@@ -240,7 +236,7 @@ impl Subscription {
         let shard = &self.subscriber.shard;
         let next = SequenceNumber::of_place(shard.id, shard.creation_second, self.position);
         Members::new()
-            .with("Records", self.shown(page))
+            .with("Records", shown(page.records, page.encrypted))
             .with("ContinuationSequenceNumber", next.to_string())
             .with("MillisBehindLatest", behind)
     }

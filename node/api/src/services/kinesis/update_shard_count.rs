@@ -6,11 +6,12 @@
 //! account first, so the operation does that already before it proposes the change.
 
 use tristream_router::router;
+use tristream_state::metadata::{DoneCall, is_full, rescale_plan};
 
 use super::address::Address;
 use super::control::Changeable;
 use super::validate::Checks;
-use super::{Api, CONTROL_DEADLINE, Error, Members, Reply};
+use super::{Api, CONTROL_DEADLINE, Error, Members, Name, Reply};
 
 /// Begins to bring a stream to another number of shards; it is UPDATING until that is done.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
@@ -37,17 +38,34 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     if more > 0 && all.saturating_add(more) > found.view.shards_max() {
         return Err(refusal(all, found.view.shards_max()));
     }
+
+    let is_too_far = !rescale_plan::is_between_half_and_double(open, target as usize);
     match api.streams.update_shard_count(stream, target, CONTROL_DEADLINE).await {
         Ok(()) => {}
         Err(router::Error::ShardLimit { open: all, limit }) => return Err(refusal(all, limit)),
+        // SDKs would retry a LimitExceededException, which cannot help.
+        Err(router::Error::ChangeLimit(why)) if is_too_far && !is_full(&why) => {
+            return Err(Error::InvalidArgument(why));
+        }
         Err(error) => return Err(api.refused(&name, error).await),
     }
-    Ok(Members::new()
-        .with("StreamName", &name)
+    Ok(output(api, &name, open, target.into()))
+}
+
+/// The output that the first attempt of a call has got.
+pub(super) fn repeat(api: &Api, mut input: Members, done: &DoneCall) -> Result<Reply, Error> {
+    let name = Address::take(&mut input)?.resolve(api)?;
+    let target = input.integer("TargetShardCount")?.unwrap_or_default();
+    Ok(output(api, &name, done.open_shards, target))
+}
+
+fn output(api: &Api, name: &Name, open: usize, target: i64) -> Reply {
+    Members::new()
+        .with("StreamName", name)
         .with("CurrentShardCount", open)
-        .with("TargetShardCount", i64::from(target))
-        .with("StreamARN", api.arn(&name))
-        .into())
+        .with("TargetShardCount", target)
+        .with("StreamARN", api.arn(name))
+        .into()
 }
 
 /// Why a stream with `open` shards does not get `target`: the account has `all` and may have

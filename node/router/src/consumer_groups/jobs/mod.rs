@@ -9,6 +9,7 @@
 //! since those rules were checked.
 
 mod channels;
+mod paused;
 mod workers;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use tristream_state::metadata::{Stream, StreamStatus};
 use tristream_tables::Call;
 
 pub use self::channels::channel_status;
+pub use self::paused::in_rows;
 use self::workers::Workers;
 use super::items::{self, Key, number, text};
 use super::{ConsumerGroups, store};
@@ -250,6 +252,9 @@ impl Jobs {
     /// How a job is doing.
     pub fn status(&self, job: &Job) -> JobStatus {
         let mut status = self.workers.lock().status(job, Instant::now());
+        if self.is_paused(job) {
+            status.state = "paused".to_owned();
+        }
         if let Some(message) = self.missing_stream(job) {
             let error = JobError {
                 time_ms: self.router().now().0,

@@ -123,7 +123,7 @@ impl Lag {
     /// The output of a call, or `None` if its table does not exist.
     pub(super) async fn call(&self, call: Call, id: Option<&str>) -> Result<Option<Value>, Error> {
         let operation = call.operation.clone();
-        let response = Box::pin(self.parts.router.call_tables(call, id)).await?;
+        let response = Box::pin(self.parts.router.call_tables(call, id, None)).await?;
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if response.status == 200 {
             return Ok(Some(body));

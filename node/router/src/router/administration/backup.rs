@@ -108,6 +108,7 @@ impl Router {
             begun_ms: begun.0,
             has_tables: view.tables.is_some(),
             secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
+            storage_key_ids: view.storage_key_ids(),
             metadata: offline::encode(view).map_err(unreadable)?,
             shards,
             peers: members.members.iter().map(|member| member.peer.clone()).collect(),

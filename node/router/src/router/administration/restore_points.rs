@@ -107,6 +107,7 @@ impl Router {
             shards: shards.len() as u64,
             bytes: shards.values().flat_map(|cut| &cut.archived).map(archived_bytes).sum(),
             secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
+            storage_key_ids: view.storage_key_ids(),
         };
         let shards = shards.into_values().collect();
         let next_group = view.next_group;

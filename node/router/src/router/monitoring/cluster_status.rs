@@ -129,6 +129,7 @@ impl Router {
             move_bytes_per_second: self.view().move_bytes_per_second.unwrap_or(0),
             collected_by: members.me.0,
             zone_delay_ms: self.inner.shards.metrics().zone_delay_ms(),
+            requires_tls: self.view().security.requires_tls,
             is_planning,
             outages: Vec::new(),
             health_changes,

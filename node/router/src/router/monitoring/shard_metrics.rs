@@ -49,7 +49,7 @@ struct Shown {
 impl Collector for ShardMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Some(inner) = self.router.upgrade() else { return Ok(()) };
-        let shown = shown(&Router { inner });
+        let shown = shown(&Router { inner, attempt: None });
         for metric in ShardMetric::ALL {
             let shards = shown.iter().filter(|one| one.settings.shard_metrics.contains(&metric));
             let shards: Vec<&Shown> = shards.collect();

@@ -210,7 +210,7 @@ impl Router {
                 loop {
                     ticks.tick(COLLECT_PAUSE).await;
                     let Some(inner) = router.upgrade() else { return };
-                    Router { inner }.collect_traffic();
+                    Router { inner, attempt: None }.collect_traffic();
                 }
             },
         );

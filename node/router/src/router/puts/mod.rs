@@ -30,10 +30,11 @@ use tristream_base::metrics::Refusal;
 use tristream_boxed::boxed;
 use tristream_proto::domain::limits::{BATCH_RECORDS_MAX, PUT_RECORDS_BYTES_MAX};
 use tristream_proto::domain::{
-    GroupId, MapVersion, NodeId, Record, SequenceNumber, Shard, ShardId,
+    GroupId, MapVersion, NodeId, Origin, Record, SequenceNumber, Shard, ShardId,
 };
 use tristream_proto::wire;
 use tristream_raft::Leadership;
+use tristream_state::metadata::cluster_version;
 use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_state::shard::AppendError;
 
@@ -132,6 +133,20 @@ impl Router {
         tokio::time::sleep(ANSWER_GRACE).await;
     }
 
+    /// The records of a put as every replica can store them.
+    pub fn storable(&self, mut records: Vec<Record>) -> Vec<Record> {
+        if !self.knows_first_attempts() {
+            for record in &mut records {
+                record.origin = record.origin.map(Origin::unmarked);
+            }
+        }
+        records
+    }
+
+    pub(super) fn knows_first_attempts(&self) -> bool {
+        self.inner.metadata.view().cluster_version >= cluster_version::FIRST_ATTEMPTS
+    }
+
     /// Makes one attempt at one node.
     async fn put_at(
         &self,
@@ -182,10 +197,11 @@ impl Router {
             return Err(AttemptError::retry(format!("group {group} is not open here")));
         };
 
-        let stored = if throttles_new && let Err(refusal) = shard.throttle_if_new(records) {
+        let records = self.storable(records.to_vec());
+        let stored = if throttles_new && let Err(refusal) = shard.throttle_if_new(&records) {
             Err(refusal)
         } else {
-            shard.append_some(records.to_vec(), left).await
+            shard.append_some(records, left).await
         };
 
         match stored {

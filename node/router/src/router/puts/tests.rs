@@ -249,7 +249,7 @@ fn records(of: &[u128]) -> Vec<Record> {
     let record = |(place, quarter): (usize, &u128)| Record {
         partition_key: PartitionKey::new("k").expect("a legal key"),
         explicit_hash_key: Some(HashKey(quarter * QUARTER)),
-        origin: Some(Origin { call: CallId([7; 16]), ordinal: place as u16 }),
+        origin: Some(Origin::new(CallId([7; 16]), place as u16)),
         data: Bytes::from(format!("{place}/{quarter}")),
     };
     of.iter().enumerate().map(record).collect()

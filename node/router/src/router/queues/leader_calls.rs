@@ -17,7 +17,7 @@ use tristream_queues::HandleKey;
 use tristream_raft::ProposeError;
 use tristream_state::metadata::Queue;
 use tristream_state::shard::{Page, PageSize};
-use tristream_state::table_group::CallId;
+use tristream_state::table_group::{Attempt, CallId};
 
 use super::calls::{Call, Reply};
 use super::service::Cluster;
@@ -108,7 +108,8 @@ impl Router {
             body: call.encode_to_vec().into(),
             is_internal: true,
         };
-        let response = self.inner.forward.call_tables(node, &call, CallId([0; 16]), time).await?;
+        let unused = Attempt { call: CallId([0; 16]), first_attempt: None };
+        let response = self.inner.forward.call_tables(node, &call, unused, time).await?;
         Reply::decode(response.body)
             .map_err(|error| AttemptError::Final(Error::Unknown(error.to_string())))
     }

@@ -16,8 +16,8 @@ use tristream_base::entropy::Entropy;
 use tristream_base::kms::{KeyError, Kms};
 use tristream_base::trust::{Stage, Trust};
 use tristream_proto::domain::{GroupId, Incarnation, StreamName};
-use tristream_security::{DataKey, Keyring, SALT_BYTES};
-use tristream_state::metadata::{StoredKey, Stream, View};
+use tristream_security::{DataKey, Keyring, SALT_BYTES, Secrets};
+use tristream_state::metadata::{StoredKey, Stream, View, cluster_version};
 use tristream_state::shard;
 
 /// How long a key is cached, and how long the failure to get one.
@@ -25,13 +25,15 @@ pub(crate) const CACHE_TIME: Duration = Duration::from_secs(300);
 const FAILURE_TIME: Duration = Duration::from_secs(1);
 /// How long a reader waits for a key that its replica uses and the metadata has not delivered yet.
 const VIEW_TIME: Duration = Duration::from_millis(500);
-/// AWS lets only Kinesis itself use this key, so the cluster secret stands in for it.
+/// AWS lets only Kinesis itself use this key, so the cluster's own keys stand in for it.
 pub(crate) const MANAGED_KEY: &str = "alias/aws/kinesis";
 
 /// The data keys on this node.
 pub struct Keys {
     views: watch::Receiver<Arc<View>>,
     trust: Trust,
+    /// They wrap the data keys of a cluster that has no secret.
+    storage_keys: Option<Secrets>,
     entropy: Arc<dyn Entropy>,
     kms: Option<Arc<dyn Kms>>,
     /// The stream of each group. It is rebuilt when a group is missing.
@@ -64,21 +66,32 @@ impl Slot {
 }
 
 impl Keys {
-    /// Without `kms`, the cluster secret alone protects new keys.
+    /// Without `kms`, the cluster secret or the storage key alone protects new keys.
     pub fn new(
         views: watch::Receiver<Arc<View>>,
         trust: Trust,
+        storage_keys: Option<Secrets>,
         entropy: Arc<dyn Entropy>,
         kms: Option<Arc<dyn Kms>>,
     ) -> Arc<Keys> {
         let names = Mutex::default();
         let slots = Mutex::default();
-        Arc::new(Keys { views, trust, entropy, kms, names, slots })
+        Arc::new(Keys { views, trust, storage_keys, entropy, kms, names, slots })
     }
 
     /// The stage that is in force on this node.
     pub(crate) fn stage(&self) -> Stage {
         self.trust.stage()
+    }
+
+    /// The IDs of this node's storage keys. The first one wraps new data keys.
+    pub(crate) fn storage_key_ids(&self) -> Vec<String> {
+        let keys = self.storage_keys.iter().flat_map(Secrets::all);
+        keys.map(|key| key.id().to_owned()).collect()
+    }
+
+    pub(crate) fn has_kms(&self) -> bool {
+        self.kms.is_some()
     }
 
     /// A key for the stream's next epoch. It must be committed before it is used.
@@ -87,7 +100,8 @@ impl Keys {
         stream: &Stream,
         key_id: &str,
     ) -> Result<StoredKey, KeyError> {
-        let keyring = self.keyring()?;
+        let is_under_storage_key = self.views.borrow().security.lineage.is_none();
+        let keyring = if is_under_storage_key { self.storage_keyring()? } else { self.keyring()? };
         let epoch = stream.settings.data_keys.newest() + 1;
         let kms = if key_id.ends_with(MANAGED_KEY) { None } else { self.kms.as_ref() };
         let value = match kms {
@@ -101,7 +115,7 @@ impl Keys {
         };
         let wrapped =
             keyring.wrap(&StoredKey::context(stream.incarnation, epoch), &value, self.random());
-        Ok(StoredKey { epoch, wrapped, is_from_kms: kms.is_some() })
+        Ok(StoredKey { epoch, wrapped, is_from_kms: kms.is_some(), is_under_storage_key })
     }
 
     /// Removes expired keys from memory. Returns whether any are left.
@@ -120,6 +134,11 @@ impl Keys {
     fn keyring(&self) -> Result<Keyring, KeyError> {
         let security = self.views.borrow().security.clone();
         security.keyring(self.trust.now().secrets()).map_err(KeyError::Unavailable)
+    }
+
+    fn storage_keyring(&self) -> Result<Keyring, KeyError> {
+        let missing = || KeyError::Unavailable("this node has no storage key".to_owned());
+        self.storage_keys.as_ref().map(Keyring::of_storage_keys).ok_or_else(missing)
     }
 
     fn stream(&self, group: GroupId) -> Result<Arc<Stream>, KeyError> {
@@ -146,9 +165,16 @@ impl Keys {
     fn unwrap(&self, stream: &Stream, epoch: u32) -> Result<(Vec<u8>, bool), KeyError> {
         let key = stream.settings.data_keys.get(epoch);
         let key = key.ok_or_else(|| KeyError::not_received(epoch))?;
-        let value =
-            self.keyring()?.unwrap(&StoredKey::context(stream.incarnation, epoch), &key.wrapped);
-        Ok((value.map_err(|error| KeyError::Unavailable(error.to_string()))?, key.is_from_kms))
+        let context = StoredKey::context(stream.incarnation, epoch);
+
+        let value = if key.is_under_storage_key {
+            let value = self.storage_keyring()?.unwrap(&context, &key.wrapped);
+            value
+                .map_err(|missing| format!("this node does not have the storage key {}", missing.0))
+        } else {
+            self.keyring()?.unwrap(&context, &key.wrapped).map_err(|missing| missing.to_string())
+        };
+        Ok((value.map_err(KeyError::Unavailable)?, key.is_from_kms))
     }
 
     async fn fetch(&self, group: GroupId, epoch: u32, slot: &Slot) -> Result<DataKey, KeyError> {
@@ -203,9 +229,15 @@ impl shard::Keys for Keys {
     }
 
     fn newest(&self, group: GroupId) -> Result<(u32, bool), KeyError> {
-        if self.views.borrow().security.stage() == Stage::Open {
+        let may_have_keys = {
+            let view = self.views.borrow();
+            view.security.stage() > Stage::Open
+                || view.cluster_version >= cluster_version::STORAGE_KEY
+        };
+        if !may_have_keys {
             return Ok((0, false));
         }
+
         let keys = &self.stream(group)?.settings.data_keys;
         Ok((keys.newest(), keys.period.is_some()))
     }

@@ -25,7 +25,7 @@ use tristream_base::trust::Stage;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, SequenceNumber, Shard};
 use tristream_proto::wire;
-use tristream_state::metadata::{Change, StoredKey, Stream, StreamStatus, View};
+use tristream_state::metadata::{Change, StoredKey, Stream, StreamStatus, View, cluster_version};
 
 use super::data_keys::{CACHE_TIME, MANAGED_KEY};
 use crate::router::{Error, Router};
@@ -42,9 +42,51 @@ const DEPOSED_TIME: Duration = Duration::from_secs(2);
 const STEP_TIME: Duration = Duration::from_secs(5);
 const FENCES_AT_ONCE: usize = 64;
 const WARNING: &str = "encryption";
+const STORAGE_KEY_WARNING: &str = "storage_key";
+const NO_KEY: &str = "This cluster has no key to encrypt with, so nothing was changed. Give all nodes \
+    the same storage key with --storage-key-file, or run `tristream secure`.";
 
 impl Router {
-    /// Starts or rotates encryption with `key_id`, or stops it, on a cluster that has a secret.
+    /// Fails unless the cluster has a secret or a storage key that can wrap a new data key.
+    pub fn check_can_encrypt(&self) -> Result<(), Error> {
+        let view = self.view();
+        if view.security.lineage.is_some() {
+            return Ok(());
+        }
+
+        if self.inner.keys.stage() > Stage::Open {
+            let why = "not all nodes have confirmed the cluster secret yet";
+            return Err(Error::Unavailable(why.to_owned()));
+        }
+        if self.storage_key_ids().is_empty() {
+            return Err(Error::Invalid(NO_KEY.to_owned()));
+        }
+        if view.cluster_version < cluster_version::STORAGE_KEY {
+            let why = "a cluster without a secret encrypts only once all nodes are upgraded";
+            return Err(Error::Unavailable(why.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// The IDs of this node's storage keys. The first one wraps new data keys.
+    pub fn storage_key_ids(&self) -> Vec<String> {
+        self.inner.keys.storage_key_ids()
+    }
+
+    /// The `KeyId` under which the stream's new records are encrypted, if they are. Where nodes use
+    /// KMS, that is the requested key only if KMS has supplied the data key.
+    pub fn key_in_force<'a>(&self, stream: &'a Stream) -> Option<&'a str> {
+        let requested = stream.settings.encryption_key.as_deref()?;
+        let keys = &stream.settings.data_keys;
+        keys.period?;
+
+        let is_from_kms = keys.get(keys.newest())?.is_from_kms;
+        let is_substitute =
+            self.inner.keys.has_kms() && !is_from_kms && !requested.ends_with(MANAGED_KEY);
+        Some(if is_substitute { MANAGED_KEY } else { requested })
+    }
+
+    /// Starts or rotates encryption with `key_id`, or stops it.
     pub(crate) async fn change_encryption(
         &self,
         stream: &Stream,
@@ -163,13 +205,19 @@ impl Router {
         is_automatic: bool,
         deadline: Duration,
     ) -> Result<u32, Error> {
-        self.check_peers_use_tls().await?;
+        self.check_can_encrypt()?;
+        if self.view().security.lineage.is_some() {
+            self.check_peers_use_tls().await?;
+        } else {
+            self.check_peers_have_storage_key().await?;
+        }
+
         let key = match self.inner.keys.create(stream, &key_id).await {
             // Fall back to the managed key: there is no caller to report the error to, and records
             // are not encrypted until the stream has a key.
             Err(error) if is_automatic => {
                 let key = self.inner.keys.create(stream, MANAGED_KEY).await?;
-                tracing::warn!(stream = %stream.name, %error, "KMS gave no data key, so only the cluster secret protects the new one");
+                tracing::warn!(stream = %stream.name, %error, "KMS gave no data key, so the stream is encrypted and described with {MANAGED_KEY}");
                 key
             }
             key => key?,
@@ -200,6 +248,24 @@ impl Router {
             Ok(())
         } else {
             Err(Error::Unavailable(why.to_owned()))
+        }
+    }
+
+    /// A node with another storage key could not serve the stream. One that does not respond is
+    /// not waited for, and warns when it returns without the key.
+    async fn check_peers_have_storage_key(&self) -> Result<(), Error> {
+        let Some(id) = self.storage_key_ids().into_iter().next() else { return Ok(()) };
+        let postures = self.postures(wire::GetPostureRequest::default()).await;
+        let lacks_it =
+            |node: &&wire::Posture| node.has_responded && !node.storage_key_ids.contains(&id);
+
+        match postures.iter().find(lacks_it) {
+            None => Ok(()),
+            Some(node) => Err(Error::Invalid(format!(
+                "The node {} does not have the storage key {id}, so nothing was changed. Give all \
+                 nodes the same file.",
+                node.az
+            ))),
         }
     }
 
@@ -254,11 +320,13 @@ impl Router {
     /// keys follow the settings. Returns whether nothing is left to do.
     async fn settle_keys(&self, view: &View) -> bool {
         let noted: Vec<&Arc<Stream>> = alive(view).filter(|stream| is_only_noted(stream)).collect();
-        let has_secret = view.security.stage() > Stage::Open;
-        self.warn_of(&noted, has_secret);
-        if !has_secret {
+        let obstacle = self.check_can_encrypt().err();
+        self.warn_of(&noted, obstacle.as_ref());
+        self.warn_of_missing_storage_key(view);
+        if obstacle.is_some() && with_keys(view).next().is_none() {
             return true;
         }
+
         let has_confirmed = &self.inner.has_confirmed_keys;
         if !has_confirmed.load(Ordering::Acquire) && self.fresh_view().await.is_confirmed {
             has_confirmed.store(true, Ordering::Release);
@@ -283,21 +351,36 @@ impl Router {
             && has_confirmed.load(Ordering::Acquire)
     }
 
-    fn warn_of(&self, noted: &[&Arc<Stream>], has_secret: bool) {
+    fn warn_of(&self, noted: &[&Arc<Stream>], obstacle: Option<&Error>) {
         let warnings = self.inner.shards.metrics().warnings();
         let Some(first) = noted.first() else { return warnings.clear(WARNING) };
         let streams = match noted.len() {
             1 => format!("stream {}", first.name),
             count => format!("{count} streams, such as {}", first.name),
         };
-        let why = if has_secret {
-            "no data key has been created yet: see the log of the metadata leader"
-        } else {
-            "the cluster has no secret: run `tristream secure`"
+        let why = match obstacle {
+            None => "no data key has been created yet: see the log of the metadata leader",
+            Some(Error::Unavailable(why)) => why,
+            Some(_) => "the cluster has no key: set --storage-key-file, or run `tristream secure`",
         };
         let text =
             format!("encryption is on for {streams}, but records are not encrypted, because {why}");
         warnings.set(WARNING, text);
+    }
+
+    fn warn_of_missing_storage_key(&self, view: &View) {
+        let warnings = self.inner.shards.metrics().warnings();
+        let own = self.storage_key_ids();
+        match view.storage_key_ids().into_iter().find(|id| !own.contains(id)) {
+            None => warnings.clear(STORAGE_KEY_WARNING),
+            Some(id) => warnings.set(
+                STORAGE_KEY_WARNING,
+                format!(
+                    "encrypted streams need the storage key {id}, which this node lacks: add it as \
+                     a line to the node's file of storage keys, and restart the node"
+                ),
+            ),
+        }
     }
 }
 
@@ -314,11 +397,12 @@ fn is_only_noted(stream: &Stream) -> bool {
 }
 
 /// Whether a secret that was replaced, perhaps because it leaked, can still decrypt the records
-/// that are put now.
+/// that are put now. The first secret replaces the storage key.
 fn has_key_of_former_secret(stream: &Stream, view: &View) -> bool {
     let keys = &stream.settings.data_keys;
     let is_exposed = |key: &StoredKey| {
-        !key.is_from_kms && view.security.secret_id() != Some(key.wrapped.secret_id())
+        let is_replaced = view.security.secret_id().is_some_and(|id| id != key.wrapped.secret_id());
+        is_replaced && !key.is_from_kms
     };
     stream.settings.encryption_key.is_some()
         && keys.period.is_some()

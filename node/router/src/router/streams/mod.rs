@@ -15,14 +15,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
-use tristream_base::trust::Stage;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{
     DIRECT_PUT_PREFIX, GroupId, HashKey, MapVersion, NodeId, ShardId, StreamName,
 };
 use tristream_raft::ProposeError;
 use tristream_state::metadata::{
-    self, Change, Command, Consumer, Outcome, Settings, Stream, StreamMode, StreamStatus, View,
+    self, Attempt, Change, Command, Consumer, Outcome, Settings, Stream, StreamMode, StreamStatus,
+    View,
 };
 
 use crate::router::routing::leader_search::{Route, Search};
@@ -274,15 +274,8 @@ impl Router {
                 .await;
         }
         match change {
-            Change::Encryption { key } if self.view().security.lineage.is_some() => {
+            Change::Encryption { key } => {
                 Box::pin(self.change_encryption(stream, key, deadline)).await
-            }
-            // Only recording the setting would leave records unencrypted on a cluster that was
-            // secured from its founding.
-            Change::Encryption { key: Some(_) } if self.inner.keys.stage() > Stage::Open => {
-                Err(Error::Unavailable(
-                    "not all nodes have confirmed the cluster secret yet".to_owned(),
-                ))
             }
             change => self.apply_change(stream, change, deadline).await,
         }
@@ -443,9 +436,30 @@ impl Router {
         let full_zones = members.zones().into_iter().filter(|zone| is_full(zone)).count();
         let tolerated = if self.inner.groups.may_decline() { members.zones().len() / 2 } else { 0 };
         let lacks_room = full_zones > tolerated;
-        match (command, room.refusal(|_| true)) {
+        match (command.change(), room.refusal(|_| true)) {
             (Command::CreateStream { .. }, Some(why)) if lacks_room => Err(Error::StorageFull(why)),
             _ => Ok(()),
+        }
+    }
+
+    /// A handle whose change of a stream is remembered with the client's call, so that a retry
+    /// does not repeat it. It must make only one change.
+    pub fn for_attempt(&self, attempt: Attempt) -> Router {
+        Router { inner: self.inner.clone(), attempt: Some(attempt) }
+    }
+
+    /// A change of the stream `name` as the cluster's version knows it, with its call, if any.
+    fn to_propose(&self, command: Command, name: &StreamName) -> Command {
+        let version = self.view().cluster_version;
+        let command = command.for_version(version);
+        match self.attempt {
+            Some(attempt) if version >= metadata::cluster_version::RECENT => Command::OfCall {
+                attempt,
+                name: name.clone(),
+                now: self.inner.clock.now(),
+                change: Box::new(command),
+            },
+            _ => command,
         }
     }
 
@@ -457,7 +471,7 @@ impl Router {
         deadline: Duration,
     ) -> Result<(), Error> {
         let until = Instant::now() + deadline;
-        let command = command.for_version(self.view().cluster_version);
+        let command = self.to_propose(command, &name);
         let (index, outcome) = self.proposed(&command, until).await?;
         judge(outcome, name)?;
         self.applied(index, until).await;

@@ -85,7 +85,7 @@ impl Router {
             if spares_delivery && job_table::direct_put_streams(self).await?.contains(name) {
                 return Ok(());
             }
-            let command = command(view.applied).for_version(view.cluster_version);
+            let command = self.to_propose(command(view.applied), name);
             let (index, outcome) = self.proposed(&command, until).await?;
             self.applied(index, until).await;
             if outcome != Outcome::StaleMap {

@@ -48,7 +48,7 @@ pub(crate) async fn read(
 /// The output of a call, or `None` if a condition does not hold, or the table is missing or exists
 /// already.
 pub(crate) async fn run(router: &Router, call: Call) -> Result<Option<Value>, Error> {
-    let response = Box::pin(router.call_tables(call, None)).await?;
+    let response = Box::pin(router.call_tables(call, None, None)).await?;
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let message = body["message"].as_str().or(body["Message"].as_str()).unwrap_or_default();
     match response.code() {

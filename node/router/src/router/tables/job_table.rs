@@ -82,6 +82,6 @@ pub(crate) fn stream_claim(stream: Incarnation) -> Value {
     json!({"S": format!("stream/{}", stream.0)})
 }
 
-fn parsed(item: &Value) -> Option<Job> {
+pub(crate) fn parsed(item: &Value) -> Option<Job> {
     serde_json::from_str(item["job"]["S"].as_str()?).ok()
 }

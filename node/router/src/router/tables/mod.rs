@@ -18,11 +18,11 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 use tristream_base::planted;
 use tristream_boxed::boxed;
-use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::domain::{FirstAttempt, GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_raft::ProposeError;
 use tristream_state::metadata::Command;
-use tristream_state::table_group::{self, CallId};
+use tristream_state::table_group::{self, Attempt, CallId};
 use tristream_tables::{Call, Request, Response};
 
 use crate::router::routing::leader_search::{Route, Search};
@@ -45,12 +45,18 @@ fn unavailable(why: impl ToString) -> ProposeError {
 
 impl Router {
     /// Runs a call linearizably, and creates the tables' group at the first one. A write that is
-    /// repeated with the same `id` and body gets its first response.
+    /// repeated with the same `id` and body gets its first response, unless both requests are
+    /// marked as first attempts.
     ///
     /// # Errors
     /// `Unavailable` or `Unknown`: no quorum responded in time.
     #[boxed]
-    pub async fn call_tables(&self, call: Call, id: Option<&str>) -> Result<Response, Error> {
+    pub async fn call_tables(
+        &self,
+        call: Call,
+        id: Option<&str>,
+        first_attempt: Option<FirstAttempt>,
+    ) -> Result<Response, Error> {
         let request = match Request::parse(&call) {
             Ok(request) => Arc::new(request),
             Err(refusal) => return Ok(refusal),
@@ -62,6 +68,7 @@ impl Router {
             Some(id) => CallId::of(&call, id.as_bytes()),
             None => CallId::of(&call, self.inner.entropy.uuid().as_bytes()),
         };
+        let id = Attempt { call: id, first_attempt };
 
         let is_write = request.is_write();
         let in_doubt = AtomicBool::new(false);
@@ -110,15 +117,26 @@ impl Router {
         forwarded: wire::CallTablesRequest,
         deadline: Duration,
     ) -> Result<Response, ProposeError> {
-        let wire::CallTablesRequest { account, region, operation, body, is_internal, id, .. } =
-            forwarded;
+        let wire::CallTablesRequest {
+            account,
+            region,
+            operation,
+            body,
+            is_internal,
+            id,
+            first_attempt,
+            ..
+        } = forwarded;
         if is_internal && operation == QUEUES_OPERATION {
             return Ok(Response {
                 status: 200,
                 body: self.call_queues_for_peer(body, deadline).await?,
             });
         }
-        let id = CallId(id[..].try_into().map_err(unavailable)?);
+        let id = Attempt {
+            call: CallId(id[..].try_into().map_err(unavailable)?),
+            first_attempt: FirstAttempt::decode(first_attempt),
+        };
         let call = Call { account, region, operation, body, is_internal };
         match Request::parse(&call) {
             Ok(request) => self.run_here(&Arc::new(request), id, call.body.len(), deadline).await,
@@ -129,13 +147,17 @@ impl Router {
     async fn run_here(
         &self,
         request: &Arc<Request>,
-        id: CallId,
+        mut id: Attempt,
         bytes: usize,
         left: Duration,
     ) -> Result<Response, ProposeError> {
         if !request.is_write() {
             return self.current_tables(left).await?.read(request).await.map_err(unavailable);
         }
+        if !self.knows_first_attempts() {
+            id.first_attempt = None;
+        }
+
         let replica = self.open_tables()?;
         let written = timeout(left, replica.write(id, request.clone(), bytes)).await;
         written.unwrap_or_else(|_| Err(ProposeError::Unknown("no quorum responded in time".into())))

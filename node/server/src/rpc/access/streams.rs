@@ -1,8 +1,8 @@
 //! Finds the stream that a native caller means by a name, and checks the caller's right to it.
 //!
 //! Invariants: a full name is exact. For a plain name the caller's own stream wins, and a stream
-//! that the caller may neither use nor see counts as absent. On a secured cluster, a deletion never
-//! falls back to another account.
+//! that the caller may neither use nor see counts as absent. A change never falls back to another
+//! account or region.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(in crate::rpc) enum Age {
     Any,
     /// The node waits up to this time for a shard map of this version.
     Since(MapVersion, Duration),
-    /// It has every change that was acknowledged before.
+    /// For a change of the stream: it has every change that was acknowledged before.
     Confirmed,
 }
 
@@ -103,20 +103,27 @@ impl Streams {
             String::new()
         };
 
-        // A fallback counts as absent if the caller may not see it, or would delete it by mistake.
+        // A fallback counts as absent if the caller may not see it.
         if let (Ok(Some(stream)), Some(call)) = (&found, grant.call())
             && is_fallback(stream)
         {
             let allows = |action| call.allows(&Need::of_stream(action, &stream.name));
-            let (owner, region) = stream.name.scope().unwrap_or(home);
             if !allows(action) && !allows(DESCRIBE) {
                 found = Ok(None);
-            } else if action == DELETE && call.is_enforced() && Some(owner) != account {
-                hint = format!(
-                    ", so nothing was deleted; another account's stream needs its full name, {owner}/{region}/{name}"
-                );
-                found = Ok(None);
             }
+        }
+
+        // A change must not reach a stream of another account or region by mistake.
+        if let (Age::Confirmed, Ok(Some(stream))) = (age, &found)
+            && name.scope().is_none()
+            && stream.name != own
+        {
+            let (owner, region) = stream.name.scope().unwrap_or(home);
+            hint = format!(
+                ", so nothing was changed; the stream of another account or region needs its full \
+                 name, {owner}/{region}/{name}"
+            );
+            found = Ok(None);
         }
 
         // Check the permission before reporting that the stream is missing.

@@ -144,7 +144,7 @@ pub(super) fn check_records(
 }
 
 fn repeated_origin(records: &[Record]) -> Option<Origin> {
-    let origins = || records.iter().filter_map(|record| record.origin);
+    let origins = || records.iter().filter_map(|record| record.origin).map(Origin::unmarked);
     if origins().is_sorted_by(|a, b| a.call == b.call && a.ordinal < b.ordinal) {
         return None;
     }

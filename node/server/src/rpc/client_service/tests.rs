@@ -137,7 +137,7 @@ fn what_a_record_came_in_with_is_checked_and_passed_on() {
     let first = &stream.map.shards()[0];
     let checked = checked(&stream, first, vec![from(&[7; 16], 3), record(0, 1)]);
     let origins: Vec<_> = checked.expect("legal").iter().map(|record| record.origin).collect();
-    let origin = Origin { call: CallId([7; 16]), ordinal: 3 };
+    let origin = Origin::new(CallId([7; 16]), 3);
     assert_eq!(origins, [Some(origin), None]);
     assert_eq!(check(vec![from(&[7; 15], 0)]), Some(Kind::Invalid));
     assert_eq!(check(vec![from(&[7; 16], 65_536)]), Some(Kind::Invalid));

@@ -100,7 +100,7 @@ fn a_later_start_saves_its_flags_and_keeps_the_rest_of_each_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = Tuning { quotas: Some(Quotas::Full(Default::default())), ..Tuning::default() };
     let layout = prepare_with(dir.path(), None, None, &first).expect("prepared");
-    assert_eq!(layout.change_notice(), None);
+    assert_eq!(layout.change_notice(&BTreeSet::new()), None);
     let path = &layout.places[1].config;
     let own = "\u{feff}enable_faults = false # mine\r\nput_deadline_ms = 77\n";
     fs::write(path, own.to_owned() + &fs::read_to_string(path).expect("written")).expect("edited");
@@ -116,7 +116,9 @@ fn a_later_start_saves_its_flags_and_keeps_the_rest_of_each_file() {
         fault_token: Some("quote \" and sixteen".to_owned()),
         ..Tuning::default()
     };
-    let notice = prepare_with(dir.path(), None, None, &flags).expect("changed").change_notice();
+    let notice = prepare_with(dir.path(), None, None, &flags)
+        .expect("changed")
+        .change_notice(&BTreeSet::new());
     assert!(notice.expect("a change").contains("--enable-faults"));
     for place in &layout.places {
         let config = node::load(&place.config).expect("a node reads it");
@@ -124,7 +126,10 @@ fn a_later_start_saves_its_flags_and_keeps_the_rest_of_each_file() {
     }
     let text = fs::read_to_string(path).expect("written");
     assert!(text.contains("enable_faults = true # mine\r\nput_deadline_ms = 77\n"), "{text}");
-    assert_eq!(prepare_with(dir.path(), None, None, &flags).expect("same").change_notice(), None);
+    assert_eq!(
+        prepare_with(dir.path(), None, None, &flags).expect("same").change_notice(&BTreeSet::new()),
+        None
+    );
 }
 
 #[test]
@@ -194,13 +199,20 @@ fn tuning_is_written_once_and_stands() {
 
     fs::remove_file(&layout.places[1].config).expect("lost");
     prepare(dir.path(), None, None).expect("no flag contradicts");
-    let anew = node::load(&layout.places[1].config).expect("written anew");
-    assert_eq!(Tuning::of(&anew), tuning, "as the others are");
+    let safe = Tuning {
+        durability: "quorum-fsync".parse().ok(),
+        retention_override: Some(86_400),
+        enable_faults: Some(Switch::Off),
+        ..tuning
+    };
+    for place in &layout.places {
+        assert_eq!(Tuning::of(&node::load(&place.config).expect("a node reads it")), safe);
+    }
 
     let other = Tuning { retention_override: Some(91), ..Tuning::default() };
     let refused = prepare_with(dir.path(), None, None, &other).expect_err("contradicts");
     let text = format!("{refused:#}");
-    assert!(text.contains("retention_override_seconds = 90"), "{text}");
+    assert!(text.contains("retention_override_seconds = 86400"), "{text}");
     assert!(text.contains("--retention-override"), "{text}");
     assert!(text.contains("deleted"), "{text}");
 }
@@ -216,7 +228,7 @@ fn a_later_start_adds_nodes_that_are_set_up_like_the_first() {
     let before = fs::read(&first.places[0].config).expect("written");
     let grown = find(Some(5)).expect("grown");
     grown.write().expect("written");
-    assert!(grown.change_notice().expect("a change").contains("--nodes"));
+    assert!(grown.change_notice(&BTreeSet::new()).expect("a change").contains("--nodes"));
     let added = node::load(&dir.path().join("az-b-2/node.toml")).expect("a node reads it");
     assert_eq!((added.az.as_str(), added.name(), added.join), ("az-b", "az-b-2", true));
     assert_eq!(added.own().peer, "127.0.0.1:5571");

@@ -5,6 +5,7 @@
 //! that serves is UPDATING exactly while it has a reshard or a goal. Must not know the tables, or
 //! who proposed a command.
 
+mod calls;
 mod modes;
 mod moves;
 mod nodes;
@@ -151,7 +152,16 @@ fn carry_out(view: &View, command: &Command) -> Applied {
             security::adopt_secret(view, replaces.as_deref(), lineage)
         }
         Command::Enforce => security::enforce(view),
+        Command::EnforceWithTls => security::enforce_with_tls(view),
+        Command::ResumeJobs => {
+            let resumed = || View { paused_jobs: Arc::default(), ..view.clone() };
+            Ok((!view.paused_jobs.is_empty()).then(resumed))
+        }
         Command::ChangeAccess { change } => security::change_access(view, change),
+
+        Command::OfCall { attempt, name, now, change } => {
+            calls::carry_out_once(view, *attempt, name, *now, change)
+        }
     }
 }
 

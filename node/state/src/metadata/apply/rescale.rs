@@ -53,13 +53,11 @@ pub(super) fn begin(
 /// AWS's limits, in AWS's words, except for the last message: its wording is not known.
 fn check_limits(open: usize, target: usize, rescaled: usize) -> Result<(), String> {
     let counts = format!("Current open shard count: {open}, Target shard count: {target}");
-    if target > open.saturating_mul(2) {
-        let double = "UpdateShardCount cannot scale up over double your current open shard count";
-        return Err(format!("{double}. {counts}"));
-    }
-    if target.saturating_mul(2) < open {
-        let half = "UpdateShardCount cannot scale down below half your current open shard count";
-        return Err(format!("{half}. {counts}"));
+    if !rescale_plan::is_between_half_and_double(open, target) {
+        let way = if target > open { "up over double" } else { "down below half" };
+        return Err(format!(
+            "UpdateShardCount cannot scale {way} your current open shard count. {counts}"
+        ));
     }
     if rescaled >= RESCALES_MAX {
         return Err(format!(

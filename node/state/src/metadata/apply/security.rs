@@ -21,12 +21,24 @@ pub(super) fn enforce(view: &View) -> Applied {
     with(view, Security { is_enforced: true, ..Security::clone(&view.security) })
 }
 
+/// A cluster that is already enforced may have clients without TLS, and stays as it is.
+pub(super) fn enforce_with_tls(view: &View) -> Applied {
+    check_has_secret(view)?;
+    if view.security.is_enforced {
+        return Ok(None);
+    }
+    with(
+        view,
+        Security { is_enforced: true, requires_tls: true, ..Security::clone(&view.security) },
+    )
+}
+
 pub(super) fn change_access(view: &View, change: &Change) -> Applied {
     check_has_secret(view)?;
-    let Security { lineage, is_enforced, directory } = &*view.security;
+    let Security { ref lineage, is_enforced, requires_tls, ref directory } = *view.security;
     let directory = directory.apply(change).map_err(invalid)?;
-    let mut after =
-        with(view, Security { lineage: lineage.clone(), is_enforced: *is_enforced, directory })?;
+    let lineage = lineage.clone();
+    let mut after = with(view, Security { lineage, is_enforced, requires_tls, directory })?;
     if let (Some(after), Change::DeleteUser { name }) = (&mut after, change)
         && let Some(user) = view.security.directory.users.get(name)
         && view.cluster_version >= cluster_version::AGREEMENT

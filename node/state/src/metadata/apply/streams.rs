@@ -11,6 +11,7 @@ use tristream_proto::domain::{
 };
 
 use super::{Applied, invalid, with};
+use crate::metadata::cluster_version;
 use crate::metadata::command::Outcome;
 use crate::metadata::placement::Placer;
 use crate::metadata::settings::Settings;
@@ -46,9 +47,13 @@ pub(super) fn create(view: &View, new: NewStream<'_>) -> Applied {
     after.next_group += u64::from(new.shard_count);
     after.next_incarnation += 1;
 
+    let wanted_second = new.now.before(CREATION_LEAD).seconds();
+    let creation_second =
+        Arc::make_mut(&mut after.recent).take_creation_second(new.name, wanted_second);
+
     // The proposer may not have known of a successor yet.
     let nodes: Vec<NodeId> = new.nodes.iter().map(|node| view.in_place_of(*node)).collect();
-    let shards = shards(view, &NewStream { nodes: &nodes, ..new });
+    let shards = shards(view, &NewStream { nodes: &nodes, ..new }, creation_second);
     let map = match ShardMap::new(MapVersion(after.map_version), shards) {
         Ok(map) => map,
         Err(error) => unreachable!("uniform ranges tile the key space: {error}"),
@@ -88,10 +93,9 @@ fn check(new: &NewStream<'_>) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn shards(view: &View, new: &NewStream<'_>) -> Vec<Shard> {
+fn shards(view: &View, new: &NewStream<'_>, creation_second: u64) -> Vec<Shard> {
     let first_group = view.next_group;
     let mut placer = Placer::new(view, &[]);
-    let creation_second = new.now.before(CREATION_LEAD).seconds();
     let shard = |(i, range): (u32, HashKeyRange)| {
         let group = first_group + u64::from(i);
         let mut replicas = new.nodes.to_vec();
@@ -156,6 +160,9 @@ pub(super) fn forget(view: &View, stream: &Stream) -> Applied {
     }
     let mut after = view.clone();
     after.streams.remove(&stream.name);
+    if view.cluster_version >= cluster_version::RECENT {
+        Arc::make_mut(&mut after.recent).note_deleted(stream);
+    }
     Ok(Some(after))
 }
 

@@ -35,6 +35,8 @@ pub(super) struct Proposed {
 pub(super) enum Content {
     Puts(Entry),
     Step(Step, StepReply),
+    /// A claim, for which a parked put waits.
+    Claim,
 }
 
 /// An entry of records.

@@ -340,12 +340,31 @@ impl Task {
                 return;
             }
 
-            if let Some((mut entry, command)) = self.build_entry(gathered.puts) {
+            let mut puts = gathered.puts;
+            let has_proposed_claim = self.propose_claim(&mut puts);
+            if has_proposed_claim {
+                puts.into_iter().for_each(|put| self.inbox.put_back(put));
+                return;
+            }
+
+            if let Some((mut entry, command)) = self.build_entry(puts) {
                 entry.early = self.target.early(&command, entry.arrival);
                 self.propose(Content::Puts(entry), command, turn);
                 return;
             }
         }
+    }
+
+    /// Proposes a claim if one of these puts has arrived after its own retry, and parks that put.
+    /// Returns whether it proposed one.
+    fn propose_claim(&mut self, puts: &mut Vec<Put<Reply>>) -> bool {
+        let claims = puts.iter().map(|put| self.target.needed_claim(&put.records));
+        let first = claims.enumerate().find_map(|(at, claim)| Some((at, claim?)));
+        let Some((at, claim)) = first else { return false };
+
+        self.parked.entry(self.next_entry_id).or_default().push(puts.remove(at));
+        self.propose(Content::Claim, command::claim(claim), Turn::default());
+        true
     }
 
     /// Builds an entry from the new records of these puts. Returns `None` if there are none, a
@@ -362,8 +381,9 @@ impl Task {
         let mut builder =
             EntryBuilder::new(self.next_entry_id, timestamp, &mut term.records_in_flight);
 
-        for put in puts {
+        for mut put in puts {
             // Deduplicate: look for the put's records in the dedupe window, then in flight.
+            self.target.separate_calls(&mut put.records);
             let known = self.target.known(&put.records);
             let choice =
                 rules::choose(None, known.as_deref(), || builder.find_in_flight(&put, &known));
@@ -458,9 +478,10 @@ impl Task {
                 }
 
                 self.settle(entry, &stored);
-                self.unpark(proposed.id, &stored);
+                self.unpark(proposed.id, stored.err());
             }
             Content::Step(step, reply) => self.step_ended(step, reply, proposed.term, result),
+            Content::Claim => self.unpark(proposed.id, result.err()),
         }
     }
 
@@ -512,9 +533,9 @@ impl Task {
     /// Handles the puts that waited for an entry, once Raft has reported its outcome. If that
     /// outcome is unknown, so is theirs. Otherwise, a put whose records are now all stored gets
     /// their sequence numbers, and any other put returns to the queue.
-    fn unpark(&mut self, entry_id: u64, stored: &Result<Appended, AppendError>) {
+    fn unpark(&mut self, entry_id: u64, error: Option<AppendError>) {
         for put in self.parked.remove(&entry_id).unwrap_or_default() {
-            if let Err(AppendError::Unknown(why)) = stored {
+            if let Some(AppendError::Unknown(why)) = &error {
                 self.inbox.refuse(put, AppendError::Unknown(why.clone()));
                 continue;
             }

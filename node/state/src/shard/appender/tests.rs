@@ -16,6 +16,7 @@ use crate::shard::testing::{records, sent, shard};
 mod calls;
 mod control;
 mod encryption;
+mod first_attempts;
 mod free_space;
 mod pacing;
 mod quota;
@@ -90,7 +91,15 @@ impl Target for FakeGroup {
     }
 
     fn known(&self, records: &[Record]) -> Known {
-        known(&self.script.lock().machine, records)
+        lookups::known(&self.script.lock().machine, records)
+    }
+
+    fn needed_claim(&self, records: &[Record]) -> Option<Claim> {
+        lookups::needed_claim(&self.script.lock().machine, records)
+    }
+
+    fn separate_calls(&self, records: &mut [Record]) {
+        lookups::separate_calls(&self.script.lock().machine, records);
     }
 
     fn watch_leader(&self) -> watch::Receiver<Leadership> {

@@ -23,7 +23,7 @@ fn call(id: u8) -> CallId {
 }
 
 fn origins() -> impl Iterator<Item = Origin> {
-    (0..CALLS).flat_map(|id| (0..ORDINALS).map(move |ordinal| Origin { call: call(id), ordinal }))
+    (0..CALLS).flat_map(|id| (0..ORDINALS).map(move |ordinal| Origin::new(call(id), ordinal)))
 }
 
 fn first_of(shard: u32, index: u64, arrival: Timestamp) -> SequenceNumber {
@@ -55,7 +55,7 @@ impl Naive {
         for run in runs {
             let remembered = |(rank, &ordinal): (u64, &u16)| Remembered {
                 arrival,
-                origin: Origin { call: run.call, ordinal },
+                origin: Origin::new(run.call, ordinal),
                 number: SequenceNumber {
                     counter: first.counter + u64::from(run.start) + rank,
                     ..first
@@ -102,7 +102,8 @@ fn runs_of(calls: &[(u8, Vec<u16>)]) -> Vec<CallRun> {
         .iter()
         .map(|(id, ordinals)| {
             // A record without a call between the runs.
-            let run = CallRun { call: call(*id), start, ordinals: ordinals.clone() };
+            let run =
+                CallRun { call: call(*id), first_attempt: None, start, ordinals: ordinals.clone() };
             start += ordinals.len() as u32 + 1;
             run
         })
@@ -143,9 +144,9 @@ fn absorb(window: &mut DedupeWindow, rows: &Bytes, learned: u64) {
 
 #[test]
 fn every_bound_takes_the_oldest_first_and_only_age_is_no_early_end() {
-    let runs = |id| vec![CallRun { call: call(id), start: 0, ordinals: vec![0] }];
-    let has =
-        |window: &DedupeWindow, id| window.find(Origin { call: call(id), ordinal: 0 }).is_some();
+    let runs =
+        |id| vec![CallRun { call: call(id), first_attempt: None, start: 0, ordinals: vec![0] }];
+    let has = |window: &DedupeWindow, id| window.find(Origin::new(call(id), 0)).is_some();
     let filled = || {
         let mut window = DedupeWindow::default();
         for id in 0..4 {
@@ -187,14 +188,14 @@ fn of_two_full_parents_the_newest_calls_of_both_stay() {
         for index in 0..8u64 {
             let arrival = Timestamp(1_000 + index);
             let call = CallId([(u64::from(shard) * 10 + index) as u8; 16]);
-            let run = CallRun { call, start: 0, ordinals: vec![0] };
+            let run = CallRun { call, first_attempt: None, start: 0, ordinals: vec![0] };
             parent.store(first_of(shard, index, arrival), arrival, vec![run]);
         }
         absorb(&mut child, &parent.encode(), u64::from(shard));
         child.evict_to(Timestamp(0), Bounds { rows: 8, ..SMALL });
     }
     let kept = |shard: u8| -> Vec<u8> {
-        let found = |id: &u8| child.find(Origin { call: call(shard * 10 + id), ordinal: 0 });
+        let found = |id: &u8| child.find(Origin::new(call(shard * 10 + id), 0));
         (0..8).filter(|id| found(id).is_some()).collect()
     };
     assert_eq!((kept(3), kept(4)), (vec![4, 5, 6, 7], vec![4, 5, 6, 7]));
@@ -223,7 +224,7 @@ proptest! {
                 window = restored;
             }
             for origin in origins() {
-                prop_assert_eq!(window.find(origin), naive.find(origin));
+                prop_assert_eq!(window.find(origin).map(|found| found.0), naive.find(origin));
             }
             prop_assert_eq!(window.bytes(), naive.rows.iter().map(|row| row.0).sum::<usize>());
             prop_assert!(window.encode().len() <= window.bytes() + 1);
@@ -260,7 +261,7 @@ proptest! {
         // Absorbing a part again changes only the `learned` index of its rows.
         absorb(&mut child, &parts[again % parts.len()].0, 900);
         for origin in origins() {
-            prop_assert_eq!(child.find(origin), naive.find(origin));
+            prop_assert_eq!(child.find(origin).map(|found| found.0), naive.find(origin));
         }
         prop_assert_eq!(child.bytes(), window.bytes());
         prop_assert_eq!(child.rows.len(), window.rows.len());
@@ -292,7 +293,7 @@ proptest! {
         let child = union(&left, &right);
         prop_assert_eq!(&child, &union(&right, &left));
         for origin in origins() {
-            prop_assert_eq!(child.find(origin), naive.find(origin));
+            prop_assert_eq!(child.find(origin).map(|found| found.0), naive.find(origin));
         }
         prop_assert_eq!(round_trip(&child), child);
     }
@@ -331,7 +332,7 @@ fn a_pause_counts_for_a_minute_whatever_its_length_and_busy_minutes_count_in_ful
         let runs = runs_of(&[(id, vec![0])]);
         window.store(first_of(0, u64::from(id), arrival), arrival, runs);
         window.evict(arrival);
-        let is_known = |id| window.find(Origin { call: call(id), ordinal: 0 }).is_some();
+        let is_known = |id| window.find(Origin::new(call(id), 0)).is_some();
         (1..=id).filter(|id| is_known(*id)).collect::<Vec<_>>()
     };
     assert_eq!(put(minute, 1), [1]);
@@ -343,4 +344,24 @@ fn a_pause_counts_for_a_minute_whatever_its_length_and_busy_minutes_count_in_ful
     assert_eq!(put(days + 9 * minute + 1, 12).first(), Some(&2));
     assert_eq!(put(days + 10 * minute, 13).first(), Some(&2));
     assert_eq!(put(days + 10 * minute + 1, 14).first(), Some(&3));
+}
+
+#[test]
+fn a_child_that_has_copied_a_row_gets_its_claim() {
+    let arrival = Timestamp(5);
+    let marked = |mark| Origin {
+        first_attempt: Some(FirstAttempt::minted(mark)),
+        ..Origin::new(call(1), 0)
+    };
+    let mut parent = DedupeWindow::default();
+    parent.store(first_of(3, 4, arrival), arrival, runs_of(&[(1, vec![0])]));
+    let mut child = DedupeWindow::default();
+    child.absorb(Rows::decode(&parent.part(0).0).unwrap(), 1);
+    assert_eq!(child.look_up(marked(8)), Lookup::Unclaimed);
+
+    parent.claim(call(1), FirstAttempt::minted(8), 5);
+    child.absorb(Rows::decode(&parent.part(4).0).unwrap(), 2);
+    assert_eq!(round_trip(&child), child);
+    assert_eq!(child.look_up(marked(8)), Lookup::Stored(first_of(3, 4, arrival)));
+    assert!(matches!(child.look_up(marked(9)), Lookup::New(_)));
 }

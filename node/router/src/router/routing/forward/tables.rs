@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tristream_proto::domain::NodeId;
+use tristream_proto::domain::{FirstAttempt, NodeId};
 use tristream_proto::wire;
-use tristream_state::table_group::CallId;
+use tristream_state::table_group::Attempt;
 use tristream_tables::{Call, Response};
 
 use super::{AttemptError, Forward, bounded, leader_deadline_ms, once, refused};
@@ -15,11 +15,11 @@ impl Forward {
         &self,
         node: NodeId,
         call: &Call,
-        id: CallId,
+        attempt: Attempt,
         left: Duration,
     ) -> Result<Response, AttemptError> {
         let Call { account, region, operation, body, is_internal } = call.clone();
-        let id = Bytes::copy_from_slice(&id.0);
+        let id = Bytes::copy_from_slice(&attempt.call.0);
         let deadline_ms = leader_deadline_ms(left);
         let request = wire::CallTablesRequest {
             account,
@@ -29,6 +29,7 @@ impl Forward {
             is_internal,
             id,
             deadline_ms,
+            first_attempt: FirstAttempt::encode(attempt.first_attempt),
         };
         let mut client = self.peer(node)?;
         let sent = Box::pin(client.call_tables(bounded(request, left)));

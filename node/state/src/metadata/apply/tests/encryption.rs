@@ -18,7 +18,12 @@ fn command(trial: &Trial, change: Change) -> Command {
 fn add(epoch: u32, drop: &[u32], is_automatic: bool) -> Change {
     let secret = Secret::new([1; 32]);
     let keyring = Keyring::open(&Lineage::first(&secret), &secret.into()).expect("a keyring");
-    let key = StoredKey { epoch, wrapped: keyring.wrap("", b"", [0; 24]), is_from_kms: false };
+    let key = StoredKey {
+        epoch,
+        wrapped: keyring.wrap("", b"", [0; 24]),
+        is_from_kms: false,
+        is_under_storage_key: false,
+    };
     Change::AddDataKey { key_id: "k".to_owned(), key, drop: drop.to_vec(), is_automatic }
 }
 

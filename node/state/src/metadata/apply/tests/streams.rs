@@ -232,3 +232,52 @@ fn nonsense_is_refused_and_changes_nothing() {
         assert_eq!(after, None);
     }
 }
+
+/// The creation second of the last stream `a`, after these commands on a cluster of this version.
+fn creation_second(version: u32, commands: &[Command]) -> u64 {
+    let (view, _) = run(&[&[Command::RaiseClusterVersion { to: version }], commands].concat());
+    view.streams[&name("a")].map.shards()[0].creation_second
+}
+
+#[test]
+fn a_stream_begins_after_every_shard_of_its_predecessor() {
+    let first = creation_second(10, &[create("a", 1)]);
+    let twice = [create("a", 1), delete("a"), forget("a", 1), create("a", 1)];
+    assert_eq!(creation_second(10, &twice), first + 1);
+    assert_eq!(creation_second(9, &twice), first, "as an older node applies them");
+
+    let other_name = [create("b", 1), delete("b"), forget("b", 1), create("a", 1)];
+    assert_eq!(creation_second(10, &other_name), first);
+
+    let name = name("a");
+    let incarnation = Incarnation(1);
+    let split = Command::SplitShard {
+        name: name.clone(),
+        incarnation,
+        shard: 0.into(),
+        at: tristream_proto::domain::HashKey(7),
+        now: Timestamp(0),
+        while_updating: false,
+    };
+    let finish =
+        Command::FinishReshard { name, incarnation, reshard: 1.into(), creation_second: first + 4 };
+    let resharded = [&[create("a", 1), activate("a", 1), split, finish], &twice[1..]].concat();
+    assert_eq!(creation_second(10, &resharded), first + 5);
+}
+
+#[test]
+fn a_call_is_remembered_for_ten_minutes_and_only_for_its_retries() {
+    let attempt = |is_retry, minute: u64| Command::OfCall {
+        attempt: crate::metadata::Attempt {
+            call: tristream_proto::domain::CallId([1; 16]),
+            is_retry,
+        },
+        name: name("a"),
+        now: Timestamp(minute * 60_000),
+        change: Box::new(create("a", 1)),
+    };
+    let commands = [attempt(false, 0), attempt(true, 10), attempt(false, 10), attempt(true, 11)];
+    let refused = (Outcome::AlreadyExists, false);
+    let expected = [(Outcome::Done, true), (Outcome::Done, false), refused.clone(), refused];
+    assert_eq!(run(&commands).1, expected);
+}

@@ -29,6 +29,7 @@ const KINDS = {
   trim: ['trim', 'removes expired records'],
   fence: ['new key', 'changes the encryption key'],
   archived: ['archived', 'notes which records the archive has'],
+  claim: ['late put', 'notes a put that arrived after its own retry'],
   unknown: ['unknown', 'a kind of entry that this release does not know'],
   unread: ['unread', 'no node has reported its kind yet'],
 };
