@@ -14,12 +14,12 @@ const SHARD: &str = "shardId-000000000000";
 const MIB: u32 = 1 << 20;
 const RETENTION: Duration = Duration::from_secs(4);
 
-/// A cluster with small segments, whose nodes keep hardly any entries in memory.
-async fn start_small(flags: &[&str]) -> anyhow::Result<(Cluster, Client)> {
+/// A cluster whose nodes keep hardly any entries in memory.
+async fn start_small(segment_bytes: u32, flags: &[&str]) -> anyhow::Result<(Cluster, Client)> {
     let words = ["--enable-faults", "--no-worker"].iter().chain(flags);
     let up_arguments = words.map(|word| (*word).to_owned()).collect();
     let change = |settings: &mut toml::Table| {
-        let log = toml::toml! { segment_bytes = MIB tail_bytes = MIB };
+        let log = toml::toml! { segment_bytes = segment_bytes tail_bytes = MIB };
         settings.insert("log".to_owned(), log.into());
     };
     let cluster = Cluster::start_with(Options { up_arguments, ..Options::default() }, change);
@@ -53,7 +53,7 @@ async fn keep_putting(client: &Client, time: Duration) {
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_that_fail_on_all_nodes_during_a_purge_destroy_no_shard() -> anyhow::Result<()> {
     let retention = format!("--retention-override={}s", RETENTION.as_secs());
-    let (mut cluster, client) = start_small(&[&retention]).await?;
+    let (mut cluster, client) = start_small(MIB, &[&retention]).await?;
     sdk::create_stream(&client, "bulk", 1).await?;
 
     keep_putting(&client, 2 * RETENTION).await;
@@ -88,7 +88,8 @@ async fn reads_that_fail_on_all_nodes_during_a_purge_destroy_no_shard() -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_at_a_failing_disk_is_served_by_peers_without_repairs() -> anyhow::Result<()> {
-    let (cluster, client) = start_small(&[]).await?;
+    // All records are in the open segment, so the reads fail, and not the opening of a file.
+    let (cluster, client) = start_small(64 * MIB, &[]).await?;
     let address = cluster.kinesis("az-a")?;
     for _ in 0..120 {
         put(&client, STREAM, MIB / 10).await?;
@@ -111,7 +112,7 @@ async fn a_reader_at_a_failing_disk_is_served_by_peers_without_repairs() -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seek_that_no_disk_can_serve_names_the_cause() -> anyhow::Result<()> {
-    let (cluster, client) = start_small(&[]).await?;
+    let (cluster, client) = start_small(MIB, &[]).await?;
     put(&client, STREAM, 100).await?;
     let time = SystemTime::UNIX_EPOCH + SystemTime::UNIX_EPOCH.elapsed()?;
     for _ in 0..40 {

@@ -91,6 +91,7 @@ async fn reads_all_at_a_stalled_node(
         })
         .await?;
     }
+    admin::wait_leader(&healthy, "s", SHARD, Some(zone), LIMIT).await?;
     assert_eq!(count(&behind).await?, 100);
     run(cluster, &format!("fault partition --az {zone} --for 5m")).await?;
     let page = call(&behind, "GetRecords", &oldest(&behind).await?).await?;
