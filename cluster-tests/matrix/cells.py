@@ -307,6 +307,10 @@ def of_clients() -> Iterator[Cell]:
         cell.is_heavy = True
         yield cell
 
+    # An HTTP library that resent a first attempt by itself would have its records stored twice.
+    lost = Injected("lost-response --stream {stream} --share 30%")
+    yield Cell("clients/lost-response", lost, ("up",), has_sdks=True, flawless=(), serving=())
+
 
 GROUPS = (
     links,

@@ -40,7 +40,7 @@ COMMANDS = {
     "capo": [sys.executable, f"{INSTALLED}/capo/calls.py"],
 }
 # These send no call ID, so the record of a retry may be stored twice.
-WITHOUT_IDS = {"go-1", "javascript-2"}
+WITHOUT_IDS = {"go-1", "javascript-2", "capo"}
 # capo retries neither a write to a connection that has just been closed, nor the calls of a
 # connection on which any frame follows a GOAWAY, although HTTP/2 allows that.
 CAPO_DEFECTS = re.compile(r"WriteError\(|ProtocolError\(.* in state ConnectionState\.CLOSED")

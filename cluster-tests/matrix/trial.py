@@ -194,7 +194,7 @@ def run_cell(
     crashed = [it.name for it in nodes if any(sign in it.log.read_text() for sign in signs)]
     for balancer, row in rows.items():
         score(row, load.histories[balancer], judge, balancer in cell.flawless)
-        if cell.has_sdks:
+        if cell.has_sdks and cell.serving:
             row.problems += sdks.failures(load.histories[balancer])
         row.problems += [f"{name} has crashed" for name in crashed]
     note("Done.")

@@ -45,7 +45,7 @@ def test_each_node_returns_the_exact_sums_of_the_cluster(c):
         kinesis = client("kinesis", url)
         kinesis.put_records(StreamName="metered", Records=RECORDS[:size])
         # Three attempts of one call.
-        same = {"amz-sdk-invocation-id": "one"}
+        same = {"amz-sdk-invocation-id": "one", "amz-sdk-request": "attempt=2"}
         kinesis.meta.events.register(
             "before-send", lambda request, same=same, **_: request.headers.update(same)
         )

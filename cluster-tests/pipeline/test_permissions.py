@@ -259,20 +259,22 @@ def test_the_same_command_gives_the_same_policy(s, template, account, attached):
     "line",
     ["delete", "split 0", "merge 0 1", "scale --shards 3", "mode on-demand", "tags a=b"],
 )
-def test_a_change_names_a_stream_of_another_region(s, line):
+def test_a_change_needs_the_full_name_of_a_stream_of_another_region(s, line):
     verb, *more = line.split()
     plain, other = f"here-{verb}", f"{ACCOUNT}/eu-west-1/there-{verb}"
     s.stream(plain, 2), s.stream(other, 2)
     here = attempt(s, "stream", verb, plain, *more)
     assert here.returncode == 0 and f"{ACCOUNT}/" not in here.stderr, here.stderr
     there = attempt(s, "stream", verb, f"there-{verb}", *more)
-    assert there.returncode == 0 and other in there.stderr, there.stderr
+    assert there.returncode == 1 and other in there.stderr, there.stderr
+    s.cli("stream", verb, other, *more)
 
 
 def test_a_change_names_a_stream_of_the_callers_account(s):
     done = attempt(s, "stream", "create", "one", "--wait", **s.team)
     assert done.returncode == 0 and full(A, "one") in done.stderr, done.stderr
-    assert full(A, "one") in attempt(s, "stream", "delete", "one", **s.team).stderr
+    assert full(A, "one") in attempt(s, "stream", "delete", "one").stderr
+    assert attempt(s, "stream", "delete", "one", **s.team).returncode == 0
 
 
 @pytest.mark.parametrize(
