@@ -42,6 +42,10 @@ impl Buffer {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
     /// Whether every unexpired record up to and including `upto` has been read.
     pub(super) fn covers(&self, upto: SequenceNumber) -> bool {
         self.is_at_end || self.read_to > upto.counter

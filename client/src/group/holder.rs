@@ -120,6 +120,7 @@ impl Holder {
     async fn work(&mut self) -> Result<Step, Error> {
         let shared = self.shared.clone();
         while !self.is_recalled() {
+            let gap = self.gap_as_batch();
             let buffer = &mut self.reader.buffer;
             let is_held = match self.upto {
                 Some((upto, count)) if buffer.covers(upto) => {
@@ -127,7 +128,7 @@ impl Holder {
                     self.finish(&records, upto, count).await?
                 }
                 Some(_) => self.wait(None).await.map(|()| true)?,
-                None => match buffer.next_batch(&shared.options, Instant::now()) {
+                None => match buffer.next_batch(&shared.options, Instant::now()).or(gap) {
                     Some(batch) => self.advance(self.position, Some(batch)).await?,
                     None if buffer.is_at_end => return Ok(Step::End(true)),
                     None => {
@@ -141,6 +142,13 @@ impl Holder {
             }
         }
         Ok(Step::Release(true))
+    }
+
+    /// The bounds of a batch of only expired records, if no record follows them yet. Its commit
+    /// moves the checkpoint past the gap, which would otherwise be reported again and again.
+    fn gap_as_batch(&self) -> Option<(SequenceNumber, u32)> {
+        let last = self.reader.skipped?;
+        (self.reader.buffer.is_empty() && last > self.position).then_some((last, 1))
     }
 
     fn is_recalled(&self) -> bool {
@@ -167,7 +175,7 @@ impl Holder {
     ) -> Result<bool, Error> {
         let mut reply = None;
         if records.is_empty() {
-            tracing::warn!(shard = %self.shard.id, count, "a batch expired before its commit");
+            tracing::debug!(shard = %self.shard.id, count, "all records of a batch have expired");
         }
         while reply.is_none() && !records.is_empty() {
             if self.is_recalled() {

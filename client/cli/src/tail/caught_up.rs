@@ -71,9 +71,13 @@ impl Backlog {
         let mut events = self.client.subscribe(&self.stream, tip.shard, start).await?;
         while let Some(event) = events.next().await? {
             // A group that has no checkpoint yet has lost nothing.
-            let gap =
-                events.take_gap().filter(|gap| next.counter() > 0 && !self.gaps.contains(gap));
-            self.gaps.extend(gap);
+            if let Some(gap) = events.take_gap().filter(|_| next.counter() > 0) {
+                if !self.gaps.contains(&gap) {
+                    self.gaps.push(gap);
+                }
+                // The holder of the shard has yet to commit the gap.
+                return Ok(false);
+            }
 
             if let Some(first) = event.records.first() {
                 return Ok(first.sequence_number.counter >= tip.counter);

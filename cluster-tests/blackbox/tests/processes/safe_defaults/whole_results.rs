@@ -54,9 +54,12 @@ async fn a_group_that_has_missed_expired_records_fails_once() -> anyhow::Result<
         Ok(retained.is_empty().then_some(()))
     })
     .await?;
-    run(&cluster, "put s later").await?;
 
     let said = refusal(&cluster, tail).await?;
     ensure!(said.contains("incomplete"), "{said}");
-    run(&cluster, tail).await.map(drop)
+    assert_eq!(run(&cluster, tail).await?, "");
+
+    run(&cluster, "put s later").await?;
+    ensure!(run(&cluster, tail).await?.contains("later"));
+    Ok(())
 }
