@@ -1,12 +1,15 @@
 //! Requests that look alike: first attempts are calls of their own, a retry gets the result of its
 //! call, and a stream that is created again is another stream.
 
+use std::time::UNIX_EPOCH;
+
 use anyhow::ensure;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tristream_blackbox::clients::{leases, raw_http};
 use tristream_blackbox::clusters::admin::{self, PATIENCE};
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
+use tristream_proto::domain::SequenceNumber;
 
 /// One attempt of the call `id`, as an SDK makes it. Returns the output or the error.
 async fn attempt(
@@ -167,7 +170,7 @@ async fn a_stream_refuses_the_sequence_numbers_of_its_predecessors() -> anyhow::
     let node = &nodes[0];
     let mut numbers = Vec::new();
 
-    for _ in 0..8 {
+    for _ in 0..12 {
         create(node).await?;
         for number in &numbers {
             let after = json!({
@@ -186,5 +189,9 @@ async fn a_stream_refuses_the_sequence_numbers_of_its_predecessors() -> anyhow::
         call(node, "DeleteStream", json!({"StreamName": "s"})).await?;
         wait_for_status(node, "").await?;
     }
+
+    // The creation second tells the streams apart, but must not run ahead of the clock.
+    let last: SequenceNumber = numbers[numbers.len() - 1].as_str().unwrap_or_default().parse()?;
+    assert!(last.creation_second <= UNIX_EPOCH.elapsed()?.as_secs());
     Ok(())
 }

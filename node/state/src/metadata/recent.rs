@@ -45,11 +45,18 @@ impl Recent {
         self.deleted.insert(stream.name.clone(), last_second.unwrap_or_default());
     }
 
+    /// The earliest creation second that a new stream of this name can have.
+    pub fn first_free_second(&self, name: &StreamName) -> u64 {
+        self.deleted.get(name).map_or(0, |used| used + 1)
+    }
+
     /// The creation second of a new stream's shards: `wanted`, unless its predecessor has used that
     /// or a later one. Only this second distinguishes the sequence numbers of the two.
     pub(super) fn take_creation_second(&mut self, name: &StreamName, wanted: u64) -> u64 {
         self.deleted.retain(|_, second| *second + REMEMBERED.as_secs() >= wanted);
-        self.deleted.remove(name).map_or(wanted, |used| wanted.max(used + 1))
+        let second = wanted.max(self.first_free_second(name));
+        self.deleted.remove(name);
+        second
     }
 
     /// The call of this ID, if it has made its change shortly before `now`.

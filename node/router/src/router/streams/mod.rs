@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_boxed::boxed;
 use tristream_proto::domain::{
-    DIRECT_PUT_PREFIX, GroupId, HashKey, MapVersion, NodeId, ShardId, StreamName,
+    DIRECT_PUT_PREFIX, GroupId, HashKey, MapVersion, NodeId, ShardId, StreamName, Timestamp,
 };
 use tristream_raft::ProposeError;
 use tristream_state::metadata::{
@@ -34,6 +34,8 @@ use crate::router::{Error, NewStream, Router};
 const FRESH_TIME: Duration = Duration::from_millis(500);
 /// How long a change waits for a confirmed view. Longer than a failover takes.
 const CONFIRM_TIME: Duration = Duration::from_secs(2);
+/// The longest wait of a CreateStream for a creation second of its own.
+const RECREATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A metadata view, and whether a quorum confirmed it.
 #[derive(Clone, Debug)]
@@ -241,6 +243,8 @@ impl Router {
                 crate::router::AWAITS_VERSION
             )));
         }
+
+        self.outlast_predecessor(&name).await;
         let command = Command::CreateStream {
             name: name.clone(),
             shard_count,
@@ -252,6 +256,14 @@ impl Router {
             settings,
         };
         self.change(command, name, deadline).await
+    }
+
+    /// Each stream of a name needs a creation second of its own. Without this wait, quick
+    /// recreations would push those seconds further and further ahead of the clock.
+    async fn outlast_predecessor(&self, name: &StreamName) {
+        let free_second = self.view().recent.first_free_second(name);
+        let free_at = Timestamp(free_second.saturating_mul(1_000));
+        sleep(free_at.since(self.inner.clock.now()).min(RECREATION_WAIT_MAX)).await;
     }
 
     /// The default settings of a new stream. Depends on the cluster version, because an older
