@@ -162,12 +162,7 @@ fn remind_of_keys(secret_id: Option<&String>, storage_key_ids: &[String]) {
             "A restore needs the cluster secret {id}, which is not in the backup. Keep a copy in another place."
         ));
     }
-    for id in storage_key_ids {
-        screen::say(format!(
-            "A restore needs the storage key {id} for the encrypted streams. It is not in the backup, \
-             so keep a copy of the file `storage-key` in another place."
-        ));
-    }
+    crate::storage_key::remind_of(storage_key_ids);
 }
 
 /// Names every damaged file on standard error. Returns the newest backup and, if that is partial,

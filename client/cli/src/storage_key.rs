@@ -54,3 +54,13 @@ pub fn add(dir: &Path, keys: &Secrets) -> anyhow::Result<()> {
     ensure!(Secrets::parse(&text).is_ok(), "{} has no room for another key", file.display());
     secrets::update(dir, NAME, &text)
 }
+
+/// Tells the user that a restore needs the storage keys of these IDs.
+pub fn remind_of(ids: &[String]) {
+    for id in ids {
+        crate::screen::say(format!(
+            "A restore needs the storage key {id} for the encrypted streams. No backup or archive \
+             has it, so keep a copy of the file `{NAME}` in another place."
+        ));
+    }
+}

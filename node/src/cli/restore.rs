@@ -68,6 +68,9 @@ pub(super) struct Args {
     /// directory.
     #[arg(long, env = storage_key::VARIABLE, value_name = "FILE")]
     storage_key_file: Option<PathBuf>,
+    /// Restore although the storage key is lost. The records that it has encrypted stay unreadable.
+    #[arg(long)]
+    without_storage_key: bool,
     /// With --az: the secrets directory of the new nodes, which gets the storage key.
     #[arg(long, env = "TRISTREAM_SECRETS", value_name = "DIR")]
     secrets: Option<PathBuf>,
@@ -160,15 +163,24 @@ async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
     let (objects, bytes) = point.verify(args.concurrency.into(), file).await?;
     let cluster = &point.prefix;
     let begun = point.begun();
+    let storage_key_ids = point.view()?.storage_key_ids();
     screen::line(if args.json {
-        json!({ "cluster": cluster, "begun": begun, "objects": objects, "bytes": bytes })
-            .to_string()
+        let summary = json!({
+            "cluster": cluster,
+            "begun": begun,
+            "objects": objects,
+            "bytes": bytes,
+            "storage_key_ids": storage_key_ids,
+        });
+        summary.to_string()
     } else {
         format!(
             "cluster {cluster} as of {begun}: {objects} objects, {} MiB, all intact",
             bytes >> 20
         )
     })?;
+
+    storage_key::remind_of(&storage_key_ids);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -219,6 +231,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         is_drill: args.drill,
         before: args.before,
         storage_keys: storage_keys.clone(),
+        accepts_unreadable: args.without_storage_key,
     };
     let restoring = restore::run_newest(&args.source, choice, secrets.as_ref(), &dir, az, now);
     let mut outcome = Box::pin(restoring).await?;
@@ -263,7 +276,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     {
         screen::say(format!("The cluster is secured: all three nodes need the secret {id}."));
     }
-    if secrets_dir.is_none() {
+    if secrets_dir.is_none() || args.without_storage_key {
         for id in storage_key_ids {
             screen::say(format!(
                 "Some streams are encrypted: all nodes need the storage key {id}."

@@ -34,6 +34,11 @@ pub(crate) fn is_archive(dir: &Path) -> bool {
 }
 
 impl Point {
+    /// The metadata as of this point.
+    pub(crate) fn view(&self) -> anyhow::Result<Arc<View>> {
+        offline::decode(self.content.metadata.clone()).context("cannot read the metadata")
+    }
+
     /// The newest point of `cluster` that began no later than `at`. By default, it searches the
     /// only cluster that was not adopted, and then those that it has adopted.
     pub(crate) async fn choose(

@@ -124,6 +124,8 @@ pub(crate) struct Choice {
     pub(crate) before: Option<Timestamp>,
     /// The keys of encrypted streams, if their cluster had no secret.
     pub(crate) storage_keys: Option<Secrets>,
+    /// Whether to go on if one of those keys is missing.
+    pub(crate) accepts_unreadable: bool,
 }
 
 /// Like [`run`], with a [`Choice`].
@@ -228,7 +230,9 @@ async fn write_directory(
 
     check_secret(&old, secrets)?;
     let storage_key_ids = old.storage_key_ids();
-    check_storage_keys(&storage_key_ids, choice.storage_keys.as_ref())?;
+    if !choice.accepts_unreadable {
+        check_storage_keys(&storage_key_ids, choice.storage_keys.as_ref())?;
+    }
     if old.shared.is_none() {
         tracing::warn!(
             "the source does not record its cluster's `account`, `region` and `retention_override_seconds`: if \
@@ -303,7 +307,8 @@ fn check_storage_keys(needed_ids: &[String], given: Option<&Secrets>) -> anyhow:
     for id in needed_ids {
         ensure!(
             given.is_some_and(|keys| keys.get(id).is_some()),
-            "its encrypted streams need the storage key {id}: pass it with --storage-key-file"
+            "its encrypted streams need the storage key {id}: pass it with --storage-key-file, or \
+             restore all other records with --without-storage-key"
         );
     }
     Ok(())

@@ -99,7 +99,7 @@ impl Source {
     pub(super) async fn view(&self) -> anyhow::Result<Arc<View>> {
         let unreadable = "cannot read the metadata";
         if let Source::Archive(point) = self {
-            return offline::decode(point.content.metadata.clone()).context(unreadable);
+            return point.view();
         }
         let Source::Backup(backup) = self else {
             let view = offline::replay(self.pieces(GroupId::META)).await.context(unreadable)?;

@@ -262,6 +262,9 @@ async fn an_open_cluster_encrypts_with_its_storage_key() -> anyhow::Result<()> {
     let mut expected = vec![("before".to_owned(), false), ("open".to_owned(), true)];
     ensure!(read_all(&open).await? == expected);
 
+    run(&cluster, "stream create plain --shards 1 --wait").await?;
+    run(&cluster, "put plain readable").await?;
+
     let elsewhere = tempfile::tempdir()?;
     let [key, backup] = ["key", "backup"].map(|it| elsewhere.path().join(it));
     let mut back_up = cluster.tristream(&format!("backup {}", backup.display()));
@@ -276,6 +279,14 @@ async fn an_open_cluster_encrypts_with_its_storage_key() -> anyhow::Result<()> {
     let line = format!("restore {} --data-dir {}", backup.display(), cluster.data_dir().display());
     let refused = run(&cluster, &line).await.unwrap_err().to_string();
     ensure!(refused.contains("need the storage key"), "{refused}");
+
+    run(&cluster, &format!("{line} --without-storage-key")).await?;
+    cluster.up().await?;
+    let plain = run(&cluster, "tail plain --from trim-horizon --no-follow --raw").await?;
+    ensure!(plain == "readable\n" && read_all(&open).await.is_err());
+    cluster.stop().await?;
+    std::fs::remove_dir_all(cluster.data_dir())?;
+
     run(&cluster, &format!("{line} --storage-key-file {}", key.display())).await?;
     cluster.up().await?;
     ensure!(read_all(&open).await? == expected);

@@ -440,9 +440,11 @@ impl Up {
             self.respawn_later(at);
         } else {
             let config = quoted(&place.config);
+            let is_open_to_others = !self.is_secure && listen::is_exposed(place.listens_at());
+            let open = if is_open_to_others { " --open" } else { "" };
             let heal = heal_command(&self.layout.dir);
             screen::say(format!(
-                "{what}; restart it with: tristream node --config {config} (or {heal})"
+                "{what}; restart it with: tristream node --config {config}{open} (or {heal})"
             ));
         }
     }
