@@ -406,7 +406,8 @@ async fn latest_needs_a_quorum() -> Result<()> {
     let error = native.next().await.err().context("the native subscription has begun")?;
     ensure!(error.retry() != Retry::Never, "{error}");
     // What the survivor has can still be read to its end.
-    let mut tail = cluster.tristream("tail orders --from trim-horizon --no-follow --raw");
+    let mut tail =
+        cluster.tristream("tail orders --from trim-horizon --no-follow --raw --allow-stale");
     ensure!(command::stdout(&mut tail, LIMIT).await?.starts_with("kept\n"));
 
     cluster.restart("az-a")?;

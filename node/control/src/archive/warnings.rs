@@ -24,7 +24,7 @@ impl Keeper {
         let Some(prefix) = prefix else { return warnings.clear(UNRELEASED) };
         warnings.set(UNRELEASED, format!(
             "the archive keeps everything from before the recovery, also expired records, because it may hold lost ones. \
-             `tristream restore {url} --cluster {prefix} --data-dir NEW_DIR` makes a separate cluster with them. To let \
+             `tristream restore {url} --cluster {prefix} --drill --data-dir NEW_DIR` makes a separate cluster with them. To let \
              this cluster delete what it does not need, create the object {}/{prefix}/released",
             url.trim_end_matches('/')
         ));

@@ -66,10 +66,10 @@ async fn records_return_after_reads_have_failed_on_every_node() -> anyhow::Resul
     let cluster = start("--enable-faults --no-worker").await?;
     let address = cluster.kinesis("az-a")?;
     run(&cluster, "fault failed-reads --az az-a,az-b,az-c --for 10m", 0).await?;
-    admin::wait("every copy to count as damaged", LIMIT, async || {
+    admin::wait("a failed read on every node", LIMIT, async || {
         records(&address).await?;
-        let damaged = counts(&cluster, "tristream_log_faulty_entries_total").await?;
-        Ok((!damaged.contains(&0.0)).then_some(()))
+        let failed = counts(&cluster, "tristream_log_failed_reads_total").await?;
+        Ok((!failed.contains(&0.0)).then_some(()))
     })
     .await?;
 

@@ -12,11 +12,9 @@ async fn shown(cluster: &Cluster) -> anyhow::Result<Option<u64>> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: .ci/run processes"]
-async fn the_delay_survives_a_restart_and_a_heal() -> anyhow::Result<()> {
-    let mut cluster = start(&["--enable-faults", "--zone-delay-ms=40", "--no-worker"]).await?;
-    cluster.stop().await?;
-    cluster.use_up_arguments(&["--no-worker", "--stream=s:1"]);
-    cluster.up().await?;
+async fn the_delay_survives_a_heal_and_ends_with_its_start() -> anyhow::Result<()> {
+    let flags = ["--enable-faults", "--zone-delay-ms=40", "--no-worker", "--stream=s:1"];
+    let mut cluster = start(&flags).await?;
     run(&cluster, "fault heal").await?;
     ensure!(shown(&cluster).await? == Some(40));
     ensure!(run(&cluster, "status").await?.contains("the zones are 40 ms apart"));
@@ -28,14 +26,15 @@ async fn the_delay_survives_a_restart_and_a_heal() -> anyhow::Result<()> {
     }
     cluster.stop().await?;
 
-    for (flag, why) in
-        [("--enable-faults=off", "requires faults"), ("--zone-delay-ms=101", "too long")]
-    {
+    for (flag, why) in [
+        ("--zone-delay-ms=40", "requires faults"),
+        ("--enable-faults --zone-delay-ms=101", "too long"),
+    ] {
         let line = format!("up --data-dir {} {flag}", cluster.data_dir().display());
         let refusal = run(&cluster, &line).await.expect_err("a bad setting").to_string();
         ensure!(refusal.contains(why), "{refusal}");
     }
-    cluster.use_up_arguments(&["--no-worker", "--enable-faults=off", "--zone-delay-ms=0"]);
+    cluster.use_up_arguments(&["--no-worker", "--enable-faults"]);
     cluster.up().await?;
     ensure!(shown(&cluster).await?.is_none());
     cluster.stop().await
