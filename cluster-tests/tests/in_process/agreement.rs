@@ -163,8 +163,9 @@ async fn a_retention_override_that_not_all_nodes_share_deletes_nothing() -> anyh
     for (zone, seconds) in ZONES.into_iter().zip(["1", "2", "1"]) {
         edit(&cluster, zone, "172800", seconds)?;
     }
-    cluster.use_up_arguments(&["--no-worker"]);
-    cluster.up().await?;
+    // `up` would reset these values.
+    ZONES.into_iter().try_for_each(|zone| cluster.restart(zone))?;
+    cluster.wait_ready(ZONES[0]).await?;
     // Every node that could lead the shard would have trimmed it by then.
     tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     let records = run(&cluster, "tail orders --from trim-horizon --no-follow").await?;

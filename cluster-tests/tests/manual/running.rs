@@ -108,6 +108,7 @@ async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::
             && !text.contains("tristream group seek")
             && !text.contains("/mnt/old-disk")
             && !text.contains("s3://")
+            && !text.contains("--before")
     };
     let operating = pages().into_iter().filter(|page| page.path.starts_with("docs/operating"));
     let mut script: String = operating.filter_map(|page| script_of(&page, is_chosen)).collect();
@@ -124,6 +125,7 @@ async fn the_operating_pages_run_on_a_secured_cluster_of_six_nodes() -> anyhow::
         ("/mnt/", String::new()),
         ("--az az-a --data-dir /var/lib/", "--az az-a --data-dir restored-".to_owned()),
         ("/var/lib/", String::new()),
+        ("/etc/tristream/secret", "tristream-data/secrets/secret".to_owned()),
         ("--name az-a-2", "--name az-a-3".to_owned()),
         ("/eu-west-1/orders", "/us-east-1/orders".to_owned()),
         ("node-a.example:5567", local(peer)),

@@ -49,6 +49,13 @@ async fn a_later_run_adds_only_new_entries_and_an_interrupted_one_does_no_harm()
     patient(&cluster)?.delete_stream(&"bulk".parse()?).await?;
     attempts.extend(fill(&cluster, "second", 16).await?);
     fs::write(dir.join("notes.txt"), "not part of the backup")?;
+    let keeping = succeeds(backup(&cluster, 2, &dir)).await?;
+    ensure!(keeping["kept"][0]["streams"][0] == "bulk", "{keeping}");
+
+    // Without its manifest, the earlier backup no longer stays for the deleted stream.
+    let mut manifests = files_in(&dir)?.into_keys();
+    let earlier = manifests.find(|path| path.to_string_lossy().contains("manifest-"));
+    fs::remove_file(earlier.context("no manifest")?)?;
     let last = succeeds(backup(&cluster, 2, &dir)).await?;
     // Beside the data files, there are the manifest, the lock and the notes.
     let files = files_in(&dir)?.len() as u64;
