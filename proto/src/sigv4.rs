@@ -5,15 +5,19 @@
 //! in place of the hash of the body, which TLS protects. Must not know who has a key, or read a
 //! clock.
 
-use std::fmt::{self, Write};
+use std::fmt;
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::header::{AUTHORIZATION, HOST, InvalidHeaderValue};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use sha2::{Digest, Sha256};
 
 use crate::domain::Timestamp;
+
+/// All but the unreserved characters of a URI.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The only algorithm.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -111,7 +115,7 @@ pub fn sign(
     let path = parts.uri.path();
     let path = if service == "s3" { path.to_owned() } else { canonical_path(path) };
     let text = string_to_sign(&time, scope, &canonical_with_path(parts, &path, &names, payload));
-    let signature = hex(&SigningKey::new(&credentials.secret_access_key, scope).sign(&text));
+    let signature = hex::encode(SigningKey::new(&credentials.secret_access_key, scope).sign(&text));
     let id = &credentials.access_key_id;
     let mut value = HeaderValue::from_str(&format!(
         "{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
@@ -129,7 +133,7 @@ pub fn format_time(time: Timestamp) -> String {
 
 /// The SHA-256 of a body, in hexadecimal.
 pub fn payload_hash(body: &[u8]) -> String {
-    hex(&Sha256::digest(body))
+    hex::encode(Sha256::digest(body))
 }
 
 /// The text that is signed. `time` is the value of `X-Amz-Date`.
@@ -174,33 +178,10 @@ pub fn host(parts: &Parts) -> Option<&[u8]> {
     header.or_else(|| Some(parts.uri.authority()?.as_str().as_bytes()))
 }
 
-/// Lowercase hexadecimal.
-pub fn hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
-}
-
-/// The inverse of [`hex`], which also accepts uppercase.
-pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    text.as_bytes().chunks(2).map(hex_byte).collect()
-}
-
 /// Decodes the escapes of a query's name or value. A plus is a space, and a `%` that begins no
 /// escape stands for itself.
 pub fn unescape(text: &str) -> Vec<u8> {
-    let mut rest = text.as_bytes();
-    let mut out = Vec::with_capacity(text.len());
-    while let Some((&first, tail)) = rest.split_first() {
-        let escaped = if first == b'%' { tail.get(..2).and_then(hex_byte) } else { None };
-        out.push(escaped.unwrap_or(if first == b'+' { b' ' } else { first }));
-        rest = &tail[if escaped.is_some() { 2 } else { 0 }..];
-    }
-    out
-}
-
-fn hex_byte(pair: &[u8]) -> Option<u8> {
-    let digit = |at: usize| char::from(*pair.get(at)?).to_digit(16);
-    u8::try_from(digit(0)? << 4 | digit(1)?).ok()
+    percent_decode_str(&text.replace('+', " ")).collect()
 }
 
 /// Appends a header's value with each run of blanks reduced to one space.
@@ -239,16 +220,7 @@ fn canonical_query(query: &str) -> String {
 
 /// Escapes everything but the unreserved characters of a URI.
 pub fn escape(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len());
-    for &byte in bytes {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
-    out
+    percent_encode(bytes, RESERVED).collect()
 }
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {

@@ -11,7 +11,8 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use tristream_client::{Access, Client, Signer};
 pub use tristream_http::{
-    FetchError, Limits, Web, authorities, fetch, request, request_over, sign, system_bundle, tls,
+    FetchError, Limits, Web, authorities, fetch, request, request_over, sign, tls,
+    trusted_by_default,
 };
 use tristream_proto::sigv4;
 use tristream_proto::wire::ClusterStatusResponse as Status;

@@ -9,6 +9,7 @@
 
 pub mod backup;
 mod bench;
+pub mod binary;
 pub mod credentials;
 mod drain;
 pub mod durable;

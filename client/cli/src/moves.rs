@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
+use bytesize::ByteSize;
 use serde_json::json;
 use tristream_proto::wire::{ClusterStatusResponse as Status, MoveRoute, MoveStatus};
 
@@ -21,15 +22,6 @@ pub(super) const CLUSTER_VERSION_MIN: u32 = 4;
 /// How many routes are listed in text.
 const ROUTES_MAX: usize = 12;
 const RATE_MIN: u64 = 1 << 20;
-const UNITS: [(&str, u64); 7] = [
-    ("", 1),
-    ("kb", 1_000),
-    ("kib", 1 << 10),
-    ("mb", 1_000_000),
-    ("mib", 1 << 20),
-    ("gb", 1_000_000_000),
-    ("gib", 1 << 30),
-];
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -74,13 +66,13 @@ fn rate(text: &str) -> Result<Rate, String> {
         return Ok(Rate(None));
     }
     let text = text.strip_suffix("/s").unwrap_or(&text);
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit = UNITS.iter().find(|(name, _)| *name == unit.trim());
-    let bytes = unit.and_then(|(_, bytes)| number.parse::<u64>().ok()?.checked_mul(*bytes));
-    match bytes {
-        Some(bytes) if bytes >= RATE_MIN => Ok(Rate(NonZeroU64::new(bytes))),
-        Some(_) => Err("the rate must be at least 1MiB; `none` removes the limit".to_owned()),
-        None => Err("expected `none`, or a whole number with MiB, GiB, MB or GB".to_owned()),
+    match text.parse() {
+        // The library returns this for any number that is too large.
+        Ok(ByteSize(u64::MAX)) | Err(_) => {
+            Err("expected `none`, or a number with MiB, GiB, MB or GB".to_owned())
+        }
+        Ok(ByteSize(bytes)) if bytes >= RATE_MIN => Ok(Rate(NonZeroU64::new(bytes))),
+        Ok(_) => Err("the rate must be at least 1MiB; `none` removes the limit".to_owned()),
     }
 }
 
@@ -179,7 +171,7 @@ mod tests {
         for (text, bytes) in [("none", 0), ("50MiB", 50 << 20), ("2 gb/s", 2_000_000_000)] {
             assert_eq!(rate(text), Ok(Rate(NonZeroU64::new(bytes))), "{text}");
         }
-        for bad in ["", "0", "50", "1MB", "MiB", "1.5GiB", "-1MiB", "5Mbit", "99999999999999GiB"] {
+        for bad in ["", "0", "50", "1MB", "MiB", "-1MiB", "5Mbit", "99999999999999GiB"] {
             assert!(rate(bad).is_err(), "{bad}");
         }
     }

@@ -1,6 +1,5 @@
 //! `tristream put`: stores one record, or each line or row of a file as a record.
 
-pub(crate) mod encoding;
 mod format;
 mod input;
 mod ledger;
@@ -25,13 +24,14 @@ use tokio::time::Instant;
 use tristream_client::{Client, Producer, StreamDescription};
 use tristream_proto::domain::{PartitionKey, Record, StreamName};
 
+use super::binary::Binary;
 use super::endpoints::{Endpoints, explain, fate};
 use super::recording::Recording;
-use super::screen;
+use super::{screen, shell};
 use format::{Content, Format, Item, KeyField, Parser};
 use input::Input;
 use ledger::{Ledger, Outcome};
-use lines::Lines;
+use lines::{Lines, Mode};
 use tally::Tally;
 
 /// What `--help` adds to the flags.
@@ -46,7 +46,8 @@ header, any titles above it and blank rows are not stored. Quotes and surroundin
 from the key.
 
 Text is stored unchanged, except that a byte-order mark is removed, and UTF-16 that has one is
-converted to UTF-8. Input that is not lines of text, such as a compressed file, is rejected.
+converted to UTF-8. A line ends with LF or CRLF, and a CSV row also with CR. Binary input, such as a
+compressed file, is rejected.
 
 Examples:
   tristream put orders 'hello' --key customer-1
@@ -176,11 +177,11 @@ async fn put_lines(client: &Client, args: &Args, path: &Path) -> anyhow::Result<
         client.producer(&args.stream).await.map_err(|error| explain(error, &args.endpoints))?;
     let began = Instant::now();
     let mut ledger = Ledger::new(Tally::new(args.json), progress_bar(bytes), recording);
-    let input = Input::new(Lines::new(input, args.binary), parser);
+    let input = Input::new(Lines::new(input, args.mode()), parser);
     let read = send_all(args, input, producer, &mut ledger).await;
     let read = match read {
         // Nothing was sent, so there is nothing to count.
-        Err(input::Error::NotLines(why)) => bail!(why.explain(path, &args.stream)),
+        Err(input::Error::Binary(binary)) => bail!(refusal(binary, path, &args.stream)),
         Err(input::Error::Format(why)) => bail!("nothing was stored: {why}"),
         Err(input::Error::Io(error)) => Err(error),
         Ok(()) => Ok(()),
@@ -188,6 +189,23 @@ async fn put_lines(client: &Client, args: &Args, path: &Path) -> anyhow::Result<
     let tally = ledger.close(began.elapsed())?;
     read.with_context(|| format!("cannot read {} to the end", path.display()))?;
     Ok(if tally.all_acked() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The message for a user who puts a binary file. The path `-` is standard input.
+fn refusal(binary: Binary, path: &Path, stream: &StreamName) -> String {
+    let (name, file) = if path == "-" {
+        ("standard input".to_owned(), "FILE".to_owned())
+    } else {
+        (path.display().to_string(), shell::quoted(path))
+    };
+    let advice = binary.command.map(|command| {
+        format!(
+            "put its lines with `{command} {file} | tristream put {stream} -` \
+             and your other flags, or "
+        )
+    });
+    let advice = advice.unwrap_or_default();
+    format!("{name} is {}: {advice}add --binary to store its bytes unchanged", binary.what)
 }
 
 type Waiting = FuturesUnordered<BoxFuture<'static, Outcome>>;
@@ -284,6 +302,14 @@ fn progress_bar(bytes: Option<u64>) -> ProgressBar {
 }
 
 impl Args {
+    fn mode(&self) -> Mode {
+        match self.format {
+            _ if self.binary => Mode::Binary,
+            Some(Format::Csv) => Mode::Csv,
+            _ => Mode::Text,
+        }
+    }
+
     fn parser(&self) -> anyhow::Result<Parser> {
         let key = self.key_field.clone();
         let delimiter = self.delimiter.as_deref();
@@ -320,7 +346,7 @@ impl Args {
 
 /// A short hash of the data, as its partition key.
 fn hash(data: &[u8]) -> String {
-    Sha256::digest(data).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(data)[..8])
 }
 
 #[cfg(test)]

@@ -1,12 +1,11 @@
-//! Writes paths into the commands that messages advise, so that a user can paste them into a shell.
+//! Quotes words in the commands that messages advise, so that a user can paste them into a shell.
 
-use std::path::Path;
+use std::ffi::OsStr;
 
-/// The path as one word of a shell.
-pub fn quoted(path: &Path) -> String {
-    let path = path.display().to_string();
-    let is_plain = path.chars().all(|letter| letter.is_alphanumeric() || "/._-+".contains(letter));
-    if is_plain { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
+/// The text as one word of a shell.
+pub fn quoted(text: impl AsRef<OsStr>) -> String {
+    // It refuses only a NUL, which no command can have.
+    shlex::try_quote(&text.as_ref().to_string_lossy()).unwrap_or_default().into_owned()
 }
 
 #[cfg(test)]
@@ -15,7 +14,7 @@ mod tests {
 
     #[test]
     fn paths_are_words_of_a_shell() {
-        assert_eq!(quoted(Path::new("/a/b-c_1.pem")), "/a/b-c_1.pem");
-        assert_eq!(quoted(Path::new("/it's here")), r"'/it'\''s here'");
+        assert_eq!(quoted("/a/b-c_1.pem"), "/a/b-c_1.pem");
+        assert_eq!(quoted("/it's here"), r#""/it's here""#);
     }
 }

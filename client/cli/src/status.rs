@@ -266,11 +266,7 @@ fn nearly_full(node: &wire::NodeStatus, has_grown: bool) -> Option<String> {
 }
 
 pub(super) fn size(bytes: u64) -> String {
-    match bytes {
-        1..0x10_0000 => format!("{} KiB", bytes.div_ceil(1 << 10)),
-        0..0x4000_0000 => format!("{} MiB", bytes >> 20),
-        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
-    }
+    bytesize::ByteSize(bytes).to_string()
 }
 
 /// A line about a shard that one key overloads.

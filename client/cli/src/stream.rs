@@ -442,6 +442,7 @@ mod tests {
             created: Timestamp(0),
             map: ShardMap::new(MapVersion(1), all).expect("tiles"),
             leaders: vec![Some(NodeId(3)), None],
+            record_bytes_max: None,
         };
         assert_eq!(
             shard_table(&stream).lines(WIDTH),

@@ -3,73 +3,54 @@
 //! Invariant: no line is wider than asked for. One column is flexible: its cells are cut, and `…`
 //! marks the cut.
 
+pub(super) use comfy_table::CellAlignment as Align;
+use comfy_table::{ColumnConstraint, ContentArrangement, Row, presets};
+
 /// Width of a table, if nothing else is asked for.
 pub(super) const WIDTH: usize = 80;
-const GAP: &str = "  ";
+const GAP: u16 = 2;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Align {
-    Left,
-    Right,
-}
-
-pub(super) struct Table {
-    heads: Vec<(&'static str, Align)>,
-    /// The column whose cells are cut if the table is too wide.
-    flexible: usize,
-    rows: Vec<Vec<String>>,
-}
+pub(super) struct Table(comfy_table::Table);
 
 impl Table {
+    /// The cells of the column `flexible` are cut if the table is too wide.
     pub(super) fn new(heads: &[(&'static str, Align)], flexible: usize) -> Table {
         assert!(flexible < heads.len(), "the flexible column is one of the table's");
-        Table { heads: heads.to_vec(), flexible, rows: vec![] }
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_content_arrangement(ContentArrangement::Dynamic);
+        table.set_header(on_one_line(heads.iter().map(|(head, _)| head)));
+        // No cell has this delimiter, so a cell is cut at the edge instead of between words.
+        table.set_delimiter('\0').set_truncation_indicator("…");
+
+        for (column, (_, align)) in table.column_iter_mut().zip(heads) {
+            column.set_padding((if column.index == 0 { 0 } else { GAP }, 0));
+            column.set_cell_alignment(*align);
+            if column.index != flexible {
+                column.set_constraint(ColumnConstraint::ContentWidth);
+            }
+        }
+        Table(table)
     }
 
     pub(super) fn row(&mut self, cells: Vec<String>) {
-        assert_eq!(cells.len(), self.heads.len(), "a row has a cell per column");
-        self.rows.push(cells);
+        let columns = self.0.header().map_or(0, Row::cell_count);
+        assert_eq!(cells.len(), columns, "a row has a cell per column");
+        self.0.add_row(on_one_line(cells));
     }
 
     /// The lines of the table, the heads first. Cuts the flexible column to make them fit `width`.
     pub(super) fn lines(&self, width: usize) -> Vec<String> {
-        let mut widths: Vec<usize> = self.heads.iter().map(|(head, _)| head.len()).collect();
-        for row in &self.rows {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(cell.chars().count());
-            }
-        }
-        let total = widths.iter().sum::<usize>() + GAP.len() * (widths.len() - 1);
-        let flexible = &mut widths[self.flexible];
-        *flexible = flexible.saturating_sub(total.saturating_sub(width)).max(1);
-        let heads: Vec<String> = self.heads.iter().map(|(head, _)| (*head).to_owned()).collect();
-        std::iter::once(&heads).chain(&self.rows).map(|row| self.show(row, &widths)).collect()
-    }
-
-    fn show(&self, row: &[String], widths: &[usize]) -> String {
-        let mut line = String::new();
-        for (at, ((cell, width), (_, align))) in row.iter().zip(widths).zip(&self.heads).enumerate()
-        {
-            let cell = cut(cell, *width);
-            if at > 0 {
-                line.push_str(GAP);
-            }
-            match align {
-                Align::Left => line.push_str(&format!("{cell:<width$}")),
-                Align::Right => line.push_str(&format!("{cell:>width$}")),
-            }
-        }
-        line.truncate(line.trim_end().len());
-        line
+        let mut table = self.0.clone();
+        table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
+        table.lines().map(|line| line.trim_end().to_owned()).collect()
     }
 }
 
-fn cut(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        return text.to_owned();
-    }
-    let kept: String = text.chars().take(width.saturating_sub(1)).collect();
-    format!("{kept}…")
+fn on_one_line(cells: impl Into<Row>) -> Row {
+    let mut row = cells.into();
+    row.max_height(1);
+    row
 }
 
 #[cfg(test)]

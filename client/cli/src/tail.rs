@@ -442,6 +442,7 @@ mod tests {
             stale: false,
             next: Some(number(shard, next)),
             end: None,
+            time: None,
         }
     }
 
@@ -477,6 +478,7 @@ mod tests {
             map: ShardMap::new(MapVersion(1), vec![shard(0, true), shard(1, false)])
                 .expect("tiles"),
             leaders: vec![],
+            record_bytes_max: None,
         };
         let (open, closed) = StopAt::shards(&stream, &[]);
         assert_eq!((open, &closed), (vec![ShardId::from(1)], &[ShardId::from(0)].into()));

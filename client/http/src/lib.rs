@@ -9,10 +9,12 @@ pub mod credentials;
 pub mod pem;
 #[doc(hidden)]
 pub mod s3;
+pub mod text;
 #[doc(hidden)]
 pub mod transfer;
 mod trust;
 mod web;
+mod xml;
 
 use std::io;
 use std::time::Duration;
@@ -35,7 +37,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4::{self, Credentials, NATIVE_SERVICE};
 
-pub use self::trust::{authorities, system_bundle, tls};
+pub use self::trust::{authorities, tls, trusted_by_default};
 pub use self::web::{FetchError, Web, fetch};
 
 /// The limits of one request.

@@ -92,10 +92,10 @@ impl Failure {
         let body = String::from_utf8_lossy(&body[..body.len().min(4096)]);
         let words = body.to_lowercase().replace([' ', '-'], "");
         let says = |signs: &[&str]| signs.iter().any(|sign| words.contains(sign));
-        let element = |tag| Some(body.split_once(tag)?.1.split_once('<')?.0);
-        let code = element("<Code>").unwrap_or_default();
+        let element = |name| crate::xml::element(&body, name);
+        let code = element("Code").unwrap_or_default();
 
-        let kind = match (status.as_u16(), code) {
+        let kind = match (status.as_u16(), code.as_str()) {
             (412, _) => Kind::Exists,
             (416, _) => Kind::TooShort,
             (404, _) if !body.contains("NoSuchBucket") => Kind::Missing,
@@ -115,12 +115,12 @@ impl Failure {
         };
 
         // The other elements can quote the session token.
-        let told = Vec::from_iter(["<Code>", "<Message>"].into_iter().filter_map(element));
-        let told = if told.is_empty() { vec![body.trim()] } else { told };
+        let told = Vec::from_iter(["Code", "Message"].into_iter().filter_map(element));
+        let told = if told.is_empty() { vec![body.trim().to_owned()] } else { told };
         let note = if status.is_redirection() { " (redirects are not followed)" } else { "" };
         let text = format!("the server returned {status}{note}, {}", told.join(", "));
         let text = text.trim_end_matches(", ").chars().filter(|it| !it.is_control()).take(400);
-        Failure { kind, status: Some(status.as_u16()), code: code.to_owned(), text: text.collect() }
+        Failure { kind, status: Some(status.as_u16()), code, text: text.collect() }
     }
 }
 

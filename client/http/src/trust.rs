@@ -11,18 +11,18 @@ use tokio_rustls::TlsConnector;
 
 use crate::pem;
 
-/// Where Debian, Red Hat and Alpine or macOS keep the trusted authorities.
-const CA_BUNDLES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-
 /// Trusts the system's authorities, and those in `AWS_CA_BUNDLE`.
 pub fn tls() -> anyhow::Result<TlsConnector> {
     shared().map(TlsConnector::from)
 }
 
-/// The file with the authorities that the system trusts.
-pub fn system_bundle() -> Option<&'static str> {
-    CA_BUNDLES.into_iter().find(|path| std::fs::metadata(path).is_ok_and(|file| file.len() > 0))
+/// The system's authorities, and those in `AWS_CA_BUNDLE`.
+pub fn trusted_by_default() -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let mut trusted = rustls_native_certs::load_native_certs().certs;
+    if let Some(path) = std::env::var("AWS_CA_BUNDLE").ok().filter(|path| !path.is_empty()) {
+        trusted.extend(authorities(&path)?);
+    }
+    Ok(trusted)
 }
 
 /// The certificates of a PEM file. At least one of them can be trusted.
@@ -42,19 +42,16 @@ pub(crate) fn shared() -> anyhow::Result<Arc<ClientConfig>> {
     if let Some(config) = CONFIG.get() {
         return Ok(config.clone());
     }
-    let own = std::env::var("AWS_CA_BUNDLE").ok().filter(|path| !path.is_empty());
-    let paths: Vec<&str> = own.as_deref().into_iter().chain(system_bundle()).collect();
-    ensure!(!paths.is_empty(), "no certificate authority is trusted: set AWS_CA_BUNDLE");
-    let config = only(&paths)?;
+    let trusted = trusted_by_default()?;
+    ensure!(!trusted.is_empty(), "no certificate authority is trusted: set AWS_CA_BUNDLE");
+    let config = only(trusted)?;
     Ok(CONFIG.get_or_init(|| config).clone())
 }
 
-/// Trusts only the authorities in these files.
-pub(crate) fn only(paths: &[&str]) -> anyhow::Result<Arc<ClientConfig>> {
+/// Trusts only these authorities.
+pub(crate) fn only(trusted: Vec<CertificateDer<'static>>) -> anyhow::Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
-    for path in paths {
-        roots.add_parsable_certificates(authorities(path)?);
-    }
+    roots.add_parsable_certificates(trusted);
     #[allow(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider);

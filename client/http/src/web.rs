@@ -62,7 +62,7 @@ pub async fn fetch(
 impl Web {
     /// Trusts only the authorities in a PEM file.
     pub fn trusting(path: &str) -> anyhow::Result<Web> {
-        Ok(Web { tls: Some(trust::only(&[path])?), ..Web::default() })
+        Ok(Web { tls: Some(trust::only(trust::authorities(path)?)?), ..Web::default() })
     }
 
     /// Connects through a proxy. The error does not quote the URL, which may have a password.
@@ -168,7 +168,7 @@ impl Web {
         let tls = match &self.tls {
             Some(tls) => tls.clone(),
             None if is_tls => trust::shared()?,
-            None => trust::only(&[])?,
+            None => trust::only(Vec::new())?,
         };
 
         let mut client = Client::builder()

@@ -1,7 +1,8 @@
 //! The messages of `application/vnd.amazon.eventstream`, in which a response consists of events
 //! with JSON payloads.
 //!
-//! Must not know what an event means.
+//! Must not know what an event means. `aws-smithy-eventstream` takes three times as long for a
+//! small event, and every subscription sends many of those.
 //!
 //! A message, all numbers big-endian: its length (4 bytes), that of its headers (4), CRC32 of these
 //! 8 bytes (4), headers, payload, CRC32 of all before (4). A header: length of its name (1), name,

@@ -46,7 +46,8 @@ impl Route {
         }
         for (own, sent) in segments(self.path).zip(segments(parts.uri.path())) {
             if let Some(name) = label(own) {
-                input.push(name.to_owned(), Value::Untyped(percent_decoded(sent)));
+                let value = percent_encoding::percent_decode_str(sent).decode_utf8_lossy();
+                input.push(name.to_owned(), Value::Untyped(value.into_owned()));
             }
         }
     }
@@ -58,12 +59,6 @@ fn segments(path: &str) -> impl Iterator<Item = &str> {
 
 fn label(segment: &str) -> Option<&str> {
     segment.strip_prefix('{')?.strip_suffix('}')
-}
-
-/// A segment is escaped like the value of a form, except that `+` and `&` stand for themselves.
-fn percent_decoded(segment: &str) -> String {
-    let form = format!("={}", segment.replace('+', "%2B").replace('&', "%26"));
-    form_urlencoded::parse(form.as_bytes()).map(|(_, value)| value).collect()
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ impl<'a> Signature<'a> {
         let Fields { signed_headers, time, signature, .. } = &self.fields;
         let request = sigv4::canonical_request(self.parts, signed_headers, payload);
         let text = sigv4::string_to_sign(time, self.scope(), &request);
-        let matches = sigv4::unhex(signature).is_some_and(|sent| key.verify(&text, &sent));
+        let matches = hex::decode(signature.as_bytes()).is_ok_and(|sent| key.verify(&text, &sent));
         matches.then_some(()).ok_or_else(errors::mismatch)
     }
 

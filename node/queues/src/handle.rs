@@ -62,5 +62,5 @@ impl HandleKey {
 pub fn record_id(incarnation: Incarnation, number: SequenceNumber) -> String {
     let SequenceNumber { creation_second, shard, counter, record_second } = number;
     let parts = [incarnation.0, creation_second, shard.index().into(), counter, record_second];
-    tristream_proto::sigv4::hex(&Md5::digest(parts.map(u64::to_le_bytes).as_flattened()))
+    hex::encode(Md5::digest(parts.map(u64::to_le_bytes).as_flattened()))
 }

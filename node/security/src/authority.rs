@@ -16,7 +16,7 @@ use rustls::crypto::{CryptoProvider, ring as ring_provider};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use tristream_proto::sigv4::{NATIVE_SERVER_NAME, hex};
+use tristream_proto::sigv4::NATIVE_SERVER_NAME;
 
 use crate::{Secret, Secrets};
 
@@ -120,7 +120,7 @@ pub fn of_tls_ports(secret: &Secret) -> Result<(CertificateParams, KeyPair), Err
 /// The name of a zone can be any text, so it is hashed.
 fn name(zone: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, zone.as_bytes());
-    format!("zone-{}{DOMAIN}", hex(&digest.as_ref()[..16]))
+    format!("zone-{}{DOMAIN}", hex::encode(&digest.as_ref()[..16]))
 }
 
 fn authority(secret: &Secret) -> Result<(CertificateParams, KeyPair), Error> {
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     fn secrets(numbers: &[u8]) -> Secrets {
-        let lines: Vec<String> = numbers.iter().map(|number| hex(&[*number; 32])).collect();
+        let lines: Vec<String> = numbers.iter().map(|number| hex::encode([*number; 32])).collect();
         Secrets::parse(&lines.join("\n")).expect("secrets")
     }
 

@@ -126,7 +126,7 @@ mod tests {
             "7fa39e800061dd9f6ff5e970",
             "fabfbb8984738ff227efd4096d9b717c",
         ];
-        assert_eq!(tristream_proto::sigv4::hex(&stored), expected.concat());
+        assert_eq!(hex::encode(&stored), expected.concat());
     }
 
     proptest! {

@@ -9,7 +9,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
-use tristream_proto::sigv4::{Credentials, hex, unhex};
+use tristream_proto::sigv4::Credentials;
 
 /// The length of a secret.
 pub const SECRET_BYTES: usize = 32;
@@ -27,7 +27,7 @@ pub struct Secret {
 impl Secret {
     /// The secret that consists of these random bytes.
     pub fn new(bytes: [u8; SECRET_BYTES]) -> Secret {
-        Secret { bytes, id: hex(&derive(&bytes, b"id")[..8]) }
+        Secret { bytes, id: hex::encode(&derive(&bytes, b"id")[..8]) }
     }
 
     /// A public name for it.
@@ -91,7 +91,7 @@ impl Secrets {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let bytes = unhex(line).and_then(|bytes| bytes.try_into().ok());
+            let bytes = hex::decode(line).ok().and_then(|bytes| bytes.try_into().ok());
             let secret = bytes.map(Secret::new).ok_or_else(|| {
                 format!("line {} is not 64 hexadecimal digits (`openssl rand -hex 32`)", at + 1)
             })?;
@@ -107,7 +107,7 @@ impl Secrets {
 
     /// The text of their file.
     pub fn text(&self) -> String {
-        self.0.iter().map(|secret| hex(&secret.bytes) + "\n").collect()
+        self.0.iter().map(|secret| hex::encode(secret.bytes) + "\n").collect()
     }
 
     /// The newest one.

@@ -137,8 +137,7 @@ fn escaped(text: &str) -> String {
     // XML has no way to write most of these.
     let is_illegal =
         |c: char| (c.is_control() && c != '\n') || matches!(c, '\u{fffe}' | '\u{ffff}');
-    let text = text.replace(is_illegal, " ").replace('&', "&amp;");
-    text.replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+    quick_xml::escape::escape(text.replace(is_illegal, " ")).into_owned()
 }
 
 #[cfg(test)]

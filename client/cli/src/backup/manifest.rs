@@ -179,7 +179,7 @@ impl Manifest {
 }
 
 pub(super) fn sha256(content: &[u8]) -> String {
-    tristream_proto::sigv4::hex(&Sha256::digest(content))
+    hex::encode(Sha256::digest(content))
 }
 
 pub(super) fn manifest_name(run: u64) -> String {

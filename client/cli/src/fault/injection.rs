@@ -1,7 +1,5 @@
 //! Makes a subcommand of each fault in the catalog, and reads its flags. Pure.
 
-use std::time::Duration;
-
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, Subcommand};
 use serde_json::{Value, json};
@@ -177,16 +175,7 @@ fn value(unit: Unit, text: &str) -> Result<Value, String> {
 
 /// Reads a time such as `100ms`, `30s` or `2m`, in milliseconds.
 pub(super) fn millis(text: &str) -> Result<u64, String> {
-    let digits = text.strip_suffix("ms");
-    let time = match digits {
-        Some(digits) if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) => {
-            digits.parse().ok().map(Duration::from_millis)
-        }
-        Some(_) => None,
-        None => when::duration(text),
-    };
-    let time = time.and_then(|time| u64::try_from(time.as_millis()).ok());
-    time.ok_or_else(|| "expected a number with ms, s or m, such as 100ms".to_owned())
+    when::millis(text).ok_or_else(|| "expected a number with ms, s or m, such as 100ms".to_owned())
 }
 
 /// Reads `5%`, or a number up to 1.

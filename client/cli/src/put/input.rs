@@ -4,9 +4,9 @@
 
 use std::io;
 
-use super::encoding::NotLines;
 use super::format::{Item, Parser, Unreadable};
 use super::lines::{self, Lines};
+use crate::binary::Binary;
 
 pub(super) struct Input {
     /// `None` after the end.
@@ -18,7 +18,7 @@ pub(super) struct Input {
 #[derive(Debug)]
 pub(super) enum Error {
     Io(io::Error),
-    NotLines(NotLines),
+    Binary(Binary),
     Format(Unreadable),
 }
 
@@ -41,7 +41,7 @@ impl Input {
                     self.parser.finish().map_err(Error::Format)?;
                 }
                 Err(lines::Error::Io(error)) => return Err(Error::Io(error)),
-                Err(lines::Error::NotLines(why)) => return Err(Error::NotLines(why)),
+                Err(lines::Error::Binary(why)) => return Err(Error::Binary(why)),
             }
         }
     }

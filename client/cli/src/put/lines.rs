@@ -1,29 +1,46 @@
 //! Reads an input as lines of bytes, and keeps at most the size of a record of each, so that a long
 //! line cannot fill the memory.
 //!
-//! Invariant: no line is returned before the beginning of the input has shown that it consists of
-//! lines.
+//! Invariant: no line is returned before the beginning of the input has shown that it is text, and
+//! no line waits for the bytes after its end.
 
 use std::io;
 
 use bytes::{Buf, BytesMut};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tristream_proto::domain::limits::RECORD_DATA_BYTES_CEILING;
 
-use super::encoding::{self, Encoding, NotLines};
+use crate::binary::{self, Binary};
 
-/// Bytes that are read at once, and by which the encoding is told if no line ends in them.
+/// Bytes that are read at once, and by which the input is judged if no line ends in them.
 const CHUNK: usize = 64 << 10;
+
+/// How an input is divided into lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// The bytes between two LF are left alone.
+    Binary,
+    /// A line ends with LF or CRLF.
+    Text,
+    /// A line also ends with CR.
+    Csv,
+}
 
 pub(super) struct Lines {
     input: Box<dyn AsyncRead + Send + Unpin>,
-    /// Whether the bytes between two `\n` are left alone.
-    binary: bool,
+    mode: Mode,
     at_end: bool,
-    /// `None` until enough was read to tell.
-    encoding: Option<Encoding>,
+    /// Whether the beginning of the input has been accepted.
+    has_begun: bool,
+    /// Present if the input has the byte-order mark of UTF-16.
+    utf16: Option<Decoder>,
     /// What was read and is not part of a line yet.
     text: BytesMut,
+    /// How many bytes of the input were read.
+    read_bytes: usize,
+    /// What has ended the last line.
+    ending: &'static [u8],
     /// The part of the next line that was read. Kept here, so that a dropped call of `next` loses
     /// nothing.
     begun: Option<Line>,
@@ -35,24 +52,24 @@ pub(super) enum Error {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    NotLines(#[from] NotLines),
+    Binary(#[from] Binary),
 }
 
-/// A line without its end: `\n` or, in text, `\r\n`.
+/// A line without its ending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Line {
     bytes: Vec<u8>,
     /// Bytes that were left out because the line is too long.
     beyond: usize,
-    /// Whether a `\r` was taken off its end.
-    had_return: bool,
+    /// The ending of the line before it, which a quoted field of CSV keeps.
+    pub(super) previous_ending: &'static [u8],
 }
 
 impl From<&str> for Line {
     fn from(text: &str) -> Line {
         let mut line = Line::default();
         line.extend(text.as_bytes());
-        line.ended(true)
+        line.ended(Mode::Binary)
     }
 }
 
@@ -72,11 +89,6 @@ impl Line {
         &self.bytes
     }
 
-    /// The line end that was taken off.
-    pub(super) fn end(&self) -> &'static [u8] {
-        if self.had_return { b"\r\n" } else { b"\n" }
-    }
-
     fn extend(&mut self, more: &[u8]) {
         // One byte over: the `\r` of a line end is taken off later.
         let room = (RECORD_DATA_BYTES_CEILING + 1).saturating_sub(self.bytes.len());
@@ -85,10 +97,9 @@ impl Line {
         self.beyond += beyond.len();
     }
 
-    fn ended(mut self, binary: bool) -> Line {
-        if !binary && self.beyond == 0 && self.bytes.last() == Some(&b'\r') {
-            self.bytes.pop();
-            self.had_return = true;
+    fn ended(mut self, mode: Mode) -> Line {
+        if mode == Mode::Text && self.beyond == 0 {
+            self.bytes.pop_if(|last| *last == b'\r');
         }
         let beyond = self.bytes.len().saturating_sub(RECORD_DATA_BYTES_CEILING);
         self.bytes.truncate(RECORD_DATA_BYTES_CEILING);
@@ -98,74 +109,108 @@ impl Line {
 }
 
 impl Lines {
-    /// The lines of an input: of text, or of `binary` data.
-    pub(super) fn new(input: Box<dyn AsyncRead + Send + Unpin>, binary: bool) -> Lines {
-        let encoding = binary.then_some(Encoding::Same);
-        Lines { input, binary, at_end: false, encoding, text: BytesMut::new(), begun: None }
+    pub(super) fn new(input: Box<dyn AsyncRead + Send + Unpin>, mode: Mode) -> Lines {
+        Lines {
+            input,
+            mode,
+            at_end: false,
+            has_begun: mode == Mode::Binary,
+            utf16: None,
+            text: BytesMut::new(),
+            read_bytes: 0,
+            ending: b"",
+            begun: None,
+        }
     }
 
     /// The next line; the last one needs no end. A call that is dropped before it returns loses
     /// nothing.
     pub(super) async fn next(&mut self) -> Result<Option<Line>, Error> {
+        if !self.has_begun {
+            self.begin().await?;
+        }
+
         loop {
-            if !self.fill().await? {
-                return Ok(self.begun.take().map(|line| line.ended(self.binary)));
+            while self.text.is_empty() && !self.at_end {
+                self.read().await?;
+                self.decode()?;
             }
-            let end = self.text.iter().position(|byte| *byte == b'\n');
+            if self.text.is_empty() {
+                return Ok(self.begun.take().map(|line| line.ended(self.mode)));
+            }
+
+            let completes_crlf =
+                self.begun.is_none() && self.ending == b"\r" && self.text[0] == b'\n';
+            if completes_crlf {
+                self.ending = b"\r\n";
+                self.text.advance(1);
+                continue;
+            }
+
+            let end = self.find_ending();
             let line = self.begun.get_or_insert_default();
+            line.previous_ending = self.ending;
             line.extend(&self.text[..end.unwrap_or(self.text.len())]);
-            self.text.advance(end.map_or(self.text.len(), |end| end + 1));
-            if end.is_some() {
-                return Ok(self.begun.take().map(|line| line.ended(self.binary)));
-            }
+            let Some(end) = end else {
+                self.text.clear();
+                continue;
+            };
+
+            self.ending = if self.text[end] == b'\r' { b"\r" } else { b"\n" };
+            self.text.advance(end + 1);
+            return Ok(self.begun.take().map(|line| line.ended(self.mode)));
         }
     }
 
-    /// Reads until there is text. `false` at the end of the input.
-    async fn fill(&mut self) -> Result<bool, Error> {
-        while self.encoding.is_none() {
-            // Waiting delays nobody, because no line has ended yet.
+    fn find_ending(&self) -> Option<usize> {
+        match self.mode {
+            Mode::Csv => memchr::memchr2(b'\n', b'\r', &self.text),
+            Mode::Binary | Mode::Text => memchr::memchr(b'\n', &self.text),
+        }
+    }
+
+    /// Removes the byte-order mark, and refuses a binary input.
+    async fn begin(&mut self) -> Result<(), Error> {
+        // Waiting delays nobody, because no line has ended yet.
+        while !self.at_end && self.text.len() < CHUNK && self.find_ending().is_none() {
             self.read().await?;
-            if self.at_end || self.text.len() >= CHUNK || self.text.contains(&b'\n') {
-                self.begin()?;
+        }
+        self.has_begun = true;
+
+        if let Some((encoding, mark)) = Encoding::for_bom(&self.text) {
+            self.text.advance(mark);
+            if encoding != UTF_8 {
+                self.utf16 = Some(encoding.new_decoder_without_bom_handling());
             }
         }
-        while self.text.is_empty() {
-            self.read().await?;
-            if self.at_end {
-                if let Some(Encoding::Utf16(utf16)) = &self.encoding {
-                    utf16.end()?;
-                }
-                return Ok(false);
-            }
-            self.decode()?;
-        }
-        Ok(true)
+        self.decode()?;
+        Ok(binary::check(&self.text)?)
     }
 
     async fn read(&mut self) -> io::Result<()> {
-        // A terminal would wait for another end.
-        if !self.at_end {
-            self.text.reserve(CHUNK);
-            self.at_end = self.input.read_buf(&mut self.text).await? == 0;
-        }
+        self.text.reserve(CHUNK);
+        let count = self.input.read_buf(&mut self.text).await?;
+        self.read_bytes += count;
+        self.at_end = count == 0;
         Ok(())
     }
 
-    /// Tells the encoding by what was read so far.
-    fn begin(&mut self) -> Result<(), Error> {
-        let (encoding, mark) = encoding::detect(&self.text)?;
-        self.text.advance(mark);
-        self.encoding = Some(encoding);
-        Ok(self.decode()?)
-    }
-
-    /// Decodes what was read.
+    /// Converts what was just read from UTF-16.
     fn decode(&mut self) -> io::Result<()> {
-        if let Some(Encoding::Utf16(utf16)) = &mut self.encoding {
-            let read = std::mem::take(&mut self.text);
-            utf16.decode(&read, &mut self.text)?;
+        let Some(decoder) = &mut self.utf16 else { return Ok(()) };
+        let room = decoder.max_utf8_buffer_length_without_replacement(self.text.len());
+        let mut text = BytesMut::zeroed(room.unwrap_or_default());
+        let (result, read, written) =
+            decoder.decode_to_utf8_without_replacement(&self.text, &mut text, self.at_end);
+
+        if let DecoderResult::Malformed(length, after) = result {
+            let unread = self.text.len() - read;
+            let at = self.read_bytes - unread - usize::from(length + after);
+            let why = format!("invalid UTF-16 at byte {at}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
+        text.truncate(written);
+        self.text = text;
         Ok(())
     }
 }
@@ -177,7 +222,7 @@ mod tests {
     use super::*;
 
     async fn read(text: Vec<u8>) -> Vec<(usize, Option<Vec<u8>>)> {
-        let mut lines = Lines::new(Box::new(io::Cursor::new(text)), false);
+        let mut lines = Lines::new(Box::new(io::Cursor::new(text)), Mode::Text);
         let mut out = vec![];
         while let Some(line) = lines.next().await.expect("memory can be read") {
             out.push((line.len(), line.complete()));
@@ -206,18 +251,14 @@ mod tests {
     }
 
     /// The lines of an input that comes in pieces of this size, and why it ended.
-    async fn read_in_pieces(
-        text: &[u8],
-        size: usize,
-        binary: bool,
-    ) -> (Vec<String>, Option<Error>) {
+    async fn read_in_pieces(text: &[u8], size: usize, mode: Mode) -> (Vec<String>, Option<Error>) {
         let (mut pieces, input) = tokio::io::duplex(size);
         let write = async move {
             // Fails when the lines are dropped before their end.
             let _ = pieces.write_all(text).await;
         };
         let read = async move {
-            let mut lines = Lines::new(Box::new(input), binary);
+            let mut lines = Lines::new(Box::new(input), mode);
             let mut out = vec![];
             loop {
                 match lines.next().await {
@@ -243,7 +284,7 @@ mod tests {
         let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
         for input in [text.as_bytes(), marked.as_bytes(), &little, &big] {
             for size in [1, 2, 3, 7, 1000] {
-                let (lines, error) = read_in_pieces(input, size, false).await;
+                let (lines, error) = read_in_pieces(input, size, Mode::Text).await;
                 assert_eq!(lines, expected, "{input:?} in pieces of {size}: {error:?}");
                 assert!(error.is_none(), "{error:?}");
             }
@@ -254,14 +295,45 @@ mod tests {
     async fn what_is_no_text_gives_no_line_unless_it_is_wanted() {
         let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03K\xe4J\xe2\n\x02\0";
         for size in [1, 1000] {
-            let (lines, error) = read_in_pieces(gzip, size, false).await;
+            let (lines, error) = read_in_pieces(gzip, size, Mode::Text).await;
             assert!(lines.is_empty(), "{lines:?}");
-            assert!(matches!(error, Some(Error::NotLines(_))), "{lines:?}");
+            assert!(matches!(error, Some(Error::Binary(_))), "{lines:?}");
         }
-        let (lines, error) = read_in_pieces(gzip, 5, true).await;
+        let (lines, error) = read_in_pieces(gzip, 5, Mode::Binary).await;
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(error.is_none(), "{lines:?}");
-        let (lines, _) = read_in_pieces(b"\xef\xbb\xbfa\r\nb\rc\r", 5, true).await;
+        let (lines, _) = read_in_pieces(b"\xef\xbb\xbfa\r\nb\rc\r", 5, Mode::Binary).await;
         assert_eq!(lines, [r"\xef\xbb\xbfa\r", r"b\rc\r"]);
+    }
+
+    #[tokio::test]
+    async fn damaged_utf16_is_an_error_that_names_the_place() {
+        for damaged in [&b"a\0b"[..], b"a\0\x00\xdcb\0", b"a\0\x3d\xd8", b"a\0\x3d\xd8b\0"] {
+            let input = [b"\xff\xfe", damaged].concat();
+            let error = read_in_pieces(&input, 3, Mode::Text).await.1.expect("damaged");
+            assert!(error.to_string().ends_with("at byte 4"), "{damaged:?}: {error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lone_carriage_return_ends_only_a_line_of_csv() {
+        for size in [1, 2, 1000] {
+            let input = b"a\rb\r\nc\n\r\rd\r";
+            let (lines, _) = read_in_pieces(input, size, Mode::Csv).await;
+            assert_eq!(lines, ["a", "b", "c", "", "", "d"]);
+            let (lines, _) = read_in_pieces(input, size, Mode::Text).await;
+            assert_eq!(lines, [r"a\rb", "c", r"\r\rd"]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_line_of_a_pipe_does_not_wait_for_the_next() {
+        for (text, mode) in [("a\n", Mode::Text), ("a\r", Mode::Csv), ("a\r\n", Mode::Csv)] {
+            let (mut pipe, input) = tokio::io::duplex(100);
+            pipe.write_all(text.as_bytes()).await.unwrap();
+            let mut lines = Lines::new(Box::new(input), mode);
+            let line = tokio::time::timeout(std::time::Duration::from_secs(1), lines.next()).await;
+            assert_eq!(line.unwrap().unwrap().unwrap().kept(), b"a");
+        }
     }
 }

@@ -226,6 +226,7 @@ pub(super) mod sample {
             created: Timestamp(1_795_255_200_000),
             leaders: vec![None; shards.len()],
             map: ShardMap::new(MapVersion(5), shards).expect("tiles"),
+            record_bytes_max: None,
         }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
@@ -14,6 +14,7 @@ use anyhow::{Context, bail, ensure};
 use tristream_proto::sigv4::Credentials;
 
 use super::{Key, Proof, Recipe, Role};
+use crate::text;
 
 const VARIABLES: [&str; 8] = [
     "AWS_ACCESS_KEY_ID",
@@ -25,8 +26,6 @@ const VARIABLES: [&str; 8] = [
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_STS",
 ];
-/// It only keeps a wrong file out of memory.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 type Values = BTreeMap<String, String>;
 
@@ -184,31 +183,13 @@ impl SharedFile {
             return Ok(Some(text.clone()));
         }
         let (text, is_file) = match File::open(&self.path) {
-            _ if self.path.as_os_str() == "-" => (decode(&mut io::stdin())?, false),
+            _ if self.path.as_os_str() == "-" => (text::read(io::stdin())?, false),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error.into()),
-            Ok(mut file) => (decode(&mut file)?, file.metadata()?.is_file()),
+            Ok(file) => (text::read(&file)?, file.metadata()?.is_file()),
         };
         Ok(Some(if is_file { text } else { self.piped.get_or_init(|| text).clone() }))
     }
-}
-
-/// Reads UTF-8, or the UTF-16 that a redirection in PowerShell writes.
-fn decode(input: &mut dyn Read) -> anyhow::Result<String> {
-    let mut bytes = Vec::new();
-    let length = input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    ensure!(length as u64 <= FILE_BYTES_MAX, "it is too large");
-    let utf16 = |order: fn([u8; 2]) -> u16| {
-        let units = bytes.as_chunks().0.iter().copied().map(order);
-        String::from_utf16(&Vec::from_iter(units)).ok()
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.filter(|it| !it.contains('\0'));
-    Ok(text.context("it is not Unicode text: save it as UTF-8")?.replace('\u{feff}', ""))
 }
 
 /// The key of one profile. The last value wins, so a new key can be appended to the file.
@@ -221,11 +202,14 @@ fn take_key(values: &mut Values) -> Option<Credentials> {
     Some(Credentials { access_key_id, secret_access_key: values.remove("aws_secret_access_key")? })
 }
 
-/// The settings in the sections that have one of these headers.
+/// The settings in the sections that have one of these headers. `rust-ini` would let a line without
+/// `=` hide the next header, and so take the key of another profile.
 fn values(text: &str, headers: &[String]) -> Values {
     let mut is_inside = false;
     let mut values = BTreeMap::new();
     for line in text.lines() {
+        // A file that was appended to another brings its own byte-order mark.
+        let line = line.trim_start_matches('\u{feff}');
         // No key and no name of a user has a character that begins a comment.
         let line = line.split(['#', ';']).next().unwrap_or_default().trim();
         if let Some(header) = line.strip_prefix('[') {

@@ -11,6 +11,7 @@ use tristream_proto::domain::Timestamp;
 use tristream_proto::sigv4::{OWN_REGION, escape};
 
 use super::{Environment, Key, NoKey, Proof, Recipe};
+use crate::xml::element;
 use crate::{FetchError, Limits, Web};
 
 const LIMITS: Limits = Limits::new(Duration::from_secs(10), 1 << 20);
@@ -153,9 +154,4 @@ impl Sts {
 #[allow(clippy::disallowed_methods, reason = "STS compares the signature with real time")]
 fn now() -> Timestamp {
     Timestamp(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-/// The text of the first element of this name. Credentials have no character that XML escapes.
-pub(super) fn element(xml: &str, name: &str) -> Option<String> {
-    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim().to_owned())
 }

@@ -129,7 +129,7 @@ proptest! {
     #[test]
     fn an_element_is_read_whole_or_not_at_all(text in "[a-z/+=.]{0,9}", end in 0..30_usize) {
         let xml = format!("<AB>x</AB><A>{text}</A>");
-        let expected = (end > 13 + text.len()).then_some(text);
-        prop_assert_eq!(sts::element(&xml[..end.min(xml.len())], "A"), expected);
+        let expected = (end >= xml.len()).then_some(text);
+        prop_assert_eq!(crate::xml::element(&xml[..end.min(xml.len())], "A"), expected);
     }
 }

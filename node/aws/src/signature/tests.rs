@@ -60,7 +60,7 @@ fn completed(text: &str, names: &str) -> String {
     let (parts, body) = parse(text.as_bytes()).unwrap();
     let request = sigv4::canonical_request(&parts, names, &payload_hash(body));
     let signed = sigv4::string_to_sign(&format_time(NOW), SCOPE, &request);
-    text.replace("SIGNATURE", &sigv4::hex(&SigningKey::new(SECRET, SCOPE).sign(&signed)))
+    text.replace("SIGNATURE", &hex::encode(SigningKey::new(SECRET, SCOPE).sign(&signed)))
 }
 
 /// A request with the body `{}` in which the headers `names` are signed.

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tristream_http::credentials::{Environment, Source, Sts};
-use tristream_http::{Limits, Web, system_bundle};
+use tristream_http::{Limits, Web};
 
 use super::{KeyError, Kms};
 use crate::world::World;
@@ -111,9 +111,11 @@ fn context(stream: &str) -> Value {
 
 /// As in the AWS SDKs, `bundle` replaces the authorities of the system.
 fn trusting(bundle: Option<String>) -> anyhow::Result<Web> {
-    let path = bundle.as_deref().or(system_bundle());
-    let path = path.context("kms_endpoint needs trusted certificates: set AWS_CA_BUNDLE")?;
-    Web::trusting(path)
+    if let Some(path) = bundle {
+        return Web::trusting(&path);
+    }
+    tristream_http::tls().context("kms_endpoint needs trusted certificates")?;
+    Ok(Web::default())
 }
 
 /// KMS's error as Kinesis names it. `None` if KMS itself has failed, or something else has

@@ -23,7 +23,7 @@ pub(super) fn client_flags<'a>(
         flags += &format!(" --endpoint {}", peers.join(","));
     }
     if is_secure && layout.dir.as_os_str() != DIR_DEFAULT {
-        flags += &format!(" --secrets {}", quoted(&layout.dir.join(security::UP_SECRETS)));
+        flags += &format!(" --secrets {}", quoted(layout.dir.join(security::UP_SECRETS)));
     }
     flags
 }
@@ -53,7 +53,7 @@ pub(super) fn for_refused(
     let mut new = layout.dir.components().as_path().as_os_str().to_owned();
     new.push("-restored");
     let secret = if is_secure {
-        format!(" --secret-file {}", quoted(&layout.dir.join(security::UP_SECRETS)))
+        format!(" --secret-file {}", quoted(layout.dir.join(security::UP_SECRETS)))
     } else {
         String::new()
     };
@@ -61,7 +61,7 @@ pub(super) fn for_refused(
         "{cause} Begin a new cluster from a backup, or from one of the directories with `tristream restore {} \
          --data-dir {}{secret}`. Each may lack other records, so restore them all and compare the reports.",
         quoted(&first.dir),
-        quoted(new.as_ref())
+        quoted(new)
     )
 }
 

@@ -75,16 +75,18 @@ impl Splitter {
 
     /// Returns the row that this line completes.
     pub(super) fn push(&mut self, number: u64, line: &Line) -> Option<Row> {
-        let state = if self.open.is_some() { State::Quoted } else { State::FieldStart };
+        let (state, line_break) = match self.open {
+            Some(_) => (State::Quoted, line.previous_ending),
+            None => (State::FieldStart, &[][..]),
+        };
         let mut row = self.open.take().unwrap_or_else(|| Row { line: number, ..Row::default() });
         let (state, is_valid) = self.follow_quotes(state, line.kept());
-        let end = if state == State::Quoted { line.end() } else { b"" };
-        row.bytes += line.len() + end.len();
+        row.bytes += line_break.len() + line.len();
         if row.bytes > RECORD_DATA_BYTES_CEILING {
             row.flaw = Some(too_long());
         } else {
+            row.data.extend_from_slice(line_break);
             row.data.extend_from_slice(line.kept());
-            row.data.extend_from_slice(end);
         }
         if !is_valid {
             row.flaw =
@@ -118,7 +120,7 @@ impl Splitter {
                 (State::Quoted, _) | (State::FieldStart | State::AfterQuote, b'"') => State::Quoted,
                 _ if byte == self.separator => State::FieldStart,
                 (State::FieldStart | State::Unquoted, _) => State::Unquoted,
-                (State::AfterQuote | State::Closed, b' ' | b'\t' | b'\r') => State::Closed,
+                (State::AfterQuote | State::Closed, b' ' | b'\t') => State::Closed,
                 (State::AfterQuote | State::Closed, _) => {
                     is_valid = false;
                     State::Unquoted

@@ -8,6 +8,8 @@ const QUOTED: &str = "has quotes, which are taken literally and may end up in th
                       if the input is CSV, add --format csv";
 const OPEN_QUOTE: &str = "ends within quotes, but each line becomes a record of its own; \
                           if the input is CSV, add --format csv";
+const RETURN: &str = "has a carriage return, which does not end a line; \
+                      if the input is CSV, add --format csv";
 const JSON: &str = "looks like JSON; to take the key from a member, use --format jsonl \
                     --key-field NAME";
 const NO_DELIMITER: &str = "does not contain the delimiter, so the whole line is its only field; \
@@ -39,6 +41,9 @@ impl Plain {
         let Some(data) = line.complete() else {
             return output.record(number, bytes, Err(too_long()));
         };
+        if number == 1 && data.trim_ascii_end().contains(&b'\r') {
+            output.warn(number, RETURN);
+        }
         let key = match self.key {
             // A blank line has no key, and many files end with one.
             Some(_) if data.trim_ascii().is_empty() => return,

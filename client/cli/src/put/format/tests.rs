@@ -4,7 +4,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::super::lines::Lines;
+use super::super::lines::{Lines, Mode};
 use super::*;
 
 /// What a parser made of an input.
@@ -31,7 +31,8 @@ fn jsonl(key: &str) -> Parser {
 }
 
 fn parse(mut parser: Parser, input: impl AsRef<[u8]>) -> Parsed {
-    let mut lines = Lines::new(Box::new(std::io::Cursor::new(input.as_ref().to_vec())), false);
+    let mode = if matches!(parser.kind, Kind::Csv(_)) { Mode::Csv } else { Mode::Text };
+    let mut lines = Lines::new(Box::new(std::io::Cursor::new(input.as_ref().to_vec())), mode);
     let mut all = std::iter::from_fn(|| futures::executor::block_on(lines.next()).unwrap());
     let read = all.try_for_each(|line| parser.push(line)).and_then(|()| parser.finish());
     let mut parsed = Parsed { error: read.err().map(|it| it.to_string()), ..Parsed::default() };
@@ -74,6 +75,10 @@ fn one_customer_has_one_key_however_the_csv_is_written() {
         "customer,\"long\nname\"\nalice,\"a\n\nb\"\n\"Smith, J\",\"\"\"\n\"\n",
         "customer,item\nalice,tea\n\u{feff}customer,item\n\"Smith, J\",tea\n",
         "customer\nalice\n\"Smith, J\"\n",
+        "customer,item\ralice,tea\r\"Smith, J\",tea\r",
+        "customer,item\ralice,tea\r\"Smith, J\",tea\n",
+        "customer,item\ralice,\"green\ntea\"\r\"Smith, J\",tea",
+        "customer,item\r\r\nalice,tea\r\r\n\"Smith, J\",tea\r\r\n",
     ] {
         for key in ["customer", "1"] {
             let parsed = parse(csv(key), input);
@@ -240,12 +245,12 @@ fn what_a_csv_writer_writes_is_read_back() {
         let mut keys = vec![];
         let mut rows = vec![];
         for _ in 0..random.random_range(1..6) {
-            let parts = ["a", "é", " ", ",", ";", "\t", "|", "\"", "\n", "\r\n"];
+            let parts = ["a", "é", " ", ",", ";", "\t", "|", "\"", "\n", "\r\n", "\r"];
             let [before, key, after] = [0; 3].map(|_| random_text(&mut random, &parts, 5));
             keys.push(format!("<{key}>"));
             rows.push(write(&[before, format!("<{key}>"), after]));
         }
-        let end = *["\n", "\r\n"].choose(&mut random).unwrap();
+        let end = *["\n", "\r\n", "\r"].choose(&mut random).unwrap();
         let input = write(&["x", "key", "y"].map(str::to_owned)) + end + &rows.join(end);
 
         let parsed = parse(csv("key"), &input);

@@ -9,7 +9,6 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tristream_aws::validate::{Checks, Pattern, Text};
 use tristream_aws::{Exception, Members, partition};
-use tristream_proto::sigv4::hex;
 use tristream_router::access::assumed_role_arn;
 use tristream_security::directory::ROLE_PREFIX;
 use tristream_security::session::Session;
@@ -41,7 +40,7 @@ pub(super) fn resource(caller: Caller<'_>, input: &Members) -> String {
 /// The `AssumedRoleId` of the session that has this ARN.
 pub(super) fn session_id(arn: &str) -> String {
     let (role, session) = arn.rsplit_once('/').unwrap_or_default();
-    format!("AROA{:.17}:{session}", hex(&Sha256::digest(role)).to_uppercase())
+    format!("AROA{:.17}:{session}", hex::encode(Sha256::digest(role)).to_uppercase())
 }
 
 pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Members) -> Outcome {

@@ -2,15 +2,10 @@
 //!
 //! Invariant: no input causes a panic. Must not verify anything: clients do that.
 
-use chrono::{DateTime, NaiveDateTime};
+use chrono::DateTime;
 use tristream_proto::domain::Timestamp;
-
-const INTEGER: u8 = 0x02;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
-/// The version field, which a certificate of version 1 omits.
-const VERSION: u8 = 0xa0;
+use x509_cert::certificate::{CertificateInner, Raw, Version};
+use x509_cert::der::Decode;
 
 /// When a certificate is valid, in seconds since the Unix epoch. Both ends are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,17 +16,11 @@ pub(super) struct Validity {
 
 impl Validity {
     /// The validity of a DER certificate, and whether it has version 3. `None` if it is malformed.
-    pub(super) fn of(mut der: &[u8]) -> Option<(Validity, bool)> {
-        let mut fields = take(&mut take(&mut der, SEQUENCE)?, SEQUENCE)?;
-        let is_version_3 = take(&mut fields, VERSION) == Some(&[INTEGER, 1, 2]);
-        // The serial number, the signature algorithm and the issuer.
-        for tag in [INTEGER, SEQUENCE, SEQUENCE] {
-            take(&mut fields, tag)?;
-        }
-        let mut times = take(&mut fields, SEQUENCE)?;
-        let not_before = take_time(&mut times)?;
-        let not_after = take_time(&mut times)?;
-        Some((Validity { not_before, not_after }, is_version_3))
+    pub(super) fn of(der: &[u8]) -> Option<(Validity, bool)> {
+        let fields = CertificateInner::<Raw>::from_der(der).ok()?.tbs_certificate;
+        let not_before = fields.validity.not_before.to_unix_duration().as_secs().cast_signed();
+        let not_after = fields.validity.not_after.to_unix_duration().as_secs().cast_signed();
+        Some((Validity { not_before, not_after }, fields.version == Version::V3))
     }
 
     /// The time during which both are valid.
@@ -50,31 +39,6 @@ impl Validity {
 /// A time for messages.
 pub(super) fn date(seconds: i64) -> String {
     DateTime::from_timestamp(seconds, 0).unwrap_or_default().to_string()
-}
-
-/// Removes the next element from `input` and returns its content, if it has this tag.
-fn take<'a>(input: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let (&first, rest) = input.strip_prefix(&[tag])?.split_first()?;
-    let (length, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
-        0x81..=0x83 => {
-            let (digits, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-            (digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit)), rest)
-        }
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    *input = rest;
-    Some(content)
-}
-
-fn take_time(input: &mut &[u8]) -> Option<i64> {
-    let (century, time) = match take(input, UTC_TIME) {
-        Some(time) => (if *time.first()? < b'5' { "20" } else { "19" }, time),
-        None => ("", take(input, GENERALIZED_TIME)?),
-    };
-    let text = format!("{century}{}", str::from_utf8(time).ok()?);
-    Some(NaiveDateTime::parse_from_str(&text, "%Y%m%d%H%M%SZ").ok()?.and_utc().timestamp())
 }
 
 #[cfg(test)]
