@@ -47,6 +47,8 @@ pub struct StreamDescription {
     pub map: ShardMap,
     /// The leader of each shard at the time of the response, in the order of `map.shards()`.
     pub leaders: Vec<Option<NodeId>>,
+    /// The most data in a record. Release 0.9.2 does not report it.
+    pub record_bytes_max: Option<usize>,
 }
 
 impl StreamDescription {
@@ -87,6 +89,7 @@ impl TryFrom<wire::Stream> for StreamDescription {
             created: Timestamp(stream.created_ms),
             map,
             leaders: stream.shards.iter().map(|shard| node(shard.leader)).collect(),
+            record_bytes_max: usize::try_from(stream.record_bytes_max).ok().filter(|it| *it > 0),
         })
     }
 }
@@ -247,6 +250,7 @@ mod tests {
             created: Timestamp(1),
             map: ShardMap::new(MapVersion(version), vec![shard]).expect("tiles"),
             leaders: vec![node(leader)],
+            record_bytes_max: None,
         }
     }
 
@@ -301,6 +305,7 @@ mod tests {
             map_version: 3,
             shards: stream(1, 3, 0).map.shards().iter().map(wire::Shard::from).collect(),
             on_demand: false,
+            record_bytes_max: 0,
             full_name: String::new(),
         };
         assert_eq!(

@@ -90,6 +90,9 @@ pub struct Stream {
     /// Its name with account and region, if they are not the cluster's own: names this stream and no other.
     #[prost(string, tag = "8")]
     pub full_name: ::prost::alloc::string::String,
+    /// The most data in a record; 0 from release 0.9.2.
+    #[prost(uint64, tag = "9")]
+    pub record_bytes_max: u64,
 }
 /// Why a request was refused, or that its outcome is unknown.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -421,6 +424,9 @@ pub struct SubscribeEvent {
     /// If records before this event expired unread, the sequence number of the last one. It may be repeated.
     #[prost(string, tag = "8")]
     pub expired_unread: ::prost::alloc::string::String,
+    /// The clock of the node when it made the event; absent from release 0.9.2.
+    #[prost(uint64, optional, tag = "9")]
+    pub time_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChildShard {

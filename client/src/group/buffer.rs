@@ -126,6 +126,7 @@ mod tests {
             stale: false,
             next: Some(number(next)),
             end: None,
+            time: None,
         }
     }
 

@@ -277,6 +277,7 @@ impl Node {
             name,
             incarnation: state.incarnation,
             on_demand: false,
+            record_bytes_max: 0,
             status: status.into(),
             created_ms: 1,
             map_version: state.map_version,

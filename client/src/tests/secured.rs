@@ -76,7 +76,7 @@ impl Gate {
         let request =
             sigv4::canonical_request(parts, "content-type;host;x-amz-date", NATIVE_PAYLOAD);
         let key = SigningKey::new(&root(1).secret_access_key, scope);
-        let signature = sigv4::hex(&key.sign(&sigv4::string_to_sign(time, scope, &request)));
+        let signature = hex::encode(key.sign(&sigv4::string_to_sign(time, scope, &request)));
         if !header("authorization").ends_with(&signature) {
             return Some(Code::Unauthenticated);
         }

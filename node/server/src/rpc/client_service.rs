@@ -459,6 +459,7 @@ fn describe(router: &Router, stream: &Stream) -> wire::Stream {
         map_version: stream.map_version().0,
         shards: stream.map.shards().iter().map(shard).collect(),
         on_demand: stream.mode == StreamMode::OnDemand,
+        record_bytes_max: stream.record_bytes_max as u64,
     }
 }
 

@@ -252,6 +252,7 @@ impl Pusher {
             millis_behind,
             stale,
             next_sequence_number: name_position(&self.shard, next).to_string(),
+            time_ms: Some(self.clock.now().0),
             ..Default::default()
         }
     }
