@@ -86,16 +86,15 @@ def test_an_agent_that_has_sent_everything_says_nothing(c, place, mode):
 
 @pytest.mark.servers
 @pytest.mark.parametrize("way", WAYS[0])
-@pytest.mark.parametrize(("pattern", "status"), [("app.log", 1), ("app.log*", 0)])
-def test_a_line_that_is_compressed_unread_is_reported(c, place, way, pattern, status):
+@pytest.mark.parametrize("pattern", ["app.log", "app.log*"])
+def test_a_line_that_is_compressed_unread_is_sent(c, place, way, pattern):
     append(log := place / "app.log", 0)
     with Agent(c, place, [place / pattern], False) as agent:
         agent.catch_up(1)
         append(log, 1)
         logrotate(place, {log: f"{way}\ncompress"})
         append(log, 2)
-        assert agent.catch_up(2, status) == [0, 2]
-        assert "app.log.1.gz is skipped" in str(agent.notices())
+        assert agent.catch_up(3) == [0, 1, 2] and not agent.notices()
 
 
 @pytest.mark.parametrize("is_running", [False, True])

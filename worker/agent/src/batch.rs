@@ -7,11 +7,12 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use tristream_proto::domain::limits::PUT_RECORDS_BYTES_MAX;
 
 use crate::short_hash;
 
 /// The limits of Firehose, which are below those of streams.
-pub(crate) const RECORD_BYTES_MAX: usize = 1_024_000;
+pub(crate) const DELIVERY_RECORD_BYTES_MAX: usize = 1_024_000;
 pub(crate) const RECORDS_MAX: usize = 500;
 pub(crate) const BYTES_MAX: usize = 4 << 20;
 
@@ -59,16 +60,21 @@ pub(crate) struct Buffer {
 }
 
 impl Rules {
-    /// Ends a record, and truncates it if it is too long. Returns whether it was.
-    pub(crate) fn finish(&self, data: &mut Vec<u8>) -> bool {
-        let is_long = data.len() + self.ending.len() > RECORD_BYTES_MAX;
-        if is_long {
-            let end = RECORD_BYTES_MAX - self.truncated_ending.len();
-            let is_boundary = |at: &usize| data.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
-            data.truncate((end - 3..=end).rfind(is_boundary).unwrap_or(end));
-        }
-        data.extend(if is_long { self.truncated_ending.bytes() } else { self.ending.bytes() });
-        is_long
+    /// The data of a record that is cut to at most `bytes_max`, between characters.
+    pub(crate) fn truncated(&self, data: &[u8], bytes_max: usize) -> Vec<u8> {
+        let end = data.len().min(bytes_max - self.truncated_ending.len());
+        let is_boundary = |at: &usize| data.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+        let end = (end.saturating_sub(3)..=end).rfind(is_boundary).unwrap_or(end);
+        [&data[..end], self.truncated_ending.as_bytes()].concat()
+    }
+
+    /// The most data that fits into a call beside its key.
+    pub(crate) fn data_bytes_max(&self) -> usize {
+        let key_bytes = match &self.keys {
+            Keys::Fixed(key) => key.len(),
+            Keys::Random | Keys::OfData => short_hash(&[]).len(),
+        };
+        PUT_RECORDS_BYTES_MAX - key_bytes
     }
 }
 
@@ -89,7 +95,7 @@ impl Buffer {
             return false;
         }
         let count = self.records.len();
-        let joined_max = rules.aggregate_bytes.min(RECORD_BYTES_MAX);
+        let joined_max = rules.aggregate_bytes.min(DELIVERY_RECORD_BYTES_MAX);
         match self.records.last_mut() {
             Some(last) if joined_max > 0 && last.len() + data.len() <= joined_max => {
                 last.extend(data);
@@ -153,9 +159,6 @@ mod tests {
 
     #[test]
     fn a_long_record_is_cut_between_characters() {
-        let mut data = "é".repeat(RECORD_BYTES_MAX / 2).into_bytes();
-        assert!(rules(0).finish(&mut data));
-        assert!(data.len() <= RECORD_BYTES_MAX);
-        assert!(String::from_utf8(data).unwrap().ends_with("é…"));
+        assert_eq!(rules(0).truncated("éééé".as_bytes(), 8), "éé…".as_bytes());
     }
 }

@@ -3,26 +3,30 @@
 //! Invariant: a [`Flow`] is valid, and no key is ignored without a notice. No default names a host
 //! other than this one.
 
+mod object;
+
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Uri;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tristream_cli::credentials::Role;
 use tristream_proto::domain::{PartitionKey, StreamName};
 use tristream_proto::sigv4::Credentials;
 
-use crate::batch::{self, BYTES_MAX, Keys, RECORD_BYTES_MAX, RECORDS_MAX};
-use crate::convert::{Delimiter, Step};
+use self::object::Object;
+use crate::batch::{self, BYTES_MAX, Keys, RECORDS_MAX};
+use crate::convert::Step;
+use crate::csv::Delimiter;
 use crate::split::Splitter;
 use crate::{dialect, syntax};
 
 /// The buffer age of the command line's flow.
 const SHORT_AGE_MILLIS: u64 = 200;
+/// More than any destination accepts. A longer line is rejected in parts of this size.
+pub(crate) const LINE_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Config {
@@ -60,6 +64,10 @@ pub(crate) struct Flow {
     pub(crate) splitter: Splitter,
     pub(crate) steps: Vec<Step>,
     pub(crate) batch: batch::Rules,
+    /// Whether a line that a conversion does not match is skipped instead of rejected.
+    pub(crate) skips_unmatched: bool,
+    /// Whether a line that is too long is truncated instead of rejected.
+    pub(crate) truncates: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -105,8 +113,8 @@ impl Config {
         let is_ignored = |key: &&String| {
             ["cloudwatch.", "assumeRole", "sts.endpoint"].iter().any(|it| key.starts_with(it))
         };
-        let ignored: Vec<String> = top.0.keys().filter(is_ignored).cloned().collect();
-        top.0.retain(|key, _| !ignored.contains(key));
+        let ignored: Vec<String> = top.members.keys().filter(is_ignored).cloned().collect();
+        top.members.retain(|key, _| !ignored.contains(key));
 
         let credentials = match (top.text("awsAccessKeyId")?, top.text("awsSecretAccessKey")?) {
             (Some(access_key_id), Some(secret_access_key)) => {
@@ -120,7 +128,7 @@ impl Config {
         let firehose = top.url("firehose.endpoint")?;
         let listed: Vec<Value> = top.take("flows")?.unwrap_or_default();
         let state = top.text("checkpointFile")?.map(|it| here.join(format!("{it}.tristream")));
-        let mut warnings = Vec::from_iter(top.unknown());
+        let mut warnings = top.unknown()?;
         ensure!(!listed.is_empty(), "`flows` must list at least one flow");
 
         let mut flows = vec![];
@@ -194,18 +202,25 @@ impl Flow {
             truncated_ending,
         };
 
-        let start = flow.text("multiLineStartPattern")?;
-        let start = start.map(|it| dialect::compile(&it, true, &mut warnings));
-        let splitter = Splitter {
-            start: start.transpose().context("multiLineStartPattern")?,
-            header_lines: flow.number("skipHeaderLines", 0, 0..=1_000_000)?,
-            record_bytes_max: RECORD_BYTES_MAX,
-        };
-
         let steps: Vec<Value> = flow.take("dataProcessingOptions")?.unwrap_or_default();
-        let steps: anyhow::Result<_> =
+        let steps: anyhow::Result<Vec<Step>> =
             steps.into_iter().map(|it| step(it, &mut warnings)).collect();
         let steps = steps.context("dataProcessingOptions")?;
+        let skips_unmatched = flow.flag("skipUnmatchedLines", false)?;
+        let truncates = flow.flag("truncateLongLines", false)?;
+
+        let start = flow.text("multiLineStartPattern")?;
+        let start = start.map(|it| dialect::compile(&it, true, &mut warnings));
+        let csv = match steps.first() {
+            Some(Step::Csv { delimiter, .. }) => Some(delimiter.clone()),
+            _ => None,
+        };
+        let splitter = Splitter {
+            start: start.transpose().context("multiLineStartPattern")?,
+            csv,
+            header_lines: flow.number("skipHeaderLines", 0, 0..=1_000_000)?,
+            record_bytes_max: LINE_BYTES_MAX,
+        };
 
         let position = flow.take("initialPosition")?.unwrap_or(Position::End);
         let mut millis = |key, default| {
@@ -213,10 +228,10 @@ impl Flow {
         };
         let age_max = millis("maxBufferAgeMillis", 60_000)?;
         let poll = millis("minTimeBetweenFilePollsMillis", 100)?;
-        let line_wait = flow.number("unfinishedLineWaitMillis", 0, 1..=usize::MAX)?;
-        let line_wait = (line_wait > 0).then_some(line_wait as u64);
+        let line_wait = flow.number("unfinishedLineWaitMillis", usize::MAX, 0..=usize::MAX)?;
+        let line_wait = (line_wait < usize::MAX).then_some(line_wait as u64);
 
-        warnings.extend(flow.unknown());
+        warnings.extend(flow.unknown()?);
         Ok(Flow {
             pattern,
             globs,
@@ -230,6 +245,8 @@ impl Flow {
             splitter,
             steps,
             batch,
+            skips_unmatched,
+            truncates,
         })
     }
 }
@@ -309,63 +326,8 @@ fn step(option: Value, warnings: &mut Vec<String>) -> anyhow::Result<Step> {
             "optionName must be SINGLELINE, CSVTOJSON, LOGTOJSON or ADDMETADATA, not {other:?}"
         ),
     };
-    warnings.extend(option.unknown().map(|it| format!("dataProcessingOptions: {it}")));
+    warnings.extend(option.unknown()?.iter().map(|it| format!("dataProcessingOptions: {it}")));
     Ok(step)
-}
-
-/// A JSON object whose keys are taken one by one, so that an error can name its key.
-struct Object(Map<String, Value>);
-
-impl Object {
-    fn new(value: Value) -> anyhow::Result<Object> {
-        let Value::Object(members) = value else { bail!("a JSON object is expected") };
-        Ok(Object(members))
-    }
-
-    fn take<T: DeserializeOwned>(&mut self, key: &str) -> anyhow::Result<Option<T>> {
-        let value = self.0.remove(key).unwrap_or_default();
-        serde_json::from_value(value).map_err(|error| anyhow!("{key}: {error}"))
-    }
-
-    /// An empty string is the same as none.
-    fn text(&mut self, key: &str) -> anyhow::Result<Option<String>> {
-        Ok(self.take::<String>(key)?.filter(|text| !text.is_empty()))
-    }
-
-    /// A number may be quoted.
-    fn number(
-        &mut self,
-        key: &str,
-        default: usize,
-        range: RangeInclusive<usize>,
-    ) -> anyhow::Result<usize> {
-        let Some(value) = self.take::<Value>(key)? else { return Ok(default) };
-        let number = value.to_string().trim_matches('"').parse().ok();
-        number.filter(|number| range.contains(number)).with_context(|| {
-            format!("{key} must be from {} to {}, not {value}", range.start(), range.end())
-        })
-    }
-
-    /// A bare host name means HTTPS.
-    fn url(&mut self, key: &str) -> anyhow::Result<Option<Uri>> {
-        let Some(text) = self.text(key)? else { return Ok(None) };
-        let text = if text.contains("://") { text } else { format!("https://{text}") };
-        let url = text.parse::<Uri>().ok();
-        let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
-        url.map(Some).with_context(|| format!("{key} must be a URL such as http://127.0.0.1:4567"))
-    }
-
-    /// A Boolean may be quoted.
-    fn flag(&mut self, key: &str, default: bool) -> anyhow::Result<bool> {
-        let Some(value) = self.take::<Value>(key)? else { return Ok(default) };
-        let flag = value.to_string().trim_matches('"').to_lowercase().parse().ok();
-        flag.with_context(|| format!("{key} must be true or false, not {value}"))
-    }
-
-    /// A warning for each key that was not taken.
-    fn unknown(self) -> impl Iterator<Item = String> {
-        self.0.into_iter().map(|(key, _)| format!("the unknown key {key:?} is ignored"))
-    }
 }
 
 #[cfg(test)]
@@ -400,6 +362,11 @@ mod tests {
             ("", r#""deliveryStream": "d","#, "exactly one"),
             ("", r#""partitionKey": "","#, "1 to 256"),
             ("", r#""initialPosition": "START","#, "START_OF_FILE"),
+            ("", r#""initialPostion": "END_OF_FILE","#, "change it to initialPosition"),
+            ("", r#""initial_position": 1,"#, "change it to initialPosition"),
+            ("", r#""skipheaderline": 1,"#, "change it to skipHeaderLines"),
+            ("", r#""startAt": "START_OF_FILE","#, "a flow's initialPosition"),
+            (r#""initialPosition": "START_OF_FILE","#, "", "a flow's initialPosition"),
             ("", r#""multiLineStartPattern": "(?!a)","#, "look-around"),
             ("", r#""dataProcessingOptions": [{"optionName": "CSVTOJSON"}],"#, "customFieldNames"),
         ] {

@@ -1,8 +1,10 @@
 //! The `dataProcessingOptions`: joins the lines of a record, converts CSV and log lines to JSON,
 //! and adds metadata.
 //!
-//! Invariant: the caller learns of every row that is padded or cut, and the members of an object
-//! are in the order of their names.
+//! Invariant: a value never lands in the field of another. The caller learns of every row that is
+//! padded or cut, and the members of an object are in the order of their names.
+
+use std::cmp::Ordering;
 
 use anyhow::{bail, ensure};
 use regex_lite::Regex;
@@ -10,6 +12,7 @@ use serde_json::json;
 use tristream_cli::when;
 use tristream_proto::domain::Timestamp;
 
+use crate::csv::{self, Delimiter, Row};
 use crate::dialect;
 
 /// The host, identity and user of an access log. A user may have spaces, and other text may precede
@@ -30,9 +33,6 @@ const SYSLOG: &str = concat!(
     r"(?s)^(\w{3,9}\s+\d+\s+\d\d?:\d\d:\d\d?(?:[:.,]\d+)?|\d{4}-\d\d-\d\dT\S+) (?:<\d+.\d+> )?",
     r"(\S+) ([^\s:\[]+)(?:\[(\d+)\])?: ?(.*)"
 );
-
-pub(crate) const UNBALANCED: &str =
-    "its quotes are unbalanced; a field with line breaks needs a multiLineStartPattern";
 
 /// One processing option.
 #[derive(Clone, Debug)]
@@ -66,32 +66,39 @@ pub(crate) enum Fit {
     PartlyMatched,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) enum Delimiter {
-    Text(String),
-    Pattern(Regex),
+/// Why a record is not converted.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Mismatch {
+    #[error("it is blank")]
+    Blank,
+    #[error("it does not match the log format (see unmatchedFieldName and skipUnmatchedLines)")]
+    Format,
+    #[error("a quote in it is not closed")]
+    OpenQuote,
+    #[error(
+        "it has {0} fields, which is more than customFieldNames and the file's first row have; a \
+         field that contains the delimiter needs quotes"
+    )]
+    LongRow(usize),
+    #[error("its fields seem to be separated by {0:?} (see delimiter)")]
+    OtherDelimiter(&'static str),
 }
 
-impl Delimiter {
-    pub(crate) fn new(text: String, warnings: &mut Vec<String>) -> Delimiter {
-        match text.contains(['\\', '[']).then(|| dialect::compile(&text, false, warnings)) {
-            Some(Ok(pattern)) => return Delimiter::Pattern(pattern),
-            Some(Err(error)) => warnings.push(format!("the delimiter is taken literally: {error}")),
-            None => {}
-        }
-        Delimiter::Text(text)
-    }
+/// The converted record, and how it was changed to fit.
+pub(crate) type Converted = Result<(String, Option<Fit>), Mismatch>;
 
-    /// The text before and after the first delimiter.
-    fn split<'a>(&self, text: &'a str) -> Option<(&'a str, &'a str)> {
-        match self {
-            Delimiter::Text(delimiter) => text.split_once(delimiter.as_str()),
-            Delimiter::Pattern(pattern) => {
-                let found = pattern.find_iter(text).find(|it| !it.is_empty())?;
-                Some((&text[..found.start()], &text[found.end()..]))
-            }
-        }
-    }
+/// Applies the steps in turn. `first` gives the first record of the file, unless that is this one.
+pub(crate) fn apply(
+    steps: &[Step],
+    text: &str,
+    first: &dyn Fn() -> Option<String>,
+    now: u64,
+) -> Converted {
+    let Some((step, earlier)) = steps.split_last() else { return Ok((text.to_owned(), None)) };
+    let (text, earlier_fit) = apply(earlier, text, first, now)?;
+    let first_at_step = || Some(apply(earlier, &first()?, &|| None, now).unwrap_or_default().0);
+    let (text, fit) = step.apply(&text, &first_at_step, now)?;
+    Ok((text, earlier_fit.or(fit)))
 }
 
 impl Step {
@@ -145,33 +152,24 @@ impl Step {
         Ok(Step::Log { names, patterns, unmatched })
     }
 
-    /// The converted record, or why it cannot be converted.
-    pub(crate) fn apply(
-        &self,
-        text: &str,
-        now: u64,
-    ) -> Result<(String, Option<Fit>), &'static str> {
+    fn apply(&self, text: &str, first: &dyn Fn() -> Option<String>, now: u64) -> Converted {
         match self {
             Step::SingleLine => Ok((text.lines().map(str::trim).collect(), None)),
             Step::Csv { names, delimiter, trims } => {
-                let (values, is_trimmed) = fields(text, delimiter, *trims).ok_or(UNBALANCED)?;
-                if values.len() == 1 && names.len() > 1 && text.trim().is_empty() {
-                    return Err("it is blank");
-                }
-                let fit = if values.len() < names.len() { Fit::Padded } else { Fit::Cut };
-                let padded = (0..).map(|at: usize| values.get(at).map(String::as_str));
-                let fit = if values.len() == names.len() {
-                    is_trimmed.then_some(Fit::Trimmed)
-                } else {
-                    Some(fit)
+                let row = Row::parse(text, delimiter, *trims).ok_or(Mismatch::OpenQuote)?;
+                let width = |text: String| {
+                    Row::parse(&text, delimiter, false).map_or(0, |row| row.values.len())
                 };
+                let fit = fit_row(text, &row, names.len(), || first().map(width))?;
+                let padded = (0..).map(|at: usize| row.values.get(at).map(String::as_str));
                 Ok((object(names.iter().zip(padded)), fit))
             }
 
             Step::Log { names, patterns, unmatched } => {
                 let groups = patterns.iter().find_map(|pattern| pattern.captures(text));
                 if groups.is_none() && unmatched.is_none() {
-                    return Err("it does not match the log format (see unmatchedFieldName)");
+                    let is_blank = text.trim().is_empty();
+                    return Err(if is_blank { Mismatch::Blank } else { Mismatch::Format });
                 }
                 let value =
                     |group| Some(groups.as_ref()?.get(group)?.as_str()).filter(|it| *it != "-");
@@ -195,40 +193,31 @@ impl Step {
     }
 }
 
+/// How a row fits this many columns. Further fields are cut only in a file whose first row shows
+/// that it has further columns.
+fn fit_row(
+    text: &str,
+    row: &Row,
+    columns: usize,
+    first_width: impl Fn() -> Option<usize>,
+) -> Result<Option<Fit>, Mismatch> {
+    let width = row.values.len();
+    match width.cmp(&columns) {
+        Ordering::Equal => Ok(row.is_trimmed.then_some(Fit::Trimmed)),
+        Ordering::Less if width == 1 && text.trim().is_empty() => Err(Mismatch::Blank),
+        Ordering::Less => match csv::fitting_delimiter(text, columns) {
+            Some(other) => Err(Mismatch::OtherDelimiter(other)),
+            None => Ok(Some(Fit::Padded)),
+        },
+        Ordering::Greater if first_width().is_none_or(|first| first >= width) => Ok(Some(Fit::Cut)),
+        Ordering::Greater if text.trim().is_empty() => Err(Mismatch::Blank),
+        Ordering::Greater => Err(Mismatch::LongRow(width)),
+    }
+}
+
 fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> String {
     let member = |(name, value)| format!("{}:{}", json!(name), json!(value));
     format!("{{{}}}", members.map(member).collect::<Vec<_>>().join(","))
-}
-
-/// The fields of a row, without their quotes. Quotes around a part of a field are text. Also
-/// returns whether an unquoted field lost the spaces around it, which it does with `trims`.
-fn fields(mut rest: &str, delimiter: &Delimiter, trims: bool) -> Option<(Vec<String>, bool)> {
-    let mut fields = vec![];
-    let mut is_trimmed = false;
-    loop {
-        let mut quoted: Option<String> = None;
-        let field = rest;
-        let trimmed = rest.trim_start_matches(' ');
-        if trimmed.starts_with('"') && delimiter.split(rest).is_none_or(|it| !it.0.is_empty()) {
-            rest = trimmed;
-        }
-        // A doubled quote ends one quoted part and begins the next.
-        while let Some(inside) = rest.strip_prefix('"') {
-            let (part, after) = inside.split_once('"')?;
-            quoted.iter_mut().for_each(|earlier| earlier.push('"'));
-            quoted.get_or_insert_default().push_str(part);
-            rest = after;
-        }
-        let (plain, after) = delimiter.split(rest).unzip();
-        let plain = plain.unwrap_or(rest);
-        let whole = &field[..field.len() - rest.len() + plain.len()];
-        let quoted = if plain.trim().is_empty() { quoted } else { None };
-        let kept = if trims { whole.trim() } else { whole };
-        is_trimmed |= quoted.is_none() && kept != whole;
-        fields.push(quoted.unwrap_or_else(|| kept.to_owned()));
-        let Some(after) = after else { return Some((fields, is_trimmed)) };
-        rest = after;
-    }
 }
 
 #[cfg(test)]
@@ -262,8 +251,8 @@ mod tests {
             ),
         ] {
             let step = Step::log(Some(format), None, None, None, &mut vec![]).unwrap();
-            assert_eq!(step.apply(line, 0).unwrap().0, expected);
-            assert!(step.apply("something else", 0).is_err());
+            assert_eq!(step.apply(line, &|| None, 0).unwrap().0, expected);
+            assert!(step.apply("something else", &|| None, 0).is_err());
         }
         assert!(Step::log(Some("SYSLOG"), Some("(a)"), None, None, &mut vec![]).is_err());
     }
@@ -272,36 +261,17 @@ mod tests {
     fn rows_and_lines_are_trimmed() {
         let delimiter = Delimiter::Text(",".into());
         let csv = Step::Csv { names: vec!["b".into(), "a".into()], delimiter, trims: true };
-        assert_eq!(csv.apply(r#"v1, "v,2" "#, 0).unwrap().0, r#"{"b":"v1","a":"v,2"}"#);
-        assert!(csv.apply("a,\"b", 0).is_err());
-        assert_eq!(Step::SingleLine.apply(" {\n  a b\n} ", 0).unwrap().0, "{a b}");
+        assert_eq!(csv.apply(r#"v1, "v,2" "#, &|| None, 0).unwrap().0, r#"{"b":"v1","a":"v,2"}"#);
+        assert!(csv.apply("a,\"b", &|| None, 0).is_err());
+        assert_eq!(Step::SingleLine.apply(" {\n  a b\n} ", &|| None, 0).unwrap().0, "{a b}");
     }
 
     proptest! {
         #![proptest_config(crate::seeded(128))]
         #[test]
-        fn quoted_fields_survive(
-            values in prop::collection::vec("[aé\", |\t\n]{0,5}", 1..5),
-            delimiter in ",|\t| |\\|\\|",
-        ) {
-            let row: Vec<_> = values.iter().map(|it| format!("\"{}\"", it.replace('"', "\"\""))).collect();
-            let pattern = Delimiter::Pattern(Regex::new(&regex_lite::escape(&delimiter)).unwrap());
-            for form in [pattern, Delimiter::Text(delimiter.clone())] {
-                prop_assert_eq!(fields(&row.join(&delimiter), &form, true), Some((values.clone(), false)));
-            }
-        }
-
-        #[test]
-        fn partly_quoted_fields_survive(
-            values in prop::collection::vec(r#"("[a, ]{0,3}" ?)?é([a" ]{0,3}a)?"#, 1..5),
-        ) {
-            prop_assert_eq!(fields(&values.join(","), &Delimiter::Text(",".into()), true), Some((values, false)));
-        }
-
-        #[test]
         fn any_message_gives_valid_json(message in "[^-].{0,20}") {
             let step = Step::log(Some("SYSLOG"), None, None, None, &mut vec![]).unwrap();
-            let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}"), 0).unwrap().0;
+            let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}"), &|| None, 0).unwrap().0;
             let object: serde_json::Value = serde_json::from_str(&text).unwrap();
             prop_assert_eq!(&object["message"], &json!(message));
         }

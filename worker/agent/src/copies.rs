@@ -42,6 +42,10 @@ impl Index {
     /// The file that continues a truncated or deleted one, and the number of bytes that they have
     /// in common.
     pub(crate) fn successor(&self, tails: &Tails, original: &Tail) -> Option<(Rank, u64)> {
+        if original.is_repeated {
+            return None;
+        }
+
         let old = &original.cursor;
         let from = &original.path;
         let unread = self.near(tails, original).filter(|(_, it)| it.is_unread());
@@ -58,7 +62,7 @@ impl Index {
             let is_named = is_named_after(&tail.path, from);
             let is_rotation = || name(&tail.path).starts_with(name(from)) || from.exists();
             // In a spool directory, a new file may well equal one that was just deleted.
-            if !(original.is_truncated || (is_named && is_rotation())) {
+            if !(original.is_truncated || (is_named && is_rotation())) || tail.repeats(original) {
                 return None;
             }
 
@@ -88,6 +92,11 @@ impl Index {
         });
 
         candidates.max().map(|(_, bytes, _, _, Reverse(rank))| (rank, bytes))
+    }
+
+    /// Whether a deleted file has been written once more in its place.
+    pub(crate) fn has_repetition(&self, tails: &Tails, original: &Tail) -> bool {
+        self.near(tails, original).any(|(_, tail)| tail.repeats(original))
     }
 
     /// The file of which an unread one is a copy so far. The error is a file that was truncated

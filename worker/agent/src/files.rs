@@ -5,27 +5,29 @@
 //! older file has been read to its end since then. So the lines of a writer stay in order when it
 //! moves to a new file.
 
+mod archives;
+mod departures;
 mod discovery;
 mod gaps;
 mod rotations;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::copies::{self, Index, Tails};
-use crate::gzip::Archives;
-use crate::listing::{self, Listing, Renames};
+use tristream_cli::binary::Binary;
+
+use crate::config::{self, Position};
+use crate::copies::{Index, Tails};
+use crate::listing::{Listing, Renames};
 use crate::metrics::{self, Metrics};
+use crate::notice;
 use crate::split::Splitter;
 use crate::state::{Changes, State};
 use crate::tail::{
-    self, Cursor, Identity, Patience, QUIET_MILLIS, Rank, Read, Rewrite, Stamp, Tail, Take,
+    self, Archive, Cursor, Identity, Patience, QUIET_MILLIS, Rank, Read, Rewrite, Stamp, Tail, Take,
 };
-use crate::writers::Writers;
-use crate::{config, notice};
 
 /// Files that are kept open. The others are opened for each read.
 const OPEN_MAX: usize = 128;
@@ -33,8 +35,6 @@ const OPEN_MAX: usize = 128;
 const LINGER_MILLIS: u64 = 30_000;
 /// Files that are remembered after that, in case they return.
 const DEPARTED_MAX: usize = 1024;
-/// How long a missing file is remembered while a directory cannot be read.
-const HIDDEN_MILLIS: u64 = 24 * 3_600_000;
 /// How long newer files wait for the last record of a rotated one.
 const ROTATED_WAIT_MILLIS: u64 = 3 * tail::ROTATED_QUIET_MILLIS;
 /// How long a growing file that looks like a copy waits for the truncation of its original.
@@ -70,8 +70,13 @@ pub(crate) struct Files {
     listing: Listing,
     /// What the pattern matched before it was widened.
     former: Option<Listing>,
+    /// The files of the vanished flows that this one continues.
+    pub(crate) inherited: Option<Listing>,
+    position: Position,
     /// Whether this run has passed over a file that may be a rotation.
     pub(crate) has_unsent: bool,
+    /// The first file that this run has skipped although it may have lines for the flow, and why.
+    pub(crate) skipped: Option<String>,
     rotations: rotations::Rotations,
     /// A file was renamed or truncated after the listing.
     is_stale: bool,
@@ -99,10 +104,13 @@ impl Files {
             suspects: copies.map(|(rank, _)| (*rank, None)).collect(),
             listing: Listing::new(settings.globs.clone(), state.since, metrics.file_checks.clone()),
             former: settings.former.clone().map(|globs| Listing::new(globs, 0, <_>::default())),
+            inherited: None,
+            position: settings.position,
             has_unsent: false,
+            skipped: None,
             rotations: rotations::Rotations::default(),
             is_stale: true,
-            patience: Patience { wait: settings.line_wait, writers: Writers::new() },
+            patience: Patience::new(settings.line_wait),
             errors: BTreeSet::new(),
             reported: BTreeSet::new(),
             tails,
@@ -114,9 +122,9 @@ impl Files {
         self.tails.values().map(|tail| &tail.cursor)
     }
 
-    /// The files whose last line is waiting for its end.
+    /// The files whose last record is waiting for its end, after a pass that is done.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = &Cursor> {
-        self.tails.values().filter(|tail| tail.is_unfinished).map(|tail| &tail.cursor)
+        self.active.iter().filter_map(|rank| Some(&self.tails.get(rank)?.cursor))
     }
 
     /// The cursors that differ from the checkpoint. The caller must save them.
@@ -159,8 +167,8 @@ impl Files {
         self.metrics.files.set(self.tails.len() as i64);
     }
 
-    /// Offers the unread records to `take`, in order. With `is_last`, only a visible writer is
-    /// waited for.
+    /// Offers the unread records to `take`, in order. With `is_last`, the run ends after a pass that
+    /// is done.
     pub(crate) fn read(
         &mut self,
         splitter: &Splitter,
@@ -172,6 +180,7 @@ impl Files {
             return Pass::Waiting;
         } else if is_last {
             self.pass_old_files(now);
+            self.report_damage(u64::MAX);
         }
 
         let mut from = 0;
@@ -212,18 +221,18 @@ impl Files {
                 None => {}
             }
 
-            if tail.cursor.check_header() {
+            if !tail.is_gzip() && tail.cursor.check_header() {
                 let what =
                     "it does not begin with its header after a truncation, so no line is skipped";
                 metrics::report(&self.metrics.doubtful_headers, &tail.path, what);
             }
             let just_rotated = tail.rotated.is_some_and(|it| now < it + ROTATED_WAIT_MILLIS);
 
-            let read = tail.read((splitter, &mut self.patience), (now, is_last), take);
-            for at in tail.mixed.drain(..) {
-                let what = format!("the record at byte {at} is garbled: it mixes UTF-16 and ASCII");
-                metrics::report(&self.metrics.garbled_records, &tail.path, &what);
-            }
+            let read = if tail.is_gzip() {
+                tail.read_archive(splitter, take)
+            } else {
+                tail.read((splitter, &mut self.patience), (now, is_last), take)
+            };
             let nuls = std::mem::take(&mut tail.nuls);
             if nuls > 0 && self.metrics.skipped_nul_bytes.inc_by(nuls) == 0 {
                 notice(format!(
@@ -250,13 +259,7 @@ impl Files {
                     self.is_stale = true;
                     return Pass::More;
                 }
-                Ok(Read::Skipped(why)) => {
-                    if !std::mem::replace(&mut tail.cursor.is_skipped, true) {
-                        self.has_unsent |= !self.listing.matches(&tail.path);
-                        self.metrics.skipped_files.inc();
-                        notice(format!("{} is skipped: {why}", tail.path.display()));
-                    }
-                }
+                Ok(Read::Skipped(binary)) => self.skip(rank, binary),
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     self.is_stale = true;
                     return Pass::Waiting;
@@ -268,6 +271,30 @@ impl Files {
             }
         }
         ending
+    }
+
+    /// Passes over a file that is not text, and notes whether lines may be lost with it.
+    fn skip(&mut self, rank: Rank, binary: Binary) {
+        let Some(tail) = self.tails.get_mut(&rank) else { return };
+        let is_news = !std::mem::replace(&mut tail.cursor.is_skipped, true) || tail.is_gzip();
+        let tail = &self.tails[&rank];
+        let is_old = archives::modified_millis(&tail.cursor) <= self.listing.since;
+
+        let is_archive = binary.command.is_some();
+        let may_have_lines = if is_archive {
+            is_news && !is_old && !self.is_known_archive(tail)
+        } else {
+            !is_old || self.position == Position::Start
+        };
+
+        let text = format!("{} is skipped: {binary}", tail.path.display());
+        if is_news {
+            self.metrics.skipped_files.inc();
+            notice(&text);
+        }
+        if may_have_lines {
+            self.skipped.get_or_insert(text);
+        }
     }
 
     /// Whether a truncated file must wait, because it may be getting its former content again.
@@ -299,7 +326,7 @@ impl Files {
         // Only a listing from after a truncation is sure to show the copy. Files that never rest
         // must not stop the others, so the last round goes on regardless.
         for rounds_left in (0..8).rev() {
-            self.listing.list(now);
+            self.list(now);
             self.is_stale = !self.list_rotations();
             let errors = std::mem::take(&mut self.listing.errors);
             errors.iter().for_each(|(path, error)| self.report(path, error));
@@ -312,6 +339,7 @@ impl Files {
                 if !std::mem::take(&mut self.is_stale) {
                     self.end_search(now);
                 }
+                self.examine_archives(now);
                 self.hand_over(now);
                 self.recall_truncated();
                 self.forget(!errors.iter().all(|it| it.1.kind() == ErrorKind::NotFound), now);
@@ -330,6 +358,16 @@ impl Files {
         ranked.sort_by_key(|it| Reverse((it.gone.is_some() && it.cursor.unread() > 0, it.changed)));
         for (rank, tail) in ranked.into_iter().enumerate().rev() {
             tail.handle = (rank < OPEN_MAX).then(|| tail.file().ok()).flatten();
+        }
+    }
+
+    fn list(&mut self, now: u64) {
+        let reported = std::mem::take(&mut self.listing.special);
+        self.listing.list(now);
+        for path in self.listing.special.difference(&reported) {
+            let text = format!("{} is skipped: it is not a regular file", path.display());
+            notice(&text);
+            self.skipped.get_or_insert(text);
         }
     }
 
@@ -388,154 +426,10 @@ impl Files {
         self.report_unsent(&rotated);
     }
 
-    /// Tells the truncated files that have content again, and their copies, what was known before.
-    fn recall_truncated(&mut self) {
-        let truncated = self.departed.iter().filter(|it| it.1.truncated.is_some());
-        let truncated = BTreeMap::from_iter(truncated.map(|(rank, it)| (it.identity, *rank)));
-        let headers = self.cursors().chain(self.departed.values());
-        let headers =
-            Vec::from_iter(headers.filter_map(|it| Some((it.header.clone()?, it.name.clone()))));
-        for (rank, tail) in &mut self.tails {
-            let earlier = truncated.get(&tail.cursor.identity);
-            if let Some((other, earlier)) = earlier.and_then(|it| self.departed.remove_entry(it)) {
-                tail.succeed(earlier);
-                self.touched.insert(other);
-            } else if tail.cursor.header.is_none() && self.suspects.contains_key(rank) {
-                let is_original =
-                    |it: &Path| it != tail.path && copies::is_named_after(&tail.path, it);
-                let known = headers.iter().find(|it| is_original(Path::new(&it.1)));
-                tail.cursor.header = known.map(|it| it.0.clone());
-            }
-        }
-    }
-
-    fn remember_truncated(&mut self, cursor: Cursor, is_copied: bool, now: u64) {
-        self.departed
-            .insert(self.next, cursor.into_truncated(self.header_lines > 0, is_copied, now));
-        self.touched.insert(self.next);
-        self.next += 1;
-    }
-
     fn insert(&mut self, rank: Rank, tail: Tail) {
         self.tails.insert(rank, tail);
         self.active.insert(rank);
         self.touched.insert(rank);
-    }
-
-    /// Lets copies continue the files that were truncated or deleted, and stops following the
-    /// truncated ones.
-    fn hand_over(&mut self, now: u64) {
-        let ended = self.tails.iter().filter(|(_, it)| it.is_truncated || it.is_deleted());
-        // The more is known of a file, the better is its claim to a copy.
-        let ended = BTreeSet::from_iter(ended.map(|(rank, it)| (Reverse(it.cursor.length), *rank)));
-        let mut index = None;
-        let mut archives = Archives::default();
-
-        for (_, rank) in ended {
-            let Some(mut old) = self.tails.remove(&rank) else { continue };
-            if old.cursor.copied.is_some() && old.is_unread() && copies::is_hidden(&old.path) {
-                // This was a temporary file, and its original is still followed.
-                continue;
-            }
-
-            let index = index.get_or_insert_with(|| Index::new(&self.tails, Tail::is_unread));
-            if let Some((other, shared)) = index.successor(&self.tails, &old)
-                && self
-                    .tails
-                    .get_mut(&other)
-                    .is_some_and(|it| it.inherit(&old, shared, now).is_ok())
-                && let Some(copy) = self.tails.remove(&other)
-            {
-                if !old.is_truncated {
-                    let what = "it is a copy of a deleted file, so only its unread part is sent";
-                    metrics::report(&self.metrics.replaced_files, &copy.path, what);
-                }
-                self.lose(&old.cursor, shared, "was truncated or replaced");
-                self.suspects.remove(&other);
-                self.suspects.remove(&rank);
-                self.insert(if copy.path == old.path { other } else { rank.min(other) }, copy);
-                if old.is_truncated {
-                    self.remember_truncated(old.cursor, true, now);
-                }
-            } else if old.is_truncated {
-                self.metrics.truncated_files.inc();
-                let name = &old.cursor.name;
-                let is_copied = archives.have(&old);
-                if !is_copied {
-                    notice(format!(
-                        "{name} was truncated or replaced; reading it from its start, which repeats any old lines among changed ones"
-                    ));
-                }
-                self.lose(&old.cursor, 0, "was truncated");
-                self.remember_truncated(old.cursor, is_copied, now);
-            } else {
-                if !old.is_replaced
-                    && old
-                        .path
-                        .metadata()
-                        .is_ok_and(|it| it.len() > 0 && Identity::of(&it) != old.cursor.identity)
-                {
-                    old.is_replaced = true;
-                    // A file that was rotated before its deletion has a successor, not a
-                    // replacement.
-                    let was_rotated =
-                        old.rotated.is_some_and(|it| it < now || old.handle.is_none());
-                    let is_alike = |file| old.cursor.begins_like(&file, self.header_lines);
-                    let is_shifted = was_rotated && !File::open(&old.path).is_ok_and(is_alike);
-                    if !(is_shifted || old.cursor.is_skipped || archives.have(&old)) {
-                        let what = "it was replaced by a different file, which is sent whole";
-                        metrics::report(&self.metrics.repeated_files, &old.path, what);
-                    }
-                }
-                self.tails.insert(rank, old);
-            }
-        }
-    }
-
-    /// Forgets the files that have left the pattern and are finished or lost.
-    fn forget(&mut self, may_be_hidden: bool, now: u64) {
-        let mut archives = Archives::default();
-        let ended = self.tails.extract_if(.., |rank, tail| {
-            let Some(since) = tail.gone.map(|it| it.max(tail.changed)) else { return false };
-            let is_lingering = now < since + LINGER_MILLIS;
-            if tail.file().is_ok() {
-                let is_kept = is_lingering || self.active.contains(rank);
-                return !(is_kept || tail.has_writer(&mut self.patience.writers, now));
-            }
-
-            if tail.changed == 0 && !may_be_hidden && !tail.cursor.is_skipped {
-                // Rotated files get no more lines, and are deleted in the end.
-                let is_rotated = tail.rotated.is_some()
-                    || listing::unrotated(&tail.cursor.name).any(|it| Path::new(it).is_file());
-                if is_rotated || archives.have(tail) {
-                    tail.rotate(now);
-                } else {
-                    let what =
-                        "it vanished while the agent was stopped; any lines added to it are lost";
-                    metrics::report(&self.metrics.missing_files, &tail.path, what);
-                }
-                tail.changed = 1;
-            }
-
-            // The file may return, as when its file system is mounted late.
-            let is_hidden = may_be_hidden && now < since + HIDDEN_MILLIS;
-            !(is_hidden || (is_lingering && tail.cursor.unread() == 0))
-        });
-
-        for (rank, mut tail) in Vec::from_iter(ended) {
-            self.lose(&tail.cursor, 0, "has disappeared");
-            // Without a handle, a deleted file cannot be told from one that was moved. A compressed
-            // one may be found later.
-            if tail.handle.is_none() || !tail.is_deleted() || archives.have(&tail) {
-                tail.cursor.has_departed = true;
-                self.departed.insert(rank, tail.cursor);
-            }
-        }
-
-        while self.departed.len() > DEPARTED_MAX {
-            self.pass_old_files(now);
-            self.touched.extend(self.departed.pop_first().map(|it| it.0));
-        }
     }
 
     /// Compares the files that may be copies with their originals, while these still have their
@@ -567,7 +461,11 @@ impl Files {
     /// Reports the unread bytes of a file, except for those among its first `saved` bytes.
     fn lose(&self, cursor: &Cursor, saved: u64, what: &str) {
         let name = &cursor.name;
-        let lost = cursor.unread().min(cursor.length.saturating_sub(saved));
+        let lost = match cursor.archive {
+            Some(Archive::Unexamined) => 0,
+            Some(Archive::Examined { .. }) => cursor.unread(),
+            None => cursor.unread().min(cursor.length.saturating_sub(saved)),
+        };
         if lost > 0 {
             self.metrics.lost_bytes.inc_by(lost);
             notice(format!("{name} {what} with at least {lost} unread bytes, which are lost"));

@@ -4,78 +4,86 @@
 //! Invariants: a batch is sent only from a checkpoint that is on disk, and only after the batch
 //! before it is stored. The checkpoint never passes a record that is only in memory.
 
+mod intake;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
-use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_cli::when;
 use tristream_proto::domain::SequenceNumber;
 
-use crate::batch::{Buffer, RECORD_BYTES_MAX};
+use self::intake::{Intake, StreamLimit};
+use crate::batch::{Batch, Buffer};
 use crate::config::{self, Position};
-use crate::convert::{Fit, UNBALANCED};
 use crate::files::{Files, Pass};
-use crate::metrics::{self, Metrics};
+use crate::inheritance::{self, Vanished};
+use crate::metrics::Metrics;
 use crate::notice;
+use crate::rejects::Rejects;
 use crate::sink::Sink;
-use crate::state::{Directory, State};
-
-/// How far after an unclosed quote a CSV row is suspected of continuing that field.
-const QUOTED_BYTES_MAX: u64 = 64 << 10;
+use crate::state::{Changes, Directory, Owner, State};
+use crate::tail::QUIET_MILLIS;
 
 pub(crate) struct Flow {
-    settings: config::Flow,
+    pub(crate) settings: config::Flow,
     files: Files,
-    buffer: Buffer,
-    /// The part of a file that may belong to a quoted field of a skipped row.
-    quoted: Option<(PathBuf, Range<u64>)>,
+    intake: Intake,
     /// What the checkpoint file holds.
     state: State,
     checkpoint: PathBuf,
+    /// The vanished flows whose last batches this one sends.
+    pub(crate) unfinished: Vec<Vanished>,
     metrics: Metrics,
 }
 
 impl Flow {
+    /// `now` must be the same for all flows of a run.
     pub(crate) fn open(
         mut settings: config::Flow,
         directory: &Directory,
+        vanished: &[Vanished],
         metrics: Metrics,
         now: u64,
     ) -> anyhow::Result<Flow> {
         let checkpoint = directory.file(&settings.name());
         let loaded = State::load(&checkpoint)?;
         let is_first = loaded.is_none();
-        if settings.former.take_if(|_| is_first).is_some() {
+        if is_first && settings.former.take().is_some() {
             notice(format!(
                 "the former pattern has no checkpoint at {}, so this is a first run; to continue an earlier one, use its configuration file or its --state",
                 checkpoint.display()
             ));
         }
+
         let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
+        let inherited = inheritance::inherit(&mut state, is_first, &settings, vanished, now)?;
+        let has_other_owner = state.owner.as_ref().is_none_or(|it| it.globs != settings.globs);
+        let must_save = has_other_owner || inherited.is_some();
+        let destination = settings.destination.to_string();
+        state.set_owner(Owner { destination, globs: settings.globs.clone(), started: now });
+
         let mut files = Files::new(&settings, &state, metrics.clone(), now);
+        files.inherited = inherited;
         let at_end = is_first && settings.position == Position::End;
         let saved = checkpoint.metadata().map_or(0, |it| it.ctime().unsigned_abs() * 1_000);
-        if files.start(state.searched, saved, at_end, now) || is_first {
+        if files.start(state.searched, saved, at_end, now) || must_save {
             state.searched = files.searched();
             state.save(&checkpoint, files.take_changes(&state), state.pending.clone())?;
         }
-        Ok(Flow {
-            settings,
-            files,
+
+        let intake = Intake {
             buffer: Buffer::default(),
-            quoted: None,
-            state,
-            checkpoint,
-            metrics,
-        })
+            rejects: Rejects::beside(&checkpoint, metrics.clone()),
+            stream_limit: StreamLimit::Unknown,
+            metrics: metrics.clone(),
+        };
+        Ok(Flow { settings, files, intake, state, checkpoint, unfinished: Vec::new(), metrics })
     }
 
     /// Moves the checkpoint to the start of the files that were modified after a time.
@@ -97,15 +105,25 @@ impl Flow {
             notice(format!("no file with content matches {} yet", self.settings.pattern));
         }
         self.report_restore();
+        self.finish_vanished(sink, once).await?;
         self.send(sink, once).await?;
 
+        // A single run sits out a wait that is short, so that its last line need not be left.
+        let mut last_wait = self.settings.line_wait.filter(|wait| *wait <= QUIET_MILLIS);
         let mut oldest = None;
         loop {
             let pass = self.fill(when::now().0, once);
+            let has_unfinished =
+                once && pass == Pass::Done && self.files.unfinished().next().is_some();
+            if has_unfinished && let Some(wait) = last_wait.take() {
+                sleep(Duration::from_millis(wait)).await;
+                continue;
+            }
+
             let is_ending = *stop.borrow() || (once && pass == Pass::Done);
-            let is_full = pass == Pass::Full || self.buffer.is_full(&self.settings.batch);
+            let is_full = pass == Pass::Full || self.intake.buffer.is_full(&self.settings.batch);
             let mut pause = self.settings.poll;
-            if !self.buffer.is_empty() {
+            if !self.intake.buffer.is_empty() {
                 let age = oldest.get_or_insert_with(Instant::now).elapsed();
                 pause = pause.min(self.settings.age_max.saturating_sub(age));
                 if is_full || is_ending || pause.is_zero() {
@@ -122,6 +140,10 @@ impl Flow {
             }
             if is_ending {
                 break;
+            } else if self.intake.stream_limit == StreamLimit::Wanted {
+                let asking = sink.stream_limit(once, &self.metrics);
+                let limit = while_scanning(asking, &mut self.files, self.settings.poll).await?;
+                self.intake.stream_limit = StreamLimit::Known(limit);
             } else if pass == Pass::More || pause.is_zero() {
                 tokio::task::yield_now().await;
             } else {
@@ -129,132 +151,99 @@ impl Flow {
             }
         }
 
-        if once {
-            for cursor in self.files.unfinished() {
-                let name = &cursor.name;
-                notice(format!("{name} is being written; its last line is left for the next run"));
+        notice(format!("{}: {}", self.settings.name(), self.metrics.summary()));
+        if once { self.judge_run() } else { self.state.compact(&self.checkpoint) }
+    }
+
+    /// Fails unless everything that this run had to send has arrived unchanged.
+    fn judge_run(&self) -> anyhow::Result<()> {
+        for cursor in self.files.unfinished() {
+            notice(format!(
+                "{} may be being written, so its last line is left for the next run (see --line-wait)",
+                cursor.name
+            ));
+        }
+
+        let mut faults = Vec::new();
+        let rejected = self.metrics.rejected_records.get();
+        if rejected > 0 {
+            let path = self.intake.rejects.path.display();
+            faults.push(format!("rejected records: {rejected}, see {path}"));
+        }
+        faults.extend(self.files.skipped.iter().map(|it| format!("{it}, so narrow the pattern")));
+        for (has_fault, fault) in [
+            (self.files.has_errors(), "some files could not be read"),
+            (self.files.has_unsent, "some rotated files were not sent"),
+            (self.metrics.lost_bytes.get() > 0, "some lines disappeared before they were read"),
+            (self.state.is_restored, "the stream lacks lines since its restore"),
+        ] {
+            if has_fault {
+                faults.push(format!("{fault}, as the notices above explain"));
             }
-        } else {
-            self.state.compact(&self.checkpoint)?;
         }
 
         let name = self.settings.name();
-        notice(format!("{name}: {}", self.metrics.summary()));
-        ensure!(!once || !self.files.has_errors(), "{name}: some files could not be read");
-        ensure!(
-            !once || !self.files.has_unsent,
-            "{name}: some rotated files were not sent, as the notices above explain"
-        );
+        ensure!(faults.is_empty(), "{name}: {}; all other lines were sent", faults.join("; "));
         Ok(())
     }
 
     /// Moves records from the files into the buffer.
     fn fill(&mut self, now: u64, is_last: bool) -> Pass {
-        let Flow { settings, files, buffer, quoted, metrics, .. } = self;
-        let mut take = |mut data: Vec<u8>, path: &Path, range: Range<u64>| {
-            let start = range.start;
-            let report = |counter: &Counter, what: &str| {
-                metrics::report(counter, path, &format!("the record at byte {start} {what}"));
-            };
-
-            let is_quoted = quoted.as_ref().is_some_and(|it| it.0 == path && it.1.contains(&start));
-            if is_quoted && data.iter().fold(false, |is_odd, it| is_odd ^ (*it == b'"')) {
-                *quoted = None;
-                report(
-                    &metrics.skipped_records,
-                    "is skipped: it ends a quoted field of a skipped row",
-                );
-                return true;
-            }
-
-            let mut is_repaired = false;
-            let mut fit = None;
-            for step in &settings.steps {
-                is_repaired |= std::str::from_utf8(&data).is_err();
-                match step.apply(&String::from_utf8_lossy(&data), now) {
-                    Ok((text, fitted)) => (data, fit) = (text.into_bytes(), fit.or(fitted)),
-                    Err(why) => {
-                        if why == UNBALANCED {
-                            *quoted = Some((path.into(), range.end..range.end + QUOTED_BYTES_MAX));
-                        }
-                        report(&metrics.skipped_records, &format!("is skipped: {why}"));
-                        return true;
-                    }
-                }
-            }
-
-            let is_truncated = settings.batch.finish(&mut data);
-            let is_taken = buffer.push(&settings.batch, &data, range);
-            if is_taken && is_truncated {
-                report(&metrics.truncated_records, &format!("is cut to {RECORD_BYTES_MAX} bytes"));
-            }
-            if is_taken && is_repaired {
-                report(&metrics.repaired_records, "is not UTF-8; the invalid bytes are replaced");
-            }
-            if is_taken && is_quoted {
-                report(&metrics.doubtful_rows, "is sent, but may be part of a skipped row");
-            }
-
-            match fit.filter(|_| is_taken) {
-                Some(Fit::Padded) => {
-                    report(&metrics.padded_rows, "has too few fields; the missing ones are null");
-                }
-                Some(Fit::Cut) => {
-                    report(&metrics.cut_rows, "has too many fields; the last ones are dropped");
-                }
-                Some(Fit::Trimmed) => {
-                    report(
-                        &metrics.trimmed_rows,
-                        "has spaces around a field, which are removed (see trimFields)",
-                    );
-                }
-                Some(Fit::PartlyMatched) => {
-                    let what = "matches the log format only in part; the rest is dropped (see unmatchedFieldName)";
-                    report(&metrics.partly_matched_records, what);
-                }
-                None => {}
-            }
-            is_taken
-        };
-
+        let Flow { settings, files, intake, .. } = self;
         files.scan(false, now);
-        files.read(&settings.splitter, now, is_last, &mut take)
+        let pass = files
+            .read(&settings.splitter, now, is_last, &mut |offer| intake.take(settings, offer, now));
+
+        if let StreamLimit::Known(_) = intake.stream_limit {
+            intake.stream_limit = StreamLimit::Unknown;
+        }
+        pass
     }
 
     /// Fixes the bounds of the next batch. The one before it must be stored.
     fn seal(&mut self) -> anyhow::Result<()> {
-        let batch = std::mem::take(&mut self.buffer).seal(&self.settings.batch, self.state.last);
+        let batch =
+            std::mem::take(&mut self.intake.buffer).seal(&self.settings.batch, self.state.last);
         self.state.searched = self.files.searched();
-        self.state.save(&self.checkpoint, self.files.take_changes(&self.state), Some(batch))
+        let changes = self.files.take_changes(&self.state);
+        self.save(changes, Some(batch))
     }
 
     /// Removes the batch, which must be stored, from the checkpoint, and notes progress that
     /// yielded no record.
     fn settle(&mut self) -> anyhow::Result<()> {
         let mut changes = vec![];
-        if self.buffer.is_empty() {
+        if self.intake.buffer.is_empty() {
             changes = self.files.take_changes(&self.state);
             self.state.searched = self.files.searched();
         }
         if self.state.pending.is_some() || !changes.is_empty() {
-            self.state.save(&self.checkpoint, changes, None)?;
+            self.save(changes, None)?;
         }
         Ok(())
     }
 
-    /// Sends the batch of the checkpoint. Meanwhile it opens new files, which might be rotated away
-    /// before it returns.
+    fn save(&mut self, changes: Changes, pending: Option<Batch>) -> anyhow::Result<()> {
+        self.intake.rejects.sync();
+        self.state.save(&self.checkpoint, changes, pending)
+    }
+
+    /// Sends the batches that vanished flows have left in their checkpoints.
+    async fn finish_vanished(&mut self, sink: &Sink, once: bool) -> anyhow::Result<()> {
+        for Vanished { path, mut state } in std::mem::take(&mut self.unfinished) {
+            let Some(batch) = &state.pending else { continue };
+            let sending = sink.store(batch, once, &self.metrics);
+            while_scanning(sending, &mut self.files, self.settings.poll).await?;
+            state.save(&path, Changes::new(), None)?;
+        }
+        Ok(())
+    }
+
+    /// Sends the batch of the checkpoint.
     async fn send(&mut self, sink: &Sink, once: bool) -> anyhow::Result<()> {
         let Some(batch) = &self.state.pending else { return Ok(()) };
-        let mut sending = Box::pin(sink.store(batch, once, &self.metrics));
-        let stored = loop {
-            tokio::select! {
-                biased;
-                sent = &mut sending => break sent?,
-                () = sleep(self.settings.poll) => self.files.scan(false, when::now().0),
-            }
-        };
-        drop(sending);
+        let sending = sink.store(batch, once, &self.metrics);
+        let stored = while_scanning(sending, &mut self.files, self.settings.poll).await?;
         self.note_stored(stored);
         Ok(())
     }
@@ -274,6 +263,24 @@ impl Flow {
                  shortly before the backup. To accept the gap, use `--once --resend 0s`",
                 self.settings.name()
             ));
+        }
+    }
+}
+
+/// Waits for a call. Meanwhile it opens new files, which might be rotated away before it returns.
+fn while_scanning<T>(
+    call: impl Future<Output = T>,
+    files: &mut Files,
+    poll: Duration,
+) -> impl Future<Output = T> {
+    let mut call = Box::pin(call);
+    async move {
+        loop {
+            tokio::select! {
+                biased;
+                outcome = &mut call => return outcome,
+                () = sleep(poll) => files.scan(false, when::now().0),
+            }
         }
     }
 }

@@ -1,18 +1,75 @@
-//! Recognizes the gzip file into which a rotation has compressed a known file, by its length and
-//! its first bytes.
+//! Looks into gzip files, to find the one into which a rotation has compressed a known file.
 //!
-//! Invariant: a match never keeps a line from being sent. It only shows that there is no loss to
-//! report.
+//! Invariant: memory does not depend on the size of a file. Must not decide what is sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use flate2::read::GzDecoder;
+use flate2::read::MultiGzDecoder;
 
-use crate::tail::{HEAD_BYTES, Tail};
+use crate::listing::unrotated;
+use crate::tail::{BEFORE_BYTES, Cursor, DETECT_BYTES, FileReader, Identity, Tail, stamp};
+use crate::{copies, short_hash};
+
+pub(crate) const MAGIC: &[u8] = b"\x1f\x8b";
+const CHUNK_BYTES: u64 = 64 << 10;
+
+pub(crate) type Decoder = MultiGzDecoder<FileReader>;
+
+/// The content from an offset on.
+pub(crate) fn open_at(file: Arc<File>, offset: u64) -> io::Result<Decoder> {
+    let mut decoder = MultiGzDecoder::new(FileReader::new(file, 0));
+    io::copy(&mut decoder.by_ref().take(offset), &mut io::sink())?;
+    Ok(decoder)
+}
+
+/// The first block of the content.
+pub(crate) fn head(file: Arc<File>) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    open_at(file, 0)?.take(DETECT_BYTES).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+/// What a pass over the whole content has found.
+pub(crate) struct Survey {
+    pub(crate) length: u64,
+    /// The hashes that a cursor would have at the end, and at the offsets that were asked for.
+    pub(crate) before: BTreeMap<u64, String>,
+}
+
+impl Survey {
+    /// Fails if the file is incomplete or damaged.
+    pub(crate) fn of(file: Arc<File>, offsets: BTreeSet<u64>) -> io::Result<Survey> {
+        let mut decoder = open_at(file, 0)?;
+        let mut survey = Survey { length: 0, before: BTreeMap::new() };
+        let mut last = Vec::new();
+
+        for offset in offsets.into_iter().chain([u64::MAX]) {
+            while survey.length < offset {
+                let wanted = CHUNK_BYTES.min(offset - survey.length);
+                match decoder.by_ref().take(wanted).read_to_end(&mut last)? {
+                    0 => break,
+                    count => survey.length += count as u64,
+                }
+                last.drain(..last.len().saturating_sub(BEFORE_BYTES as usize));
+            }
+            survey.before.insert(survey.length, short_hash(&last));
+        }
+        Ok(survey)
+    }
+
+    /// Whether the content has all that a cursor has read, and as far as it reaches, all that it
+    /// has seen. The cursor's offset and length must have been asked for.
+    pub(crate) fn continues(&self, cursor: &Cursor) -> bool {
+        let seen_end = self.before.get(&cursor.length).zip(cursor.end.as_ref());
+        self.before.get(&cursor.place.offset) == Some(&cursor.before)
+            && seen_end.is_none_or(|(own, seen)| own == seen)
+    }
+}
 
 /// The length of the content modulo 4 GiB, and its first bytes.
 pub(crate) struct Content(u32, Vec<u8>);
@@ -21,30 +78,88 @@ impl Content {
     pub(crate) fn of(path: &Path) -> Option<Content> {
         let file = (is_named(path) && path.is_file()).then(|| File::open(path))?.ok()?;
         let mut length = [0; 4];
-        let mut head = Vec::new();
         file.read_exact_at(&mut length, file.metadata().ok()?.len().checked_sub(4)?).ok()?;
-        GzDecoder::new(file).take(HEAD_BYTES).read_to_end(&mut head).ok()?;
-        Some(Content(u32::from_le_bytes(length), head))
+        Some(Content(u32::from_le_bytes(length), head(file.into()).ok()?))
     }
 
     pub(crate) fn is(&self, length: u64, head: &[u8]) -> bool {
-        self.0 == length as u32 && self.1.starts_with(head)
+        self.0 == length as u32 && self.begins_with(head)
+    }
+
+    pub(crate) fn begins_with(&self, head: &[u8]) -> bool {
+        self.1.starts_with(head)
     }
 }
 
 /// The gzip files of directories. It reads each directory once.
 #[derive(Default)]
-pub(crate) struct Archives(BTreeMap<PathBuf, Vec<Content>>);
+pub(crate) struct Archives(BTreeMap<PathBuf, Vec<Entry>>);
+
+struct Entry {
+    identity: Identity,
+    path: PathBuf,
+    modified_millis: u64,
+    content: Content,
+}
 
 impl Archives {
-    /// Whether a file was compressed with no more content than the agent has seen.
-    pub(crate) fn have(&mut self, Tail { path, cursor, .. }: &Tail) -> bool {
-        let contents = self.0.entry(path.with_file_name("")).or_insert_with_key(|directory| {
-            let entries = directory.read_dir().into_iter().flatten().flatten();
-            entries.filter_map(|it| Content::of(&it.path())).collect()
-        });
-        contents.iter().any(|it| it.is(cursor.length, &cursor.head))
+    /// The gzip file that seems to have a file's content, and no more than the agent has seen.
+    pub(crate) fn with_same(&mut self, tail: &Tail) -> Option<Identity> {
+        let cursor = &tail.cursor;
+        let mut entries = self.beside(&tail.path).iter();
+        let written_seconds = cursor.stamp.map_or(0, |(_, nanos)| nanos / 1_000_000_000);
+        let is_later = |entry: &Entry| entry.modified_millis / 1_000 >= written_seconds;
+        entries
+            .find(|it| is_later(it) && it.content.is(cursor.length, &cursor.head))
+            .map(|it| it.identity)
     }
+
+    /// The gzip file that continues a file, among those that were modified after a time.
+    pub(crate) fn with_more(&mut self, tail: &Tail, after: u64) -> Option<(Identity, PathBuf)> {
+        let cursor = &tail.cursor;
+        let continues = |entry: &&Entry| {
+            let offsets = [cursor.place.offset, cursor.length].into();
+            let survey = File::open(&entry.path).and_then(|it| Survey::of(it.into(), offsets));
+            survey.is_ok_and(|survey| survey.continues(cursor))
+        };
+        let mut alike = self.beside(&tail.path).iter().filter(|entry| {
+            entry.modified_millis > after
+                && entry.content.begins_with(&cursor.head)
+                && may_hold(&entry.path, cursor)
+        });
+        alike.find(continues).map(|entry| (entry.identity, entry.path.clone()))
+    }
+
+    /// Those in the directory of a path, oldest first.
+    fn beside(&mut self, path: &Path) -> &[Entry] {
+        self.0.entry(path.with_file_name("")).or_insert_with_key(|directory| {
+            let paths = directory.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+            let mut entries = Vec::from_iter(paths.filter_map(Entry::of));
+            entries.sort_by_key(|entry| entry.modified_millis);
+            entries
+        })
+    }
+}
+
+impl Entry {
+    fn of(path: PathBuf) -> Option<Entry> {
+        let content = Content::of(&path)?;
+        let file = path.metadata().ok()?;
+        let modified_millis = stamp(&file).1 / 1_000_000;
+        Some(Entry { identity: Identity::of(&file), path, modified_millis, content })
+    }
+}
+
+/// Whether equal content would show that a gzip file was made from the file of a cursor. An equal
+/// header proves nothing about a file with an unrelated name.
+pub(crate) fn may_hold(archive: &Path, cursor: &Cursor) -> bool {
+    cursor.opening.is_some() || is_named_after(archive, cursor)
+}
+
+pub(crate) fn is_named_after(archive: &Path, cursor: &Cursor) -> bool {
+    let original = unrotated(&cursor.name).last().unwrap_or(&cursor.name);
+    archive.with_extension("") == Path::new(&cursor.name)
+        || copies::is_named_after(archive, Path::new(original))
 }
 
 pub(crate) fn is_named(path: &Path) -> bool {

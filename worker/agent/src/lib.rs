@@ -7,19 +7,22 @@
 //! ```
 //!
 //! Invariants: a batch is durable before it is sent, so a repeat has the same id and records, and
-//! the cluster stores it once. Whatever is skipped or lost is counted and reported. `split`,
-//! `convert`, `batch` and `config` do no I/O.
+//! the cluster stores it once. A line that cannot be sent goes to `rejects`, and whatever is
+//! skipped or lost is counted and reported. `split`, `convert`, `batch` and `config` do no I/O.
 
 mod batch;
 mod config;
 mod convert;
 mod copies;
+mod csv;
 mod dialect;
 mod files;
 mod flow;
 mod gzip;
+mod inheritance;
 mod listing;
 mod metrics;
+mod rejects;
 mod sink;
 mod split;
 mod state;
@@ -44,6 +47,7 @@ use tristream_cli::{screen, text_file, when};
 use tristream_proto::domain::StreamName;
 
 use config::{Config, KeyOption, Position};
+use inheritance::Vanished;
 
 /// How long the agent goes on sending after a signal.
 const STOP_TIME: Duration = Duration::from_secs(5);
@@ -51,7 +55,8 @@ const STOP_TIME: Duration = Duration::from_secs(5);
 const HELP: &str = "\
 Each line is a record, without its line ending. Quote the pattern, and let it match the rotated
 files too. The agent resumes where it stopped, also after a crash, and stores each line once. Lines
-with the same partition key stay in order.
+with the same partition key stay in order. A line that cannot be sent goes to a file of rejects in
+the state directory.
 
 Examples:
   tristream agent logs '/var/log/nginx/access.log*'
@@ -72,7 +77,7 @@ pub struct Args {
     #[arg(required_unless_present = "config")]
     glob: Option<String>,
     /// The pattern with which this agent first ran, if you have widened it since. The agent then
-    /// keeps its checkpoints and its key. Pass it in all later runs too.
+    /// keeps its state directory and its key. Pass it in all later runs too.
     #[arg(long, value_name = "GLOB", conflicts_with = "config")]
     former_file_pattern: Option<String>,
     /// Read the flows from a file in the format of the Kinesis Agent's agent.json.
@@ -93,12 +98,15 @@ pub struct Args {
     key: Option<String>,
     /// Send a last line without a line ending once its file has not grown for this time, such as
     /// 30s or 1d. By default, it waits while the file seems to have a writer.
-    #[arg(long, value_name = "TIME", value_parser = when::span)]
+    #[arg(long, value_name = "TIME", value_parser = line_wait)]
     line_wait: Option<Duration>,
+    /// Cut a line that exceeds the limit of its destination, instead of rejecting it.
+    #[arg(long)]
+    truncate_long_lines: bool,
     /// Serve /metrics at this address (host:port).
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<String>,
-    /// Exit when everything is sent.
+    /// Exit when everything is sent. The status is 1 if a line or a file could not be sent.
     #[arg(long)]
     once: bool,
     /// After a restore: send the files that were modified after this time again, from their start.
@@ -112,19 +120,24 @@ fn time(text: &str) -> Result<u64, &'static str> {
     time.ok_or("expected a time such as 2026-11-21T10:00:00Z or 2h")
 }
 
+fn line_wait(text: &str) -> Result<Duration, &'static str> {
+    when::duration(text).ok_or("expected a whole number with s, m, h or d, such as 30s")
+}
+
 /// Runs the agent until a signal arrives or, with `--once`, until everything is sent.
 #[boxed]
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     screen::log::start();
     let (mut config, name) = args.configuration()?;
-    if let Some(wait) = args.line_wait {
-        let millis = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        config.flows.iter_mut().for_each(|flow| flow.line_wait = Some(millis));
+    for flow in &mut config.flows {
+        let line_wait = args.line_wait.map(|wait| wait.as_millis() as u64);
+        flow.line_wait = line_wait.or(flow.line_wait);
+        flow.truncates |= args.truncate_long_lines;
     }
 
     let directory = state::Directory::lock(args.state_directory(&config, &name)?).await?;
     // A configuration file may also serve a new machine.
-    if args.config.is_none() || !directory.is_empty() {
+    if args.config.is_none() || !directory.checkpoints().is_empty() {
         for flow in config.flows.iter().filter(|flow| flow.former.is_some()) {
             ensure!(
                 directory.file(&flow.name()).exists(),
@@ -137,11 +150,19 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut signals = StopSignals::listen()?;
     let (stop, stopped) = watch::channel(false);
     let (registry, metrics) = metrics::register(&config.flows);
+    let mut vanished = Vanished::all(&directory, &config.flows);
+    let started = when::now().0;
     let mut flows = vec![];
     for (settings, metrics) in config.flows.iter().zip(metrics) {
         let sink = sink::Sink::new(&config, &settings.destination, &args.endpoints)?;
-        flows.push((flow::Flow::open(settings.clone(), &directory, metrics, when::now().0)?, sink));
+        let flow = flow::Flow::open(settings.clone(), &directory, &vanished, metrics, started)?;
+        flows.push((flow, sink));
     }
+    for (flow, _) in &mut flows {
+        let has_same_destination = |it: &mut Vanished| it.owner_like(&flow.settings).is_some();
+        flow.unfinished = vanished.extract_if(.., has_same_destination).collect();
+    }
+    drop(vanished);
 
     let mut server = JoinSet::new();
     if let Some(address) = &args.metrics {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use prometheus_client::metrics::counter::Counter;
 
 use crate::tail::{Identity, Stamp, stamp};
-use crate::{notice, state, walk};
+use crate::{state, walk};
 
 /// The most recently modified files, which every poll checks.
 const RECENT_MAX: usize = 128;
@@ -32,7 +32,7 @@ pub(crate) struct Listing {
     pub(crate) files: BTreeMap<Identity, (PathBuf, Stamp)>,
     pub(crate) errors: Vec<(PathBuf, io::Error)>,
     /// The matches that are pipes, sockets or devices.
-    special: BTreeSet<PathBuf>,
+    pub(crate) special: BTreeSet<PathBuf>,
     pub(crate) recent: Vec<Identity>,
     /// The directories of the recent files, with their modification times from before the listing.
     directories: BTreeMap<PathBuf, u64>,
@@ -95,7 +95,7 @@ impl Listing {
 
     fn list_once(&mut self) {
         self.errors.clear();
-        let reported = std::mem::take(&mut self.special);
+        self.special.clear();
         let mut parents = BTreeMap::new();
         let mut targets = BTreeSet::<PathBuf>::new();
         for pattern in self.patterns.clone() {
@@ -117,9 +117,6 @@ impl Listing {
             {
                 self.add(path, Ok(file));
             }
-        }
-        for path in self.special.difference(&reported) {
-            notice(format!("{} is skipped: it is not a regular file", path.display()));
         }
     }
 

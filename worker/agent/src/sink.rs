@@ -5,34 +5,32 @@
 //! record is never stored before an earlier one of its key: a shard takes the first records of a
 //! request, or all, or none, and no request is sent before the one before it is stored.
 
+mod http_api;
+
+use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
-use base64::prelude::{BASE64_STANDARD, Engine};
+use anyhow::Context;
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{Request, Uri};
-use serde_json::{Value, json};
+use http::Uri;
 use tokio::time::Instant;
-use tristream_cli::credentials::{Environment, Key, Role, Source, Sts};
+use tristream_cli::credentials::Role;
 use tristream_cli::endpoints::{Endpoints, connect, explain};
-use tristream_cli::http::{Limits, Web, fetch};
-use tristream_cli::{say_meant, when};
+use tristream_cli::say_meant;
 use tristream_client::{Client, Error, Options};
 use tristream_proto::domain::limits::{
-    BATCH_BYTES_TARGET, BATCH_OVERHEAD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX,
+    BATCH_BYTES_TARGET, BATCH_OVERHEAD_BYTES_MAX, RECORD_BYTES_DEFAULT, RECORD_OVERHEAD_BYTES_MAX,
 };
 use tristream_proto::domain::{CallId, Origin, PartitionKey, Record, SequenceNumber, StreamName};
-use tristream_proto::sigv4;
 
+use self::http_api::Http;
 use crate::batch::{Batch, Entry};
 use crate::config::{Config, Destination};
 use crate::metrics::Metrics;
 use crate::notice;
 
 const FIREHOSE_DEFAULT: &str = "http://127.0.0.1:4567";
-const LIMITS: Limits = Limits::while_moving(Duration::from_secs(60), 1 << 20);
 /// A native request that is stored within this time leaves room for one of twice its size.
 const PROMPT: Duration = Duration::from_secs(1);
 const REQUEST_BYTES_MIN: usize = 4 << 10;
@@ -53,18 +51,13 @@ pub(crate) struct Native {
     request_bytes: AtomicUsize,
 }
 
-pub(crate) struct Http {
-    url: Uri,
-    destination: Destination,
-    keys: Source,
-    region: String,
-}
-
 /// Why an attempt did not store everything.
 enum Failure {
     Passing(anyhow::Error),
     /// It lasts until somebody acts, for example by creating the stream.
     Lasting(anyhow::Error),
+    /// The same, because a policy does not allow the call.
+    Denied(anyhow::Error),
 }
 
 impl Sink {
@@ -87,28 +80,7 @@ impl Sink {
             _ => config.firehose.clone().unwrap_or(Uri::from_static(FIREHOSE_DEFAULT)),
         };
 
-        if url.scheme_str() == Some("https") {
-            // No retry would repair a bad AWS_CA_BUNDLE.
-            tristream_cli::http::tls()?;
-        }
-
-        let aws = Environment::real();
-        let region = aws.region().unwrap_or(sigv4::OWN_REGION.into());
-        let sts = Sts::beside(&aws, Some(&url.to_string()), &region, Web::default());
-        let mut keys = match config.credentials.clone() {
-            Some(key) => Source::fixed(Key::new(key.access_key_id, key.secret_access_key, None)?),
-            None => Source::of(aws.clone(), sts.clone()).or_else(|error| {
-                notice(format!("no access key is used, as for an open cluster ({error:#})"));
-                let key = Key::new("agent".into(), "agent".into(), None);
-                key.map(|key| Source::awaiting(aws, sts, key))
-            })?,
-        };
-
-        if let Some(role) = config.role.clone() {
-            let url = config.sts.as_ref().unwrap_or(&url).to_string();
-            keys = keys.assuming(role, Sts::at(Some(url), &region, Web::default()));
-        }
-        Ok(Sink::Http(Box::new(Http { url, destination: destination.clone(), keys, region })))
+        Ok(Sink::Http(Box::new(Http::new(config, destination, url)?)))
     }
 
     /// Stores the batch, and returns the number of one record. It retries forever, except after a
@@ -120,34 +92,97 @@ impl Sink {
         metrics: &Metrics,
     ) -> anyhow::Result<Option<SequenceNumber>> {
         let mut unsent = records(batch)?;
-        let mut failures = 0_u32;
+        let mut retries = Retries { may_fail, metrics, failures: 0 };
         let number = loop {
             let attempt = match self {
-                Sink::Native(native) => put(native, &mut unsent).await.map_err(|error| {
-                    let lasts = matches!(error, Error::StreamNotFound(_) | Error::Invalid(_));
-                    let error = explain(error, &native.endpoints);
-                    if lasts { Failure::Lasting(error) } else { Failure::Passing(error) }
-                }),
-                Sink::Http(http) => http.call(batch).await,
+                Sink::Native(native) => {
+                    put(native, &mut unsent).await.map_err(|error| native.failure(error))
+                }
+                Sink::Http(http) => http.put(batch).await,
             };
-            let error = match attempt {
-                Ok(number) => break number,
-                Err(Failure::Lasting(error)) if may_fail => return Err(error),
-                Err(Failure::Lasting(error) | Failure::Passing(error)) => error,
-            };
-            metrics.send_errors.inc();
-            if failures.is_multiple_of(30) {
-                notice(format!("cannot send; retrying until it works: {error:#}"));
+            if let Some(number) = retries.check(attempt).await? {
+                break number;
             }
-            tokio::time::sleep(PAUSE_MAX.min(PAUSE_MIN * (1 << failures.min(8)))).await;
-            failures += 1;
         };
-        if failures > 0 {
-            notice("sending works again");
-        }
         metrics.sent_records.inc_by(batch.entries.len() as u64);
         metrics.sent_bytes.inc_by(batch.entries.iter().map(|it| it.data.len() as u64).sum());
         Ok(number)
+    }
+
+    /// The most data that the stream accepts in a record. It retries as `store` does.
+    pub(crate) async fn stream_limit(
+        &self,
+        may_fail: bool,
+        metrics: &Metrics,
+    ) -> anyhow::Result<usize> {
+        let mut retries = Retries { may_fail, metrics, failures: 0 };
+        let limit = loop {
+            let attempt = match self {
+                Sink::Native(native) => match native.client.describe_stream(&native.stream).await {
+                    Ok(stream) => Ok(stream.record_bytes_max),
+                    Err(error) => Err(native.failure(error)),
+                },
+                Sink::Http(http) => http.stream_limit().await,
+            };
+            if let Some(limit) = retries.check(attempt).await? {
+                break limit;
+            }
+        };
+
+        static NOTICE: Once = Once::new();
+        if limit.is_none() {
+            NOTICE.call_once(|| {
+                notice(
+                    "the stream does not tell its limit, so 1 MiB applies: allow \
+                     kinesis:DescribeStreamSummary, or upgrade the nodes",
+                );
+            });
+        }
+        Ok(limit.unwrap_or(RECORD_BYTES_DEFAULT))
+    }
+}
+
+/// The attempts at one call.
+struct Retries<'a> {
+    /// Whether a lasting failure ends them.
+    may_fail: bool,
+    metrics: &'a Metrics,
+    failures: u32,
+}
+
+impl Retries<'_> {
+    /// Returns the value of a success, or `None` after a pause if the call should be repeated.
+    async fn check<T>(&mut self, attempt: Result<T, Failure>) -> anyhow::Result<Option<T>> {
+        let error = match attempt {
+            Ok(value) => {
+                if self.failures > 0 {
+                    notice("sending works again");
+                }
+                return Ok(Some(value));
+            }
+            Err(Failure::Lasting(error) | Failure::Denied(error)) if self.may_fail => {
+                return Err(error);
+            }
+            Err(Failure::Lasting(error) | Failure::Denied(error) | Failure::Passing(error)) => {
+                error
+            }
+        };
+
+        self.metrics.send_errors.inc();
+        if self.failures.is_multiple_of(30) {
+            notice(format!("cannot send; retrying until it works: {error:#}"));
+        }
+        tokio::time::sleep(PAUSE_MAX.min(PAUSE_MIN * (1 << self.failures.min(8)))).await;
+        self.failures += 1;
+        Ok(None)
+    }
+}
+
+impl Native {
+    fn failure(&self, error: Error) -> Failure {
+        let lasts = matches!(error, Error::StreamNotFound(_) | Error::Invalid(_));
+        let error = explain(error, &self.endpoints);
+        if lasts { Failure::Lasting(error) } else { Failure::Passing(error) }
     }
 }
 
@@ -219,80 +254,4 @@ async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceN
         }
     }
     Ok(number)
-}
-
-impl Http {
-    /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only
-    /// what is missing.
-    async fn call(&self, batch: &Batch) -> Result<Option<SequenceNumber>, Failure> {
-        let key = self.keys.key().await.map_err(|error| {
-            if error.is_passing {
-                Failure::Passing(error.into())
-            } else {
-                Failure::Lasting(error.into())
-            }
-        })?;
-        let (parts, body) = self.request(batch, &key).map_err(Failure::Lasting)?.into_parts();
-        let response =
-            fetch(parts, body, LIMITS).await.map_err(|it| Failure::Passing(it.into()))?;
-
-        let url = &self.url;
-        let status = response.status();
-        let reply: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-
-        if !status.is_success() {
-            let kind = text(&reply["__type"]);
-            let message = text(&reply["message"]);
-            let error = anyhow!("{url} returned {status}: {kind} {message}");
-            // A session ends early if its role is created again, or the cluster's secret changes.
-            let is_over = ["ExpiredToken", "UnrecognizedClient"].iter().any(|it| kind.contains(it));
-            let renews = is_over && self.keys.refused();
-            let passes = renews
-                || status.is_server_error()
-                || matches!(status.as_u16(), 408 | 429)
-                || ["Exceeded", "Throttl", "InUse", "Unavailable"]
-                    .iter()
-                    .any(|it| kind.contains(it));
-            return Err(if passes { Failure::Passing(error) } else { Failure::Lasting(error) });
-        }
-
-        let results = reply["Records"].as_array().or(reply["RequestResponses"].as_array());
-        let Some(results) = results.filter(|it| it.len() == batch.entries.len()) else {
-            return Err(Failure::Lasting(anyhow!("{url} did not return a result for each record")));
-        };
-        let number = results
-            .first()
-            .and_then(|it| it["SequenceNumber"].as_str().or(it["RecordId"].as_str())?.parse().ok());
-        results.iter().find(|it| !text(&it["ErrorCode"]).is_empty()).map_or(Ok(number), |failed| {
-            let code = text(&failed["ErrorCode"]);
-            let message = text(&failed["ErrorMessage"]);
-            Err(Failure::Passing(anyhow!("{url} refused a record: {code} {message}")))
-        })
-    }
-
-    fn request(&self, batch: &Batch, key: &Key) -> anyhow::Result<Request<Bytes>> {
-        let entries = batch.entries.iter().map(|it| (&it.key, BASE64_STANDARD.encode(&it.data)));
-        let (service, target, body) = match &self.destination {
-            Destination::Stream(name) => {
-                let records = entries.map(|(key, data)| json!({"Data": data, "PartitionKey": key}));
-                let body =
-                    json!({"StreamName": name.to_string(), "Records": Value::from_iter(records)});
-                ("kinesis", "Kinesis_20131202.PutRecords", body)
-            }
-            Destination::Delivery(name) => {
-                let records = Value::from_iter(entries.map(|(_, data)| json!({"Data": data})));
-                let body = json!({"DeliveryStreamName": name, "Records": records});
-                ("firehose", "Firehose_20150804.PutRecordBatch", body)
-            }
-        };
-        let id = format!("{:032x}", u128::from_be_bytes(batch.id));
-        let id = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-");
-        let head = Request::post(&self.url)
-            .header(CONTENT_TYPE, "application/x-amz-json-1.1")
-            .header("x-amz-target", target)
-            .header("amz-sdk-invocation-id", id);
-        let body = Bytes::from(serde_json::to_vec(&body)?);
-        Ok(Request::from_parts(key.sign((&self.region, service), head, &body, when::now())?, body))
-    }
 }

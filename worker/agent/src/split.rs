@@ -3,20 +3,18 @@
 //! Invariant: the records do not depend on how many bytes are offered at a time, and a [`Place`] is
 //! all that is needed to resume. A few times `record_bytes_max` bytes always suffice to advance.
 
+use std::borrow::Cow;
+use std::io::Read;
+
+use encoding_rs::{UTF_16BE, UTF_16LE};
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
+use tristream_cli::binary::{self, Binary};
 
-/// The first bytes of gzip, compress, bzip2, xz, zstd, lz4, zip and 7z files.
-const COMPRESSED: [&[u8]; 8] = [
-    b"\x1f\x8b",
-    b"\x1f\x9d",
-    b"BZh91AY&SY",
-    b"\xfd7zXZ\0",
-    b"\x28\xb5\x2f\xfd",
-    b"\x04\x22\x4d\x18",
-    b"PK\x03\x04",
-    b"7z\xbc\xaf\x27\x1c",
-];
+use crate::csv::{Delimiter, Row};
+
+/// How many lines a quoted row of CSV may span. A cell of Excel has at most 254.
+const ROW_LINES_MAX: usize = 256;
 
 /// How text is stored. Without a byte-order mark, bytes are passed on unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,35 +25,20 @@ pub(crate) enum Encoding {
 }
 
 /// The encoding of a file and the length of its byte-order mark, or why it has no lines.
-pub(crate) type Detected = Result<(Encoding, u64), &'static str>;
+pub(crate) type Detected = Result<(Encoding, u64), Binary>;
 
-/// Whether the bytes end with a whole line of text, or with one and the beginning of another.
-pub(crate) fn ends_in_text(bytes: &[u8]) -> bool {
-    let mut runs = bytes.rsplit(|it| *it < b' ' && !b"\t\n\r\x1b".contains(it));
-    let mut lines = runs.next().unwrap_or_default().split(|it| *it == b'\n');
-    lines.next_back();
-    lines.skip(1).any(|line| !line.is_empty())
-}
-
-/// Judges a file that begins with `head`. With `is_text`, its first line may look like anything.
-pub(crate) fn detect(head: &[u8], is_text: bool) -> Detected {
-    let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    // A hole at the start is not part of the line.
-    let line = &line[line.iter().take_while(|byte| **byte == 0).count()..];
-    match head {
-        _ if COMPRESSED.iter().any(|magic| head.starts_with(magic)) => Err("it is compressed"),
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err("it is UTF-32"),
-        [0xff, 0xfe, ..] => Ok((Encoding::Utf16Le, 2)),
-        [0xfe, 0xff, ..] => Ok((Encoding::Utf16Be, 2)),
-        _ if !is_text && line.iter().filter(|byte| **byte == 0).count() * 4 > line.len() => {
-            Err("it is binary data, or UTF-16 without a byte-order mark")
-        }
-        _ if !is_text && !head.contains(&b'\n') && line.trim_ascii_end().contains(&b'\r') => {
-            Err("its lines end with carriage returns alone")
-        }
-        [0xef, 0xbb, 0xbf, ..] => Ok((Encoding::Bytes, 3)),
-        _ => Ok((Encoding::Bytes, 0)),
+/// Judges a file that begins with `head`. One that `was_text` before stays text.
+pub(crate) fn detect(head: &[u8], was_text: bool) -> Detected {
+    let (encoding, mark) = match encoding_rs::Encoding::for_bom(head) {
+        Some((marked, mark)) if marked == UTF_16LE => (Encoding::Utf16Le, mark),
+        Some((marked, mark)) if marked == UTF_16BE => (Encoding::Utf16Be, mark),
+        Some((_, mark)) => (Encoding::Bytes, mark),
+        None => (Encoding::Bytes, 0),
+    };
+    if !was_text {
+        binary::check(&encoding.decode(&head[mark..]).0)?;
     }
+    Ok((encoding, mark as u64))
 }
 
 impl Encoding {
@@ -67,21 +50,27 @@ impl Encoding {
         }
     }
 
-    /// Whether bytes that should be UTF-16 contain the end of a line of ASCII, as another Windows
-    /// program may append.
-    pub(crate) fn is_mixed(self, bytes: &[u8]) -> bool {
-        let is_end = |it: &[u8]| matches!(it, [b' '..=b'~', b' '..=b'~', b'\r', b'\n']);
-        self != Encoding::Bytes && bytes.windows(4).any(is_end)
+    fn carriage_return(self) -> &'static [u8] {
+        match self {
+            Encoding::Bytes => b"\r",
+            Encoding::Utf16Le => b"\r\0",
+            Encoding::Utf16Be => b"\0\r",
+        }
     }
 
-    fn decode(self, bytes: &[u8]) -> Vec<u8> {
-        let unit = match self {
-            Encoding::Bytes => return bytes.to_vec(),
-            Encoding::Utf16Le => u16::from_le_bytes,
-            Encoding::Utf16Be => u16::from_be_bytes,
+    /// The text, and whether it is garbled.
+    fn decode(self, bytes: &[u8]) -> (Cow<'_, [u8]>, bool) {
+        let encoding = match self {
+            Encoding::Bytes => return (bytes.into(), false),
+            Encoding::Utf16Le => UTF_16LE,
+            Encoding::Utf16Be => UTF_16BE,
         };
-        let units: Vec<u16> = bytes.chunks_exact(2).map(|it| unit([it[0], it[1]])).collect();
-        String::from_utf16_lossy(&units).into_bytes()
+        let (text, is_damaged) = encoding.decode_without_bom_handling(bytes);
+
+        // Another program of Windows may append a line of ASCII, which would read as Chinese.
+        let is_ascii_end = |it: &[u8]| matches!(it, [b' '..=b'~', b' '..=b'~', b'\r', b'\n']);
+        let is_mixed = bytes.windows(4).any(is_ascii_end);
+        (text.into_owned().into_bytes().into(), is_damaged || is_mixed)
     }
 }
 
@@ -104,6 +93,8 @@ enum Within {
     Taken,
     /// In a line whose rest is not wanted.
     Discarded,
+    /// In a line that is too long to be held at once.
+    Long,
 }
 
 impl Place {
@@ -137,18 +128,50 @@ pub(crate) struct Window<'a> {
     pub(crate) is_final: bool,
 }
 
+/// A line, or the lines that belong together, without the last line ending.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) form: Form,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    Whole,
+    /// The first part of a line that exceeds `record_bytes_max`, and each further part.
+    Beginning,
+    Continuation,
+    /// The bytes are those of the file, because they are not valid UTF-16.
+    Garbled,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Splitter {
     /// Matches the first line of each record, with its ending. Without it, each line is a record.
     pub(crate) start: Option<Regex>,
+    /// Present if the file is CSV. A carriage return then ends a line too, and quotes join lines.
+    pub(crate) csv: Option<Delimiter>,
     pub(crate) header_lines: usize,
+    /// The most text that is held at once.
     pub(crate) record_bytes_max: usize,
+}
+
+/// One or more lines of a window.
+struct Lines {
+    text: Vec<u8>,
+    is_garbled: bool,
+    count: usize,
+    /// The offsets in the window at which the last line ending begins and ends.
+    text_end: usize,
+    end: usize,
+    /// Where in a line `end` is.
+    within: Within,
 }
 
 impl Splitter {
     /// The place after the next piece of the window, and the record that the piece holds, if any.
     /// `None` if more bytes are needed.
-    pub(crate) fn next(&self, window: Window, place: Place) -> Option<(Place, Option<Vec<u8>>)> {
+    pub(crate) fn next(&self, window: Window, place: Place) -> Option<(Place, Option<Record>)> {
         let after = |bytes: usize| place.offset + bytes as u64;
         // A writer that does not append leaves a hole when its file is truncated.
         let hole = window.bytes.iter().take_while(|byte| **byte == 0).count();
@@ -156,65 +179,189 @@ impl Splitter {
             return Some((Place { offset: after(hole), ..place }, None));
         }
 
-        let (mut text, mut used, mut within) = self.line(window, 0)?;
+        let mut lines = self.line(window, 0)?;
         let mut headers = place.headers.unwrap_or(self.header_lines);
-        let is_record = match place.within {
-            Within::Discarded => {
-                within = if within == Within::Start { within } else { Within::Discarded };
-                false
-            }
-            Within::Taken if text.is_empty() => false,
-            _ if headers > 0 => {
-                headers -= 1;
-                false
-            }
-            _ => true,
+        let is_new_line = match place.within {
+            Within::Start => true,
+            Within::Taken => !lines.text.is_empty(),
+            Within::Discarded | Within::Long => false,
         };
+        let is_header = is_new_line && headers > 0;
+        let is_wanted = (is_new_line && !is_header) || place.within == Within::Long;
 
-        if let Some(start) = self.start.as_ref()
-            && is_record
-        {
-            while within == Within::Start {
-                let (line, bytes, next) = match self.line(window, used) {
-                    None if window.is_final => break,
-                    line => line?,
-                };
-                let is_full = text.len() + line.len() + 2 > self.record_bytes_max;
-                let ended = window.encoding.decode(&window.bytes[used..used + bytes]);
-                let first = start.find(&String::from_utf8_lossy(&ended)).map(|it| it.start());
-                if is_full || first == Some(0) {
-                    break;
-                }
-                text.push(b'\n');
-                text.extend(line);
-                used += bytes;
-                within = next;
+        match (&self.start, &self.csv) {
+            (Some(start), _) if is_new_line && !is_header => {
+                lines = self.join_until(start, window, lines)?;
             }
+            (None, Some(delimiter)) if is_new_line => {
+                lines = self.join_quoted(delimiter, window, lines)?;
+            }
+            _ => {}
+        }
+        if is_header {
+            headers = headers.saturating_sub(lines.count);
         }
 
-        let place = Place { offset: after(used), headers: Some(headers), within };
-        Some((place, is_record.then_some(text)))
+        let discards_rest = match lines.within {
+            Within::Long => !is_wanted,
+            Within::Taken => place.within == Within::Discarded,
+            _ => false,
+        };
+        let within = if discards_rest { Within::Discarded } else { lines.within };
+        let next = Place { offset: after(lines.end), headers: Some(headers), within };
+        Some((next, is_wanted.then(|| lines.into_record(window, place))))
     }
 
-    /// The text of the line at `from`, the number of its bytes in the file, and where in a line
-    /// these end.
-    fn line(&self, window: Window, from: usize) -> Option<(Vec<u8>, usize, Within)> {
-        let newline = window.encoding.newline();
-        let unit = newline.len();
+    /// The first record of a file that is not blank. `content` follows the byte-order mark.
+    pub(crate) fn first_record(
+        &self,
+        mut content: impl Read,
+        encoding: Encoding,
+    ) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        let mut place = Place::default();
+        loop {
+            let wanted = bytes.len().max(4096);
+            let count = content.by_ref().take(wanted as u64).read_to_end(&mut bytes).ok()?;
+            let is_final = count < wanted;
+
+            let window = |place: Place| Window {
+                bytes: &bytes[place.offset as usize..],
+                encoding,
+                is_final,
+            };
+            while let Some((next, record)) = self.next(window(place), place) {
+                match record {
+                    Some(record) if !record.bytes.trim_ascii().is_empty() => {
+                        return Some(record.bytes);
+                    }
+                    _ => place = next,
+                }
+            }
+            if is_final {
+                return None;
+            }
+        }
+    }
+
+    /// Adds the lines before the next one that `start` matches.
+    fn join_until(&self, start: &Regex, window: Window, mut lines: Lines) -> Option<Lines> {
+        while lines.within == Within::Start {
+            let line = match self.line(window, lines.end) {
+                None if window.is_final => break,
+                line => line?,
+            };
+            let is_full = lines.text.len() + line.text.len() + 2 > self.record_bytes_max;
+            let (ended, _) = window.encoding.decode(&window.bytes[lines.end..line.end]);
+            let first = start.find(&String::from_utf8_lossy(&ended)).map(|it| it.start());
+            if is_full || first == Some(0) {
+                break;
+            }
+
+            lines.text.push(b'\n');
+            lines.text.extend(line.text);
+            lines.is_garbled |= line.is_garbled;
+            lines = Lines { text_end: line.text_end, end: line.end, within: line.within, ..lines };
+        }
+        Some(lines)
+    }
+
+    /// Adds the rest of a row whose first line ends within quotes. If no line closes the field
+    /// properly, the first line stays alone, so that a stray quote costs no other row.
+    fn join_quoted(&self, delimiter: &Delimiter, window: Window, first: Lines) -> Option<Lines> {
+        let parse = |text: &[u8]| Row::parse(&String::from_utf8_lossy(text), delimiter, false);
+        let is_open = first.text.contains(&b'"') && parse(&first.text).is_none();
+        if !is_open || first.within != Within::Start {
+            return Some(first);
+        }
+
+        let mut end = first.end;
+        for count in 2..=ROW_LINES_MAX {
+            let line = match self.line(window, end) {
+                None if window.is_final => break,
+                line => line?,
+            };
+            end = line.end;
+            if end > self.record_bytes_max {
+                break;
+            } else if !line.text.contains(&b'"') {
+                continue;
+            }
+
+            let (text, is_garbled) = window.encoding.decode(&window.bytes[..line.text_end]);
+            match parse(&text) {
+                None => {}
+                Some(row) if row.has_bare_break => break,
+                Some(_) => return Some(Lines { text: text.into(), is_garbled, count, ..line }),
+            }
+        }
+        Some(first)
+    }
+
+    /// The line that begins at `from`.
+    fn line(&self, window: Window, from: usize) -> Option<Lines> {
+        let encoding = window.encoding;
+        let unit = encoding.newline().len();
         // Too long for a record, even without a carriage return.
-        let units_max = self.record_bytes_max + 2;
-        let bytes = &window.bytes[from..];
-        let units = (bytes.len() / unit).min(units_max);
-        let found = bytes.chunks_exact(unit).take(units).position(|it| it == newline);
-        let (text_units, used_units, within) = match found {
-            Some(at) => (at, at + 1, Within::Start),
-            None if units == units_max => (units, units, Within::Discarded),
-            None if window.is_final && units > 0 => (units, units, Within::Taken),
+        let bytes_max = (self.record_bytes_max + 2) * unit;
+        let rest = &window.bytes[from..];
+        let searched = &rest[..bytes_max.min(rest.len() - rest.len() % unit)];
+
+        let (mut text_end, end, within) = match self.find_ending(searched, encoding) {
+            Some(at) if rest[at..].starts_with(encoding.newline()) => {
+                (at, at + unit, Within::Start)
+            }
+            // A line feed may follow this carriage return.
+            Some(at) => match rest.get(at + unit..at + 2 * unit) {
+                Some(next) if next == encoding.newline() => (at, at + 2 * unit, Within::Start),
+                None if !window.is_final => return None,
+                _ => (at, at + unit, Within::Start),
+            },
+            None if searched.len() == bytes_max => (bytes_max, bytes_max, Within::Long),
+            None if window.is_final && !searched.is_empty() => {
+                (searched.len(), searched.len(), Within::Taken)
+            }
             None => return None,
         };
-        let mut text = window.encoding.decode(&bytes[..text_units * unit]);
-        text.pop_if(|last| *last == b'\r');
-        Some((text, used_units * unit, within))
+        if within != Within::Long && rest[..text_end].ends_with(encoding.carriage_return()) {
+            text_end -= unit;
+        }
+
+        let (text, is_garbled) = encoding.decode(&rest[..text_end]);
+        let text = text.into_owned();
+        Some(Lines {
+            text,
+            is_garbled,
+            count: 1,
+            text_end: from + text_end,
+            end: from + end,
+            within,
+        })
+    }
+
+    fn find_ending(&self, bytes: &[u8], encoding: Encoding) -> Option<usize> {
+        let newline = encoding.newline();
+        let other = if self.csv.is_some() { encoding.carriage_return() } else { newline };
+        if encoding == Encoding::Bytes {
+            return memchr::memchr2(newline[0], other[0], bytes);
+        }
+        let units = bytes.chunks_exact(2).position(|unit| unit == newline || unit == other)?;
+        Some(2 * units)
+    }
+}
+
+impl Lines {
+    /// The lines begin at `place`, as the window does.
+    fn into_record(self, window: Window, place: Place) -> Record {
+        let form = match (place.within, self.within) {
+            (Within::Long, _) => Form::Continuation,
+            _ if self.is_garbled => Form::Garbled,
+            (_, Within::Long) => Form::Beginning,
+            _ => Form::Whole,
+        };
+        let bytes =
+            if self.is_garbled { window.bytes[..self.text_end].to_vec() } else { self.text };
+        Record { bytes, form }
     }
 }
 
@@ -227,6 +374,7 @@ mod tests {
     fn splitter(start: Option<&str>, header_lines: usize) -> Splitter {
         Splitter {
             start: start.map(|it| Regex::new(it).unwrap()),
+            csv: None,
             header_lines,
             record_bytes_max: 20,
         }
@@ -245,7 +393,7 @@ mod tests {
                 is_final,
             };
             while let Some((next, record)) = splitter.next(at(place), place) {
-                records.extend(record.map(|it| String::from_utf8_lossy(&it).into_owned()));
+                records.extend(record.map(|it| String::from_utf8_lossy(&it.bytes).into_owned()));
                 place = next;
             }
         }
@@ -253,12 +401,30 @@ mod tests {
     }
 
     #[test]
-    fn headers_holes_and_the_rest_of_a_long_line_are_passed_over() {
-        let file = format!("head\n\0\0a\n\n{}\nb", "x".repeat(70));
+    fn headers_and_holes_are_passed_over_and_a_long_line_comes_in_parts() {
+        let file = format!("{}\n\0\0a\n\n{}\nb", "h".repeat(30), "x".repeat(30));
         assert_eq!(
             records(&splitter(None, 1), file.as_bytes(), 3),
-            ["a", "", &"x".repeat(22), "b"]
+            ["a", "", &"x".repeat(22), &"x".repeat(8), "b"]
         );
+    }
+
+    fn csv(header_lines: usize) -> Splitter {
+        let csv = Some(Delimiter::Text(",".into()));
+        Splitter { csv, record_bytes_max: 1_000, ..splitter(None, header_lines) }
+    }
+
+    #[test]
+    fn a_stray_quote_joins_no_rows() {
+        let rows = ["1,\"open", "2,b", "3,\"c\"", "4,\"last", "5,e"];
+        assert_eq!(records(&csv(0), rows.join("\n").as_bytes(), 1), rows);
+    }
+
+    #[test]
+    fn a_header_that_spans_lines_is_skipped_whole() {
+        for header_lines in [1, 2] {
+            assert_eq!(records(&csv(header_lines), b"a,\"b\nc\"\n1,2\n", 1), ["1,2"]);
+        }
     }
 
     #[test]
@@ -270,10 +436,8 @@ mod tests {
 
     #[test]
     fn files_without_lines_are_recognized() {
-        for head in
-            [&b"\x1f\x8b\x08\n"[..], b"a\0b\0\n\0", b"\0a\0b\0\n", b"a\rb\r", b"\xff\xfe\0\0"]
-        {
-            assert!(detect(head, ends_in_text(head)).is_err(), "{head:?}");
+        for head in [&b"\x1f\x8b\x08\n"[..], b"a\0b\0\n\0", b"\xff\xfe\0\0a\0\0\0b\0\0\0"] {
+            assert!(detect(head, false).is_err(), "{head:?}");
         }
     }
 
@@ -293,6 +457,18 @@ mod tests {
                 _ => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             };
             prop_assert_eq!(records(&splitter(None, 0), &file, step), lines);
+        }
+
+        #[test]
+        fn rows_survive_any_ending_and_any_pieces(
+            rows in prop::collection::vec("a(,(b|\"([b,\r\n]|\"\"){0,5}\")){0,3}", 1..6),
+            ending in "\r|\n|\r\n",
+            step in 1..9usize,
+        ) {
+            let text = format!("\u{feff}{}{ending}", rows.join(&ending));
+            let wide = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+            prop_assert_eq!(&records(&csv(0), text.as_bytes(), step), &rows);
+            prop_assert_eq!(&records(&csv(0), &wide, step), &rows);
         }
 
         #[test]

@@ -20,6 +20,7 @@ use tristream_cli::durable;
 use tristream_proto::domain::SequenceNumber;
 
 use crate::batch::{Batch, Id};
+use crate::rejects;
 use crate::tail::{self, Cursor, Rank};
 
 const VERSION: u32 = 1;
@@ -55,8 +56,9 @@ impl Directory {
         bail!("another agent is using {}: stop it, or specify another --state", path.display())
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.path.read_dir().into_iter().flatten().flatten().any(|it| is_own(&it.path()))
+    pub(crate) fn checkpoints(&self) -> Vec<PathBuf> {
+        let paths = self.path.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+        paths.filter(|path| own_extension(path) == Some("checkpoint")).collect()
     }
 
     /// The checkpoint file of the flow with this name.
@@ -67,14 +69,27 @@ impl Directory {
 
 /// Whether a file is one that an agent writes, which a wide pattern may match.
 pub(crate) fn is_own(path: &Path) -> bool {
-    path.extension().is_some_and(|it| it == "checkpoint" || it == "checkpoint-new")
-        && path.file_stem().is_some_and(|it| {
-            it.len() == 16 && it.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit)
-        })
+    let own = ["checkpoint", "checkpoint-new", rejects::EXTENSION, rejects::ROTATED_EXTENSION];
+    own_extension(path).is_some_and(|extension| own.contains(&extension))
+}
+
+/// What follows the hash of a flow's name in the name of a file.
+fn own_extension(path: &Path) -> Option<&str> {
+    let (hash, extension) = path.file_name()?.to_str()?.split_once('.')?;
+    (hash.len() == 16 && hash.bytes().all(|it| it.is_ascii_hexdigit())).then_some(extension)
 }
 
 /// New and changed cursors, and `None` for each file that is forgotten.
 pub(crate) type Changes = Vec<(Rank, Option<Cursor>)>;
+
+/// The flow that has last written a checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    pub(crate) destination: String,
+    pub(crate) globs: Vec<String>,
+    /// When its run began, in milliseconds. All flows of a run have the same time.
+    pub(crate) started: u64,
+}
 
 /// The checkpoint of one flow.
 #[derive(Debug)]
@@ -93,6 +108,8 @@ pub(crate) struct State {
     shards: BTreeMap<u32, u64>,
     /// The stream was restored, and the user has not resent the files since.
     pub(crate) is_restored: bool,
+    /// Releases up to 0.9.2 did not write it.
+    pub(crate) owner: Option<Owner>,
     /// The bytes of the updates in the file; `None` if nothing can be appended to it.
     appended: Option<usize>,
 }
@@ -110,6 +127,7 @@ struct Snapshot<C, B> {
     shards: BTreeMap<u32, u64>,
     #[serde(default)]
     is_restored: bool,
+    owner: Option<Owner>,
 }
 
 impl State {
@@ -125,6 +143,7 @@ impl State {
             searched: now,
             shards: BTreeMap::new(),
             is_restored: false,
+            owner: None,
             appended: None,
         })
     }
@@ -155,6 +174,7 @@ impl State {
             since,
             shards,
             is_restored,
+            owner,
         } = values.next().with_context(corrupt)?.with_context(corrupt)?;
         ensure!(version == VERSION, "{name} was written by another version of the agent");
 
@@ -168,6 +188,7 @@ impl State {
             searched: (tail::stamp(&file).1 / 1_000_000).max(since.unwrap_or(0)),
             shards,
             is_restored,
+            owner,
             appended: since.map(|_| rest.len()),
         };
 
@@ -231,6 +252,20 @@ impl State {
         is_restored
     }
 
+    /// Names the flow that writes the checkpoint, from the next save on.
+    pub(crate) fn set_owner(&mut self, owner: Owner) {
+        self.owner = Some(owner);
+        self.appended = None;
+    }
+
+    /// Takes over the times and the view of the stream from the checkpoint of an earlier flow.
+    pub(crate) fn succeed(&mut self, earlier: &State) {
+        self.since = self.since.min(earlier.since);
+        self.searched = self.searched.min(earlier.searched);
+        self.shards.clone_from(&earlier.shards);
+        self.is_restored = earlier.is_restored;
+    }
+
     /// Accepts the stream as it is now, from the next save on.
     pub(crate) fn forget_restore(&mut self) {
         self.shards = BTreeMap::new();
@@ -252,6 +287,7 @@ impl State {
             since: Some(self.since),
             shards: self.shards.clone(),
             is_restored: self.is_restored,
+            owner: self.owner.clone(),
         })?;
         let draft = path.with_extension("checkpoint-new");
         durable::write_via(&draft, path, &content, 0o600, |from, to| fs::rename(from, to))

@@ -1,23 +1,28 @@
 //! What `agent.json` may contain beyond JSON and glob patterns: comments, and alternatives in
 //! braces.
 
-use anyhow::ensure;
-use regex_lite::{Captures, Regex};
+use std::io::Read;
+
+use anyhow::{Context, ensure};
+use json_comments::StripComments;
+use regex_lite::Regex;
 
 const PATTERNS_MAX: usize = 1024;
 
 /// Replaces comments by spaces, so that the positions in error messages stay right.
 pub(crate) fn without_comments(text: &str) -> anyhow::Result<String> {
-    let tokens = Regex::new(r#"(?s)("(?:[^"\\]|\\.)*")|//[^\n]*|/\*.*?\*/"#)?;
-    let replace = |token: &Captures| match token.get(1) {
-        Some(string) => string.as_str().to_owned(),
-        None => token[0].replace(|it: char| it != '\n', " "),
-    };
-    Ok(tokens.replace_all(text, replace).into())
+    let mut plain = Vec::new();
+    let read = StripComments::new(text.as_bytes()).read_to_end(&mut plain);
+    read.context("it has a stray slash, or a comment or string that does not end")?;
+
+    for (line_feed, _) in text.match_indices('\n') {
+        plain[line_feed] = b'\n';
+    }
+    Ok(String::from_utf8(plain)?)
 }
 
 /// The patterns that one with `{a,b}` stands for. The first is the pattern itself, because a name
-/// may contain braces.
+/// may contain braces. `globset` would match them, but not tell which directories to list.
 pub(crate) fn alternatives(pattern: &str) -> anyhow::Result<Vec<String>> {
     // Braces and commas within a character class are literal.
     let tokens = Regex::new(r"(?s)\[!?.[^\]]*\]|[{,}]")?;

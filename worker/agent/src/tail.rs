@@ -4,7 +4,10 @@
 //! and the same bytes before the cursor and before its known end. That reveals truncation and a
 //! reused inode. Must not know the other files.
 
+mod archive;
 mod holes;
+mod offer;
+mod patience;
 mod truncation;
 
 use std::fs::{File, Metadata};
@@ -16,25 +19,22 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+use tristream_cli::binary::Binary;
 
+pub(crate) use self::archive::Archive;
 use self::holes::data_start;
 pub(crate) use self::holes::written;
-pub(crate) use self::truncation::Rewrite;
+pub(crate) use self::offer::{Offer, Take};
+use self::offer::{Taken, offer_all};
+pub(crate) use self::patience::{Patience, QUIET_MILLIS, ROTATED_QUIET_MILLIS};
+pub(crate) use self::truncation::{Rewrite, opening_of};
 use crate::short_hash;
 use crate::split::{self, Place, Splitter, Window};
-use crate::writers::{self, Writers};
 
 pub(crate) const HEAD_BYTES: u64 = 256;
-const BEFORE_BYTES: u64 = 1024;
-const DETECT_BYTES: u64 = 4096;
+pub(crate) const BEFORE_BYTES: u64 = 1024;
+pub(crate) const DETECT_BYTES: u64 = 4096;
 const WINDOW_BYTES_MIN: u64 = 64 << 10;
-/// A last record without an end is sent when its file has no writer and has not grown for this
-/// time.
-pub(crate) const QUIET_MILLIS: u64 = 5_000;
-/// The same for a file that was rotated.
-pub(crate) const ROTATED_QUIET_MILLIS: u64 = 1_000;
-/// The same for an unfinished line in a file that seems to have a writer which is not visible.
-const UNSEEN_QUIET_MILLIS: u64 = 300_000;
 /// Buffered writers flush multiples of this size.
 const BLOCK_BYTES: u64 = 4096;
 
@@ -85,10 +85,10 @@ pub(crate) struct Cursor {
     #[serde(with = "crate::state::base64_text")]
     pub(crate) head: Vec<u8>,
     /// A hash of the bytes just before the place.
-    before: String,
+    pub(crate) before: String,
     /// A hash of the bytes just before the length. Release 0.7.0 wrote neither this field nor those
     /// below.
-    end: Option<String>,
+    pub(crate) end: Option<String>,
     /// The file of which this one was found to be a copy, and its own length at that time.
     pub(crate) copied: Option<(Identity, u64)>,
     #[serde(default)]
@@ -109,12 +109,28 @@ pub(crate) struct Cursor {
     #[serde(skip_serializing_if = "Option::is_none")]
     former: Option<Box<Cursor>>,
     /// The [`truncation::opening`], once it is complete.
-    opening: Option<String>,
+    pub(crate) opening: Option<String>,
+    /// The stamp that was last seen. Releases up to 0.9.2 wrote neither this field nor those below.
+    pub(crate) stamp: Option<Stamp>,
+    /// The gzip file that has this content.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) compressed_into: Option<Identity>,
+    /// That file was made while this one was still being written, so a later one may replace it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_only_snapshot: bool,
+    /// What is to be read of a gzip file. All other fields describe its compressed bytes, which are
+    /// skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) archive: Option<Archive>,
 }
 
 impl Cursor {
     pub(crate) fn unread(&self) -> u64 {
-        if self.is_skipped { 0 } else { self.length.saturating_sub(self.place.offset) }
+        match self.archive {
+            Some(Archive::Examined { place, length }) => length.saturating_sub(place.offset),
+            _ if self.is_skipped => 0,
+            _ => self.length.saturating_sub(self.place.offset),
+        }
     }
 
     pub(crate) fn rewind(&mut self) {
@@ -158,11 +174,8 @@ pub(crate) enum Read {
     /// The file no longer has the bytes that were read earlier.
     Truncated,
     /// The file has no lines, for this reason.
-    Skipped(&'static str),
+    Skipped(Binary),
 }
-
-/// Takes the record from a range of a file, or returns `false`.
-pub(crate) type Take<'a> = &'a mut dyn FnMut(Vec<u8>, &Path, Range<u64>) -> bool;
 
 pub(crate) struct Tail {
     pub(crate) cursor: Cursor,
@@ -178,6 +191,8 @@ pub(crate) struct Tail {
     pub(crate) is_truncated: bool,
     /// It has been reported that another file took its name.
     pub(crate) is_replaced: bool,
+    /// That file has the same content, so no copy continues this one.
+    pub(crate) is_repeated: bool,
     /// The stamp for which the cursor was last checked.
     checked: Option<Stamp>,
     /// What is left cannot be taken before its last line is finished.
@@ -188,15 +203,10 @@ pub(crate) struct Tail {
     is_closed: bool,
     /// The NUL bytes that were passed over and are not reported yet.
     pub(crate) nuls: u64,
-    /// The offsets of records with mixed encodings that are not reported yet.
-    pub(crate) mixed: Vec<u64>,
-}
-
-/// Decides when an unfinished line is taken.
-pub(crate) struct Patience {
-    /// The user's setting in milliseconds, which replaces all other rules.
-    pub(crate) wait: Option<u64>,
-    pub(crate) writers: Writers,
+    /// Decompresses a gzip file while it is being read.
+    unpacker: Option<Box<archive::Unpacker>>,
+    /// Why a gzip file could not be decompressed when it had this stamp.
+    pub(crate) damage: Option<(Option<Stamp>, String)>,
 }
 
 impl Tail {
@@ -211,12 +221,14 @@ impl Tail {
             gone: None,
             is_truncated: false,
             is_replaced: false,
+            is_repeated: false,
             checked: None,
             is_unfinished: false,
             writer: None,
             is_closed: false,
             nuls: 0,
-            mixed: Vec::new(),
+            unpacker: None,
+            damage: None,
             cursor,
         }
     }
@@ -251,6 +263,10 @@ impl Tail {
             header: None,
             former: None,
             opening: None,
+            stamp: Some(seen),
+            compressed_into: None,
+            has_only_snapshot: false,
+            archive: None,
         };
         if file.metadata()?.len() < length {
             return Err(io::ErrorKind::NotFound.into());
@@ -267,6 +283,15 @@ impl Tail {
 
     pub(crate) fn is_unread(&self) -> bool {
         self.cursor.place.offset == 0 && !self.cursor.is_skipped
+    }
+
+    /// Whether the content that the cursor describes can still be read.
+    pub(crate) fn is_readable(&self) -> bool {
+        !self.is_truncated && self.file().is_ok()
+    }
+
+    pub(crate) fn is_gzip(&self) -> bool {
+        self.cursor.head.starts_with(crate::gzip::MAGIC)
     }
 
     /// Whether the file has no name any more, or cannot be found.
@@ -326,10 +351,11 @@ impl Tail {
         }
 
         let file = self.file()?;
+        let is_rewritten = self.is_rewritten_unseen(&file, seen)?;
         let length = written(&file, known..seen.0.max(known))?;
         let head = read(&file, 0..length.min(HEAD_BYTES))?;
         let end = before(&file, length)?;
-        if !self.cursor.is_in(&file)? || file.metadata()?.len() < length {
+        if is_rewritten || !self.cursor.is_in(&file)? || file.metadata()?.len() < length {
             self.is_truncated = true;
             return Ok(true);
         }
@@ -350,6 +376,7 @@ impl Tail {
         cursor.head = head;
         cursor.end = Some(end);
         cursor.length = length;
+        cursor.stamp = Some(seen);
         cursor.has_grown |= has_grown;
         self.checked = Some(seen);
         self.is_unfinished = false;
@@ -368,6 +395,10 @@ impl Tail {
         self.cursor.place = place;
         self.cursor.header.clone_from(&original.cursor.header);
         self.cursor.former.clone_from(&original.cursor.former);
+        if original.cursor.compressed_into.is_some() {
+            self.cursor.compressed_into = original.cursor.compressed_into;
+            self.cursor.has_only_snapshot = original.cursor.has_only_snapshot;
+        }
         if self.path == original.path {
             self.rotated = None;
             self.cursor.is_rotated = false;
@@ -376,36 +407,6 @@ impl Tail {
             self.rotate(now);
         }
         Ok(())
-    }
-
-    /// Whether a visible process has the file open for writing.
-    pub(crate) fn has_writer(&mut self, writers: &mut Writers, now: u64) -> bool {
-        let is_open = |it: &PathBuf| writers::writes(it, self.cursor.identity);
-        if !self.is_closed && !self.writer.as_ref().is_some_and(is_open) {
-            match self.file().ok().and_then(|file| writers.find(&file, &self.path, now)) {
-                None => self.is_closed = true,
-                writer => self.writer = writer,
-            }
-        }
-        !self.is_closed
-    }
-
-    fn is_quiet(&self, (now, is_last): (u64, bool)) -> bool {
-        let quiet = if self.rotated.is_some() { ROTATED_QUIET_MILLIS } else { QUIET_MILLIS };
-        is_last || now.saturating_sub(self.changed) >= quiet
-    }
-
-    /// Whether nobody is expected to continue the last line.
-    fn is_finished(&mut self, patience: &mut Patience, (now, is_last): (u64, bool)) -> bool {
-        let quiet = now.saturating_sub(self.changed);
-        if let Some(wait) = patience.wait {
-            return is_last || quiet >= wait;
-        }
-        let seems_written = self.cursor.length.is_multiple_of(BLOCK_BYTES)
-            || (self.cursor.has_grown && self.rotated.is_none());
-        self.is_quiet((now, is_last))
-            && !self.has_writer(&mut patience.writers, now)
-            && (is_last || self.writer.is_some() || !seems_written || quiet >= UNSEEN_QUIET_MILLIS)
     }
 
     /// Offers the records of one window to `take`, up to the observed length. `time` also says
@@ -461,24 +462,14 @@ impl Tail {
             let mut place = self.cursor.place;
             self.nuls += offset - place.offset;
             place.offset = offset.max(mark.min(length));
-            let mut is_refused = false;
-            loop {
-                let bytes = &bytes[at(place.offset)..];
-                let piece = splitter.next(Window { bytes, encoding, is_final }, place);
-                let Some((next, record)) = piece else { break };
-                is_refused =
-                    record.is_some_and(|it| !take(it, &self.path, place.offset..next.offset));
-                if is_refused {
-                    break;
-                }
-                if encoding == split::Encoding::Bytes && bytes.starts_with(&[0]) {
-                    self.nuls += next.offset - place.offset;
-                }
-                if encoding.is_mixed(&bytes[..(next.offset - place.offset) as usize]) {
-                    self.mixed.push(place.offset);
-                }
-                place = next;
-            }
+            let window = Window { bytes: &bytes[at(place.offset)..], encoding, is_final };
+            let read_first = || {
+                let offset = data_start(&file, mark..length);
+                splitter.first_record(FileReader::new(file.clone(), offset), encoding)
+            };
+            let Taken { place, is_refused, nuls } =
+                offer_all(splitter, window, place, &self.path, read_first, take);
+            self.nuls += nuls;
 
             let hashed = at(place.offset.saturating_sub(BEFORE_BYTES))..at(place.offset);
             self.cursor.before = short_hash(&bytes[hashed]);
@@ -501,19 +492,32 @@ impl Tail {
     }
 }
 
-/// A file with an odd beginning is text all the same if it was before, or if its first or last
-/// bytes look like it.
 fn detect(file: &File, length: u64, was_text: bool) -> io::Result<split::Detected> {
     // After a hole, the data may begin at the very end of its first block.
     let start = data_start(file, 0..length);
     let end = start + if start > 0 { 2 * DETECT_BYTES } else { DETECT_BYTES };
     let head = read(file, start.saturating_sub(1)..length.min(end))?;
-    let detected = split::detect(&head, was_text);
-    if detected.is_ok() {
-        return Ok(detected);
+    Ok(split::detect(&head, was_text))
+}
+
+/// Reads a file from an offset, without moving the position that its other readers share.
+pub(crate) struct FileReader {
+    file: Arc<File>,
+    offset: u64,
+}
+
+impl FileReader {
+    pub(crate) fn new(file: Arc<File>, offset: u64) -> FileReader {
+        FileReader { file, offset }
     }
-    let end = read(file, length.saturating_sub(DETECT_BYTES)..length)?;
-    Ok(split::detect(&head, split::ends_in_text(&head) || split::ends_in_text(&end)))
+}
+
+impl io::Read for FileReader {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(bytes, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
 }
 
 pub(crate) fn stamp(file: &Metadata) -> Stamp {
@@ -526,7 +530,8 @@ fn open(path: &Path, identity: Identity) -> io::Result<File> {
     if is_same { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
 }
 
-fn before(file: &File, offset: u64) -> io::Result<String> {
+/// A hash of the bytes just before an offset.
+pub(crate) fn before(file: &File, offset: u64) -> io::Result<String> {
     Ok(short_hash(&read(file, offset.saturating_sub(BEFORE_BYTES)..offset)?))
 }
 

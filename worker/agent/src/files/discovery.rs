@@ -6,8 +6,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use super::Files;
-use crate::tail::{Identity, Tail};
-use crate::{metrics, notice};
+use crate::listing::unrotated;
+use crate::tail::{Identity, Stamp, Tail};
+use crate::{gzip, metrics, notice};
 
 impl Files {
     /// Appends the new and the truncated files that have content, oldest first. They appeared after
@@ -34,15 +35,19 @@ impl Files {
                 ));
             }
 
+            let at_end = at_end && !self.is_inherited(identity, &path, seen);
             match Tail::new((identity, &path, seen), at_end || is_older, now) {
                 Ok(mut tail) => {
                     tail.changed = tail.changed.max(earlier);
                     if generation(&path) > 0 {
                         tail.rotate(now);
                     }
-                    tail.cursor.is_skipped = self.is_compressed_copy(&path);
                     self.adopt(&mut tail, now);
-                    self.recall(&mut tail, now);
+                    if tail.is_gzip() {
+                        self.take_up_archive(&mut tail, now);
+                    } else {
+                        self.recall(&mut tail, now);
+                    }
                     self.suspects.insert(self.next, None);
                     self.insert(self.next, tail);
                     self.next += 1;
@@ -54,6 +59,16 @@ impl Files {
                 Err(error) => self.report(&path, &error),
             }
         }
+    }
+
+    /// Whether the flows that this one continues would have read a new file from its start.
+    fn is_inherited(&self, identity: Identity, path: &Path, seen: Stamp) -> bool {
+        let Some(inherited) = &self.inherited else { return false };
+        let modified = seen.1 / 1_000_000;
+        let is_rotation =
+            unrotated(&path.to_string_lossy()).any(|it| inherited.matches(it.as_ref()));
+        let appeared = if is_rotation { modified } else { identity.created().unwrap_or(modified) };
+        inherited.files.contains_key(&identity) || appeared > self.listing.since
     }
 
     /// Lets a file that has returned to the pattern continue where it was left.
@@ -73,8 +88,11 @@ impl Files {
     }
 }
 
-/// The number of rotations that a name such as `app.log.2` shows.
+/// The number of rotations that a name such as `app.log.2` or `app.log.2.gz` shows.
 fn generation(path: &Path) -> u16 {
+    if gzip::is_named(path) {
+        return generation(&path.with_extension(""));
+    }
     let suffix = path.extension().and_then(|it| it.to_str()).filter(|it| it.len() <= 3);
     suffix.and_then(|it| it.parse().ok()).unwrap_or(0)
 }

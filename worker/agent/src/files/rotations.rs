@@ -95,6 +95,16 @@ impl Files {
         }));
         for (_, rank) in chosen {
             let Some(mut tail) = self.tails.remove(&rank) else { continue };
+            let is_resent = !tail.is_gzip()
+                || self.rewind_archive(&mut tail).unwrap_or_else(|error| {
+                    tail.damage = Some((tail.cursor.stamp, error.to_string()));
+                    false
+                });
+            if !is_resent {
+                self.tails.insert(rank, tail);
+                continue;
+            }
+
             let what = "it is sent again, which repeats the lines that the stream still has";
             metrics::report(&self.metrics.repeated_files, &tail.path, what);
             tail.cursor.rewind();
@@ -125,7 +135,7 @@ impl Files {
     }
 
     fn gather_evidence(&mut self) {
-        let Rotations { wanted, renamed, empty, left, scanned, .. } = &mut self.rotations;
+        let Rotations { wanted, renamed, empty, left, scanned, searched, .. } = &mut self.rotations;
         let changed = self.listing.files.iter().filter(|it| it.1.1.1 / 1_000_000 >= *scanned);
         let mut changed = BTreeMap::from_iter(changed);
         let mut renames = Renames::default();
@@ -135,12 +145,26 @@ impl Files {
         };
 
         let mut archives = Archives::default();
+        let mut compressed = Vec::new();
+        let mut is_compressed = |tail: &Tail| {
+            if tail.cursor.is_skipped {
+                return false;
+            } else if archives.with_same(tail).is_some() {
+                return true;
+            }
+            let found = archives.with_more(tail, *searched);
+            let is_found = found.is_some();
+            compressed.extend(found.map(|(identity, name)| (name, (identity, tail.path.clone()))));
+            is_found
+        };
+
         for tail in self.tails.values() {
             let cursor = &tail.cursor;
             let mut path = &tail.path;
             let has_changed = changed.remove(&cursor.identity).is_some();
             let evidence = if tail.is_truncated {
                 path = left.get(&cursor.identity).unwrap_or(path);
+                is_compressed(tail);
                 Evidence::Truncated(cursor.clone())
             } else if tail.rotated.or(tail.gone).is_some() {
                 continue;
@@ -152,7 +176,7 @@ impl Files {
             } else if follow(path, cursor.identity) {
                 left.insert(cursor.identity, path.clone());
                 Evidence::Replaced
-            } else if archives.have(tail) {
+            } else if is_compressed(tail) {
                 Evidence::Replaced
             } else {
                 Evidence::Deleted
@@ -165,6 +189,7 @@ impl Files {
         for path in gone.map(|it| &it.1).chain(changed.into_values().map(|it| &it.0)) {
             wanted.entry(path.clone()).or_insert(Evidence::Replaced);
         }
+        renamed.extend(compressed);
     }
 
     fn search(&self) -> Found {
@@ -172,7 +197,9 @@ impl Files {
         let intact = self.tails.values().filter(|it| !it.is_truncated);
         let tails = BTreeMap::from_iter(intact.map(|it| (it.cursor.identity, it)));
         let departed = self.departed.values().filter(|it| it.truncated.is_none());
-        let done = BTreeMap::from_iter(departed.map(|it| (it.identity, it.length - it.unread())));
+        let done = BTreeMap::from_iter(
+            departed.map(|it| (it.identity, it.length.saturating_sub(it.unread()))),
+        );
 
         let directories = BTreeSet::from_iter(wanted.keys().filter_map(|it| it.parent()));
         let entries = directories.into_iter().flat_map(Path::read_dir).flatten().flatten();
@@ -199,6 +226,9 @@ impl Files {
                 (Some(tail), _) => tail.is_unread() && tail.rotated.is_some(),
                 _ if modified <= *vacant.get(former).unwrap_or(searched) => false,
                 _ if done.get(&identity).is_some_and(|it| end(*it) == Some(*it)) => false,
+                (_, Evidence::Short(cursor)) if gzip::is_named(&path) => {
+                    Content::of(&path)?.begins_with(&cursor.head)
+                }
                 (_, Evidence::Short(cursor)) => cursor.is_in(&File::open(&path).ok()?).ok()?,
                 _ if identity.created().is_none_or(|it| it >= self.held(former)) => true,
                 (_, Evidence::Truncated(old)) if seen.is_none() => {
@@ -256,14 +286,14 @@ impl Files {
         }
     }
 
-    fn knows(&self, identity: Identity) -> bool {
+    pub(super) fn knows(&self, identity: Identity) -> bool {
         self.listing.files.contains_key(&identity)
             || self.cursors().chain(self.departed.values()).any(|it| it.identity == identity)
     }
 
     /// Whether a gzip file is still being made from a known file, or has the content of one, or has
     /// none.
-    pub(super) fn is_compressed_copy(&self, path: &Path) -> bool {
+    fn is_compressed_copy(&self, path: &Path) -> bool {
         let source =
             gzip::is_named(path).then(|| path.with_extension("").metadata().ok()).flatten();
         let mut known = self.cursors().chain(self.departed.values());
@@ -278,7 +308,9 @@ impl Files {
         let Some(former) = self.rotations.found.remove(&tail.cursor.identity) else { return };
         tail.rotate(now);
         match self.rotations.wanted.get(&former) {
-            _ if tail.cursor.is_skipped => return,
+            _ if tail.is_gzip() => {
+                self.metrics.rotated_files.inc();
+            }
             Some(Evidence::Truncated(old) | Evidence::Short(old))
                 if old.length == tail.cursor.length && old.head == tail.cursor.head =>
             {
@@ -305,6 +337,7 @@ impl Files {
             Some(evidence @ Evidence::Deleted) => {
                 *evidence = Evidence::Replaced;
                 let what = "its rotations outran the kept files, so whole files may be lost";
+                self.has_unsent = true;
                 metrics::report(&self.metrics.missing_files, &former, what);
             }
             _ => {}

@@ -1,20 +1,25 @@
 //! Flows on real files, with a clock that the test sets and a destination that deduplicates as the
 //! cluster does.
 
+mod archives;
 mod checkpoints;
 mod dialect;
 mod examples;
 mod formats;
+mod inheritance;
 mod model;
 mod odd;
+mod rejects;
 mod rotations;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use flate2::write::GzEncoder;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -31,6 +36,7 @@ struct World {
     now: u64,
     /// The processes among which the flow looks for writers.
     processes: &'static str,
+    stream_limit: usize,
     seen: BTreeSet<Id>,
     stored: Vec<String>,
 }
@@ -59,6 +65,7 @@ impl World {
             settings,
             now: when::now().0,
             processes: "self",
+            stream_limit: 1 << 20,
             seen: BTreeSet::new(),
             stored: vec![],
         }
@@ -82,7 +89,23 @@ impl World {
     fn write(&mut self, mut file: &File, text: impl AsRef<[u8]>) {
         file.write_all(text.as_ref()).unwrap();
         self.now = self.now.max(when::now().0) + 1;
-        file.set_modified(UNIX_EPOCH + Duration::from_millis(self.now)).unwrap();
+        // A new time without new bytes would look like a rewrite.
+        if !text.as_ref().is_empty() || file.metadata().unwrap().len() == 0 {
+            file.set_modified(UNIX_EPOCH + Duration::from_millis(self.now)).unwrap();
+        }
+    }
+
+    /// Does what gzip does to a file.
+    fn compress(&mut self, name: &str) {
+        let archive = format!("{name}.gz");
+        self.append(&archive, gzip(&fs::read(self.path(name)).unwrap()));
+        self.end_compression(name);
+    }
+
+    fn end_compression(&self, name: &str) {
+        let modified = self.path(name).metadata().unwrap().modified().unwrap();
+        File::open(self.path(&format!("{name}.gz"))).unwrap().set_modified(modified).unwrap();
+        fs::remove_file(self.path(name)).unwrap();
     }
 
     /// Renames `log.1` to `log.2` and so on, and renames or copies `log` to `log.1`.
@@ -99,10 +122,13 @@ impl World {
         File::create(self.path("log")).unwrap();
     }
 
+    fn open(&self) -> anyhow::Result<Flow> {
+        let vanished = Vanished::all(&self.directory, std::slice::from_ref(&self.settings));
+        Flow::open(self.settings.clone(), &self.directory, &vanished, Metrics::default(), self.now)
+    }
+
     fn start(&mut self) -> Flow {
-        let mut flow =
-            Flow::open(self.settings.clone(), &self.directory, Metrics::default(), self.now)
-                .unwrap();
+        let mut flow = self.open().unwrap();
         flow.files.patience.writers.processes = self.processes;
         self.receive(&flow);
         flow
@@ -112,6 +138,24 @@ impl World {
     fn restart(&mut self) -> Vec<String> {
         let mut flow = self.start();
         self.drain(&mut flow, 10_000)
+    }
+
+    /// What a run with `--once` stores, and its error.
+    fn once(&mut self) -> (Vec<String>, Option<String>) {
+        let mut flow = self.start();
+        self.finish(&mut flow)
+    }
+
+    fn finish(&mut self, flow: &mut Flow) -> (Vec<String>, Option<String>) {
+        loop {
+            self.now = self.now.max(when::now().0) + 100;
+            let pass = flow.fill(self.now, true);
+            self.complete(flow, 4);
+            if pass == Pass::Done {
+                let error = flow.judge_run().err().map(|it| it.to_string());
+                return (std::mem::take(&mut self.stored), error);
+            }
+        }
     }
 
     fn receive(&mut self, flow: &Flow) {
@@ -124,7 +168,15 @@ impl World {
     /// Runs the first `stages` of: fill, seal, send, settle.
     fn step(&mut self, flow: &mut Flow, stages: u8) -> Pass {
         let pass = flow.fill(self.now, false);
-        if stages > 1 && !flow.buffer.is_empty() {
+        self.complete(flow, stages);
+        pass
+    }
+
+    fn complete(&mut self, flow: &mut Flow, stages: u8) {
+        if flow.intake.stream_limit == StreamLimit::Wanted {
+            flow.intake.stream_limit = StreamLimit::Known(self.stream_limit);
+        }
+        if stages > 1 && !flow.intake.buffer.is_empty() {
             flow.seal().unwrap();
         }
         if stages > 2 {
@@ -133,7 +185,6 @@ impl World {
         if stages > 3 {
             flow.settle().unwrap();
         }
-        pass
     }
 
     /// Lets time pass, and returns what is stored until the flow has to wait.
@@ -142,6 +193,23 @@ impl World {
         while matches!(self.step(flow, 4), Pass::Full | Pass::More) {}
         std::mem::take(&mut self.stored)
     }
+}
+
+fn gzip(content: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(content).unwrap();
+    encoder.finish().unwrap()
+}
+
+/// The outcome of a run with `--once` that has sent these lines and succeeded.
+fn sent(lines: &[&str]) -> (Vec<String>, Option<String>) {
+    (lines.iter().map(|line| line.to_string()).collect(), None)
+}
+
+/// The entries in a flow's file of rejects.
+fn rejected(flow: &Flow) -> Vec<Value> {
+    let text = fs::read_to_string(&flow.intake.rejects.path).unwrap_or_default();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 proptest! {
@@ -247,12 +315,12 @@ fn a_restart_between_copy_and_truncation_repeats_nothing() {
 
 #[test]
 fn what_is_skipped_cut_or_lost_is_counted() {
-    let mut world = World::new("log*");
-    world.append("log.2.gz", b"\x1f\x8b\x08\nzip\n");
-    world.append("log", format!("{}\na\nrest", "x".repeat(2 * RECORD_BYTES_MAX)));
+    let mut world = World::with("log*", json!({"truncateLongLines": true}));
+    world.append("log.2.xz", b"\xfd7zXZ\0\nzip\n");
+    world.append("log", format!("{}\na\nrest", "x".repeat(2 * config::LINE_BYTES_MAX)));
     let mut flow = world.start();
     let lengths: Vec<_> = world.drain(&mut flow, 0).iter().map(String::len).collect();
-    assert_eq!(lengths, [RECORD_BYTES_MAX - 1, 1]);
+    assert_eq!(lengths, [(1 << 20) - 1, 1]);
     fs::write(world.path("log"), "b\n").unwrap();
     assert_eq!(world.drain(&mut flow, 0), ["b"]);
     let expected = "records sent: 0, records truncated: 1, files skipped: 1, bytes lost: 4";

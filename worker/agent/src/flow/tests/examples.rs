@@ -38,6 +38,30 @@ fn an_unfinished_line_waits_for_a_writer_that_cannot_be_seen() {
 }
 
 #[test]
+fn a_single_run_leaves_the_unfinished_line_of_another_user_for_five_minutes() {
+    let run = |world: &mut World, other_user: u32| {
+        let mut flow = world.start();
+        flow.files.patience.user += other_user;
+        world.finish(&mut flow)
+    };
+    let mut world = World::new("log");
+    world.append("log", "a\nhal");
+    assert_eq!(run(&mut world, 1), sent(&["a"]));
+    world.append("log", "f\nb");
+    assert_eq!(run(&mut world, 1), sent(&["half"]));
+    world.now += 300_000;
+    assert_eq!(run(&mut world, 1), sent(&["b"]));
+    world.append("log", "\nc");
+    assert_eq!(run(&mut world, 0), sent(&["c"]));
+
+    world.settings.line_wait = Some(60_000);
+    world.append("log", "\nd");
+    assert_eq!(run(&mut world, 0), sent(&[]));
+    world.now += 60_000;
+    assert_eq!(run(&mut world, 1), sent(&["d"]));
+}
+
+#[test]
 fn the_wait_for_an_unfinished_line_is_a_setting() {
     for wait in [100, HOUR] {
         let mut world = World::with("log", json!({"unfinishedLineWaitMillis": wait}));
@@ -143,7 +167,7 @@ fn a_copy_is_not_sent_again_if_its_original_grew_and_was_deleted() {
 
 #[test]
 fn text_after_an_odd_beginning_is_sent() {
-    for odd in ["x\0\0\0".to_owned(), "x\0".repeat(5_000), "12%\r".repeat(2_000)] {
+    for odd in ["x\0\0\0".to_owned(), "12%\r".repeat(2_000)] {
         let mut world = World::new("log");
         world.append("log", format!("{odd}\na\nb\n"));
         assert_eq!(world.restart(), [odd.trim_end(), "a", "b"]);

@@ -28,13 +28,36 @@ fn a_delimiter_with_a_backslash_or_bracket_is_a_regular_expression() {
 }
 
 #[test]
-fn short_and_long_rows_are_fitted_and_counted_once() {
-    // The fourth row is offered twice, because the batch is full.
-    let (records, summary) = convert(&csv(","), "1\n1,2\n1,2,3\n1");
+fn short_rows_are_padded_and_long_ones_rejected_and_both_are_counted_once() {
+    // The last row is offered twice, because the batch is full.
+    let (records, summary) = convert(&csv(","), "1\n1,2\n1,2,3\n1,2\n1");
     let short = json!({"a": "1", "b": null});
     let full = json!({"a": "1", "b": "2"});
     assert_eq!(records, json!([short, full, full, short]));
-    assert_eq!(summary, "records sent: 0, rows padded: 2, rows cut: 1");
+    assert_eq!(summary, "records sent: 0, records rejected: 1, rows padded: 2");
+}
+
+#[test]
+fn a_row_is_cut_only_if_the_first_row_of_its_file_is_as_long() {
+    let settings = json!({"dataProcessingOptions": [csv(",")], "skipHeaderLines": 1});
+    let mut world = World::with("*.csv", settings);
+    world.append("narrow.csv", "a,b,c\n\n1,2\n");
+    world.append("wide.csv", "a,b\n\n1,2,3\n");
+    assert_eq!(world.restart().len(), 2);
+
+    world.append("narrow.csv", "4,5,6\n");
+    world.append("wide.csv", "4,5,6\n7,8,9,0\n");
+    let mut flow = world.start();
+    assert_eq!(world.drain(&mut flow, 0), [r#"{"a":"4","b":"5"}"#]);
+    let lines = Vec::from_iter(rejected(&flow).into_iter().map(|it| it["line"].clone()));
+    assert_eq!(lines, ["4,5,6", "7,8,9,0"]);
+}
+
+#[test]
+fn a_row_with_another_delimiter_is_rejected() {
+    let (records, summary) = convert(&csv(","), "1;2\n1\t2\n1;2,3");
+    assert_eq!(records, json!([{"a": "1;2", "b": "3"}]));
+    assert_eq!(summary, "records sent: 0, records rejected: 2");
 }
 
 #[test]
@@ -84,7 +107,7 @@ fn braces_list_alternatives() {
 fn comments_and_unknown_keys_are_accepted() {
     let text = r#"{ // The "first" comment
         "checkpointFile": "run/checkpoints", "log.level": "INFO", /* another */
-        "flows": [{"filePattern": "/a/*/b/*", "kinesisStream": "s", "initialPostion": 1,
+        "flows": [{"filePattern": "/a/*/b/*", "kinesisStream": "s", "publishQueueCapacity": 1,
             "dataProcessingOptions": [{"optionName": "SINGLELINE", "x": 1}]}]}"#;
     let config = config::Config::parse(text, Path::new("/here")).unwrap();
     assert_eq!(config.flows[0].pattern, "/a/*/b/*");
@@ -92,7 +115,7 @@ fn comments_and_unknown_keys_are_accepted() {
     let warnings = [
         r#"the unknown key "log.level" is ignored"#,
         r#"flow 1: dataProcessingOptions: the unknown key "x" is ignored"#,
-        r#"flow 1: the unknown key "initialPostion" is ignored"#,
+        r#"flow 1: the unknown key "publishQueueCapacity" is ignored"#,
     ];
     assert_eq!(config.warnings, warnings);
 }
@@ -108,10 +131,10 @@ fn text_outside_the_log_format_is_counted() {
 }
 
 #[test]
-fn trimmed_fields_and_quoted_line_breaks_are_counted() {
-    let (records, summary) = convert(&csv(","), "1,\"x\nm,n\ny,z\"\n\" a \", b ");
-    assert_eq!(records, json!([{"a": "m", "b": "n"}, {"a": " a ", "b": "b"}]));
-    assert_eq!(summary, "records sent: 0, records skipped: 2, rows trimmed: 1, rows in doubt: 1");
+fn a_quoted_field_keeps_its_line_breaks_and_trimmed_fields_are_counted() {
+    let (records, summary) = convert(&csv(","), "1,\"x\nm,n\r\ny,z\"\r\" a \", b ");
+    assert_eq!(records, json!([{"a": "1", "b": "x\nm,n\r\ny,z"}, {"a": " a ", "b": "b"}]));
+    assert_eq!(summary, "records sent: 0, rows trimmed: 1");
 }
 
 #[test]
@@ -195,7 +218,7 @@ fn further_fields_of_an_access_log_are_reported_and_shift_nothing() {
 }
 
 #[test]
-fn ascii_in_a_file_of_utf_16_is_reported() {
+fn ascii_in_a_file_of_utf_16_is_rejected() {
     let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
     let mut world = World::with("log", json!({}));
     world.append(
@@ -203,6 +226,6 @@ fn ascii_in_a_file_of_utf_16_is_reported() {
         [wide("\u{feff}中文\r\nമലയാളം\n"), b"text\r\n".into(), wide("b\r\n")].concat(),
     );
     let mut flow = world.start();
-    assert_eq!(world.drain(&mut flow, 0).len(), 3);
-    assert_eq!(flow.metrics.summary(), "records sent: 0, records garbled: 1");
+    assert_eq!(world.drain(&mut flow, 0).len(), 2);
+    assert_eq!(flow.metrics.summary(), "records sent: 0, records rejected: 1");
 }

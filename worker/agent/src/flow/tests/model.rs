@@ -3,7 +3,8 @@
 //! The model knows only which lines were written and which were destroyed. Every line must arrive
 //! once, whole and in order. A destroyed line may be missing, but if the agent had the chance to
 //! see it, its bytes must be reported as lost. With some seeds, the pattern does not match the
-//! rotated files, or it also matches odd files.
+//! rotated files, or it also matches odd files. Each seed runs a second time with its rotated files
+//! being compressed.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -13,14 +14,20 @@ use super::*;
 /// The pattern reaches the last one only through a symbolic link.
 const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
 /// Seeds that have found rare faults.
-const PINNED: [u64; 8] = [101, 196, 211, 1091, 2007, 2059, 2181, 2335];
+const PINNED: [u64; 22] = [
+    101, 184, 196, 211, 234, 319, 441, 518, 536, 621, 734, 778, 830, 847, 975, 1091, 1347, 1765,
+    2007, 2059, 2181, 2335,
+];
 
 #[test]
 fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let (first, count) = number("TRISTREAM_SEED").map_or((0, 100), |seed| (seed, 1));
     let seeds = first..first + number("TRISTREAM_AGENT_SEEDS").unwrap_or(count);
-    let fails = |seed: &u64| std::panic::catch_unwind(|| Model::new(*seed).run()).is_err();
+    let fails = |seed: &u64| {
+        let run = || [false, true].map(|compresses| Model::new(*seed, compresses).run());
+        std::panic::catch_unwind(run).is_err()
+    };
     let failed: Vec<u64> = seeds.chain(PINNED).filter(fails).collect();
     assert!(failed.is_empty(), "repeat one of these with TRISTREAM_SEED: {failed:?}");
 }
@@ -42,6 +49,9 @@ struct Model {
     /// Even seeds also rewrite files.
     actions: i32,
     has_bursts: bool,
+    compresses: bool,
+    /// The rotated files that are not compressed yet, oldest first.
+    uncompressed: Vec<String>,
     has_odd_files: bool,
     /// The lines of the odd files, and how many of these files are yet to be reported as skipped.
     odd_lines: Vec<String>,
@@ -60,7 +70,7 @@ struct Model {
 }
 
 impl Model {
-    fn new(seed: u64) -> Model {
+    fn new(seed: u64, compresses: bool) -> Model {
         let pattern = [
             "*.log*",
             "*.log",
@@ -87,6 +97,8 @@ impl Model {
             header,
             actions: 13 + i32::from(seed.is_multiple_of(2)),
             has_bursts: matches!(seed % 5, 1..=3),
+            compresses,
+            uncompressed: vec![],
             has_odd_files: pattern.contains("odd"),
             odd_lines: vec![],
             unreported: 0,
@@ -135,6 +147,10 @@ impl Model {
                     self.history.push(format!("wait {millis}"));
                     self.world.now += millis;
                 }
+            }
+            if self.compresses {
+                self.uncompressed.extend(self.world.path(&rotated).exists().then_some(rotated));
+                self.compress();
             }
             self.let_agent_act();
         }
@@ -315,6 +331,25 @@ impl Model {
         self.begin(log);
     }
 
+    /// May compress the oldest rotated file, in two parts.
+    fn compress(&mut self) {
+        if self.uncompressed.is_empty() || self.random.random_bool(0.3) {
+            return;
+        }
+        let name = self.uncompressed.remove(0);
+        let archive = gzip(&fs::read(self.world.path(&name)).unwrap());
+        let (first, second) = archive.split_at(self.random.random_range(10..=archive.len()));
+        for part in [first, second] {
+            self.world.append(&format!("{name}.gz"), part);
+            self.note(&format!("compress {name}:"), part.len());
+            if self.random.random() {
+                self.let_agent_act();
+            }
+        }
+        self.world.end_compression(&name);
+        self.note("compressed", 0);
+    }
+
     /// Does what rsync does. The pattern may match the temporary file.
     fn replace_by_copy(&mut self, log: usize) {
         let name = [".east.log.tmp", ".west.log.tmp", "pods/.0.log.tmp"][log];
@@ -326,14 +361,21 @@ impl Model {
         self.note("replace", log);
     }
 
-    /// Writes the same content again in parts, once the agent has sent it.
+    /// Writes the same content and a further line in parts, once the agent has sent that content.
     fn rewrite(&mut self, log: usize) {
         self.write(log);
         self.write(log);
         self.flush(log);
         self.let_agent_finish();
-        let content = fs::read(self.world.path(LOGS[log])).unwrap();
-        let (first, second) = content.split_at(self.random.random_range(0..=content.len()));
+
+        let mut content = fs::read(self.world.path(LOGS[log])).unwrap();
+        // A part that ends exactly with the former content would look like a crash loop.
+        let split = self.random.random_range(0..content.len());
+        let text = format!("line {} of {log}", self.lines.len());
+        content.extend(format!("{text}\n").bytes());
+        self.lines.push(Line { log, text, is_current: true, is_seen: false, is_destroyed: false });
+
+        let (first, second) = content.split_at(split);
         let file = File::create(self.world.path(LOGS[log])).unwrap();
         self.note(&format!("rewrite {}+{} of", first.len(), second.len()), log);
         for part in [&[], first, second] {

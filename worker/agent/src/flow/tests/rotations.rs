@@ -219,3 +219,42 @@ fn a_copy_that_is_deleted_before_the_truncation_is_seen_is_not_sent_again() {
     world.append("log", "c\n");
     assert_eq!([0, HOUR].map(|it| world.drain(&mut flow, it)).concat(), ["c"]);
 }
+
+#[test]
+fn a_log_that_a_crash_loop_writes_again_is_sent_again() {
+    for way in ["unseen", "seen empty", "stopped", "recreated"] {
+        for text in ["start\npanic\n", if way == "recreated" { "a\nb\nc\n" } else { "panic\n" }] {
+            let (mut world, mut flow) = after_reading("log", json!({}), text);
+            for _ in 0..3 {
+                if way == "recreated" {
+                    fs::remove_file(world.path("log")).unwrap();
+                }
+                File::create(world.path("log")).unwrap();
+                if way == "seen empty" {
+                    assert!(world.drain(&mut flow, 0).is_empty());
+                }
+                world.append("log", text);
+                if way == "stopped" {
+                    flow = world.start();
+                }
+                let stored = [0, 6_000].map(|it| world.drain(&mut flow, it)).concat();
+                assert_eq!(stored, Vec::from_iter(text.lines()), "{way}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_log_that_is_touched_or_comes_back_longer_is_not_sent_again() {
+    for text in ["a\nb\n", "a\n"] {
+        let (mut world, mut flow) = after_reading("log", json!({}), text);
+        let time = UNIX_EPOCH + Duration::from_millis(world.now + 1_000);
+        let times = fs::FileTimes::new().set_accessed(time).set_modified(time);
+        File::open(world.path("log")).unwrap().set_times(times).unwrap();
+        assert!(world.drain(&mut flow, 6_000).is_empty());
+
+        File::create(world.path("log")).unwrap();
+        world.append("log", format!("{text}c\n"));
+        assert_eq!(world.drain(&mut flow, 6_000), ["c"]);
+    }
+}

@@ -1,0 +1,153 @@
+//! Logs that are compressed before the agent has read them.
+
+use super::*;
+
+/// Rotates as logrotate does with `compress`.
+fn rotate(world: &mut World, by_copy: bool) {
+    for number in (1..9).rev() {
+        let [old, new] = [number, number + 1].map(|it| world.path(&format!("log.{it}.gz")));
+        let _ = fs::rename(old, new);
+    }
+    world.rotate(by_copy);
+    world.compress("log.1");
+}
+
+fn numbered(range: std::ops::Range<u32>) -> String {
+    range.map(|number| format!("line {number}\n")).collect()
+}
+
+#[test]
+fn the_rest_of_a_log_and_later_logs_are_read_from_their_archives() {
+    for pattern in ["log", "log*"] {
+        for by_copy in [false, true] {
+            for first in [0, 1, 20, 20_000] {
+                let mut world = World::with(pattern, json!({"maxBufferSizeRecords": 500}));
+                world.append("log", numbered(0..first));
+                let mut stored = world.once().0;
+                for part in [first..first + 30_000, first + 30_000..first + 30_010] {
+                    world.append("log", numbered(part));
+                    rotate(&mut world, by_copy);
+                }
+                world.append("log", numbered(first + 30_010..first + 30_020));
+
+                let (rest, error) = world.once();
+                stored.extend(rest);
+                let case = format!("{pattern} {by_copy} {first}");
+                assert_eq!(error, None, "{case}");
+                assert!(stored == Vec::from_iter(numbered(0..first + 30_020).lines()), "{case}");
+                assert_eq!(world.once(), sent(&[]), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_archive_is_continued_after_a_crash_and_under_another_name() {
+    let mut world = World::new("log");
+    world.append("log", numbered(0..2));
+    world.once();
+    world.append("log", numbered(2..20));
+    fs::rename(world.path("log"), world.path("monday.txt")).unwrap();
+    world.compress("monday.txt");
+    for stages in [2, 3, 4] {
+        let mut flow = world.start();
+        world.step(&mut flow, stages);
+    }
+    let (stored, error) = world.once();
+    assert_eq!(stored, Vec::from_iter(numbered(2..20).lines()));
+    assert_eq!(error, None);
+}
+
+#[test]
+fn logs_with_equal_content_are_each_sent_once() {
+    for by_copy in [false, true] {
+        let mut world = World::new("log*");
+        world.append("log", "begun\ndone\n");
+        world.once();
+        for _ in 0..3 {
+            rotate(&mut world, by_copy);
+            world.append("log", "begun\ndone\n");
+        }
+        assert_eq!(world.once(), sent(&["begun", "done"].repeat(3)), "{by_copy}");
+    }
+}
+
+#[test]
+fn older_archives_are_not_sent_and_fail_nothing() {
+    let mut world = World::new("log*");
+    world.append("log.7.gz", gzip(b"old\n"));
+    world.append("log.8.gz", &gzip(b"damaged\n")[..12]);
+    world.append("log.9.xz", b"\xfd7zXZ\0old");
+    world.append("log", "a\n");
+    assert_eq!(world.once(), sent(&["a"]));
+    assert_eq!(world.once(), sent(&[]));
+}
+
+#[test]
+fn an_archive_that_is_kept_beside_its_source_or_copied_by_rsync_repeats_nothing() {
+    let mut world = World::new("log*");
+    world.once();
+    world.append("log.1", "a\nb\n");
+    world.append("log.1.gz", gzip(b"a\nb\n"));
+    assert_eq!(world.once(), sent(&["a", "b"]));
+    world.end_compression("log.1");
+    assert_eq!(world.once(), sent(&[]));
+
+    let modified = world.path("log.1.gz").metadata().unwrap().modified().unwrap();
+    fs::copy(world.path("log.1.gz"), world.path("log.2.gz")).unwrap();
+    File::open(world.path("log.2.gz")).unwrap().set_modified(modified).unwrap();
+    fs::remove_file(world.path("log.1.gz")).unwrap();
+    assert_eq!(world.once(), sent(&[]));
+}
+
+#[test]
+fn a_new_archive_that_cannot_be_read_fails_a_run() {
+    let mut world = World::new("log*");
+    world.once();
+    let archive = gzip(b"a\nb\n");
+    world.append("log.1.gz", &archive[..archive.len() - 2]);
+    assert!(world.once().1.unwrap().contains("could not be read"));
+    world.append("log.1.gz", &archive[archive.len() - 2..]);
+    assert_eq!(world.once(), sent(&["a", "b"]));
+}
+
+#[test]
+fn another_compression_fails_a_run_only_if_it_may_hide_lines() {
+    for unread in ["", "b\n"] {
+        let mut world = World::new("log*");
+        world.once();
+        world.append("log.1", "a\n");
+        world.once();
+        world.append("log.1", unread);
+        world.append("log.1.gz", b"\xfd7zXZ\0data");
+        world.end_compression("log.1");
+        fs::rename(world.path("log.1.gz"), world.path("log.1.xz")).unwrap();
+        assert_eq!(world.once().1.is_some(), !unread.is_empty());
+    }
+}
+
+#[test]
+fn an_archive_has_the_encoding_and_the_header_of_its_log() {
+    let csv = json!([{"optionName": "CSVTOJSON", "customFieldNames": ["a"]}]);
+    let mut world =
+        World::with("log*", json!({"dataProcessingOptions": csv, "skipHeaderLines": 1}));
+    world.once();
+    let text = "\u{feff}a,b\r\né,2\r\n3,4,5\r\n";
+    world.append("log.1.gz", gzip(&Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))));
+    let (stored, error) = world.once();
+    assert_eq!(stored, [r#"{"a":"é"}"#]);
+    assert!(error.unwrap().contains("rejected records: 1"));
+}
+
+#[test]
+fn archives_are_resent() {
+    let mut world = World::new("log*");
+    world.append("log", "a\n");
+    world.once();
+    rotate(&mut world, false);
+    world.append("log", "b\n");
+    assert_eq!(world.once(), sent(&["b"]));
+    let mut flow = world.start();
+    flow.resend(0, world.now).unwrap();
+    assert_eq!(world.finish(&mut flow), sent(&["a", "b"]));
+}
