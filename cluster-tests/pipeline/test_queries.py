@@ -20,7 +20,7 @@ def partitions(c, name, queries):
 
 
 def test_queries_give_the_values_of_jq(c):
-    cases = [(".f", "1.5"), (".e", "1000"), (".id", "12345678901234567000")]
+    cases = [(".f", "1.5"), (".e", "1000"), (".id", "12345678901234567890")]
     cases += [(f"all_of({query})", value) for query, value in (it.split(" => ") for it in CASES)]
     for first in range(0, len(cases), 64):
         expected = dict(cases[first : first + 64])

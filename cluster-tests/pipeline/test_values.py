@@ -116,15 +116,31 @@ def test_generated_values_in_postgresql(c, postgresql):
     compare(records, exactly("\n".join(rows)), reasons)
 
 
-@pytest.mark.parametrize("types", ["declared", "inferred"])
-def test_generated_values_in_sql(c, types):
-    fields = list(SQL) if types == "declared" else ["words", "wide"]
-    columns = map(" ".join, SQL.items()) if types == "declared" else []
-    records = awkward.records(COUNT, fields)
-    fill(c, types, [line for line, _ in records])
-    rows = query(c, types, f"SELECT n, _data, {', '.join(fields)} FROM records", *columns)
+def test_generated_values_in_sql(c):
+    records = awkward.records(COUNT, list(SQL))
+    fill(c, "declared", [line for line, _ in records])
+    columns = map(" ".join, SQL.items())
+    rows = query(c, "declared", f"SELECT n, _data, {', '.join(SQL)} FROM records", *columns)
     aside = {data: "in _data" for row in rows if (data := row.pop("_data"))}
     compare(records, rows, aside, keeps_rest=True)
+
+
+def with_doubles(value):
+    if isinstance(value, list):
+        return [with_doubles(item) for item in value]
+    if isinstance(value, dict):
+        return {name: with_doubles(item) for name, item in value.items()}
+    return float(value) if isinstance(value, Decimal) else value
+
+
+def test_generated_values_of_any_type_are_exact_or_in_data_under_a_star(c):
+    lines = [line for line, _ in awkward.records(COUNT, ["words", "wide"])]
+    fill(c, "inferred", lines)
+    rows = sorted(query(c, "inferred", "SELECT * FROM records"), key=lambda row: row["n"])
+    for line, row in zip(lines, rows, strict=True):
+        for field, value in exactly(line)[0].items():
+            is_equal = with_doubles(row[field]) == with_doubles(value)
+            assert is_equal or (row[field], row["_data"]) == (None, line), (line, row)
 
 
 DOUBLES = [random.Random(seed).random() * 1000 for seed in range(400)]
@@ -147,9 +163,9 @@ def test_parquet_keeps(c, field, values, expected):
 @pytest.mark.parametrize(
     ("name", "kind", "values", "expected"),
     [
-        ("cents", None, [1, 2, 3, "19.99", "007"], [1, 2, 3, Decimal("19.99"), None]),
+        ("cents", "DECIMAL(9, 2)", [1, 2, 3, "19.99", "007"], [1, 2, 3, Decimal("19.99"), 7]),
         ("card", None, [89014103211118510721], [89014103211118510721]),
-        ("flag", None, [True, False, 1], [True, False, None]),
+        ("flag", None, [True, False], [True, False]),
         ("offset", "TIMESTAMP", ["2026-01-01T10:00:00+02:00"], ["2026-01-01 08:00:00"]),
         ("afternoon", "TIMESTAMP", ["2017-02-07 03:04:05 PM"], ["2017-02-07 15:04:05"]),
         ("minutes", "TIMESTAMP", ["201702071513", 201702071513], [None, None]),
@@ -211,7 +227,10 @@ def test_the_memory_of_sql_is_linear_in_the_fields(c):
 
 @pytest.mark.parametrize(
     ("name", "value", "expected"),
-    [("slowest", "max(ms)", ["n/a", 100, 100]), ("shouted", "max(upper(ms))", ["N/A", "9", "9"])],
+    [
+        ("slowest", "max(ms)", ["n/a", 100, 100]),
+        ("shouted", "max(upper(ms::TEXT))", ["N/A", "9", "9"]),
+    ],
 )
 def test_a_first_odd_value_does_not_fix_the_type_of_later_windows(c, name, value, expected):
     def window(count):

@@ -132,7 +132,8 @@ impl<'a> Json<'a> {
 
     fn is_too_deep(self) -> bool {
         let mut depth = 0;
-        self.0.matches('{').count() + self.0.matches('[').count() > DEPTH_MAX
+        self.0.len() > 2 * DEPTH_MAX
+            && self.0.matches('{').count() + self.0.matches('[').count() > DEPTH_MAX
             && self.tokens().any(|token| {
                 depth += usize::from(matches!(token, "{" | "["));
                 depth -= usize::from(matches!(token, "}" | "]"));

@@ -12,19 +12,17 @@ use tristream_client::{Client, Commit, Cursor, Position, Start};
 use tristream_proto::domain::limits::{BATCH_BYTES_TARGET, BATCH_RECORDS_MAX};
 use tristream_proto::domain::{HashKeyRange, Record, StoredRecord, StreamName, Timestamp};
 
-use crate::columns::{Column, Columns};
+use crate::column::Column;
+use crate::columns::Columns;
 use crate::duckdb::DuckDb;
 use crate::job::{self, Effects, Note, Window};
 use crate::results::Results;
 use crate::source::{Patience, Remote, Sink};
-use crate::spool::Spool;
+use crate::spool::{Spool, WrongShard};
 use crate::{Args, notice};
 
 /// How many different notices about records are printed.
 const NOTICES_MAX: usize = 100;
-/// A timer does not count the time for which the machine is suspended, so the clock is read again
-/// this often.
-const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(
     args: &Args,
@@ -55,11 +53,19 @@ pub(crate) async fn run(
     };
     let every = when::lasting(length.as_secs());
     notice(format!("querying {} in windows of {every} into {into}; stop with Ctrl-C", args.stream));
-    let known = vec![];
-    let spool = None;
-    let said = BTreeSet::new();
-    let mut live =
-        Live { args, into, client, cursor, patience, duckdb, results, known, spool, said };
+    let mut live = Live {
+        args,
+        into,
+        client,
+        cursor,
+        patience,
+        duckdb,
+        results,
+        known: Vec::new(),
+        spool: None,
+        said: BTreeSet::new(),
+        skipped: 0,
+    };
     Box::pin(job::run(&mut source, &mut live, stored, length)).await
 }
 
@@ -76,6 +82,8 @@ struct Live<'a> {
     /// The records of the current window, once it has any.
     spool: Option<Spool>,
     said: BTreeSet<String>,
+    /// The user records that were skipped, because their aggregates are in the wrong shard.
+    skipped: u64,
 }
 
 impl Live<'_> {
@@ -112,7 +120,8 @@ impl Sink for Live<'_> {
             Some(spool) => spool,
             None => {
                 let known = self.args.column.iter().chain(&self.known);
-                Spool::new(Columns::new(&self.args.query, known))?
+                let wrong_shard = self.args.wrong_shard.unwrap_or(WrongShard::Skip);
+                Spool::new(Columns::new(&self.args.query, known), wrong_shard)?
             }
         };
         self.spool.insert(spool).take(records, range)
@@ -120,16 +129,6 @@ impl Sink for Live<'_> {
 }
 
 impl Effects for Live<'_> {
-    async fn wait(&mut self, until: Timestamp) -> Timestamp {
-        loop {
-            let now = when::now();
-            if now >= until {
-                return now;
-            }
-            tokio::time::sleep(until.since(now).min(SLEEP_MAX)).await;
-        }
-    }
-
     async fn store(&mut self, moves: &[Position], note: &Note) -> anyhow::Result<()> {
         let note = serde_json::to_string(note)?;
         loop {
@@ -145,9 +144,19 @@ impl Effects for Live<'_> {
     }
 
     async fn publish(&mut self, window: Window) -> anyhow::Result<Vec<Column>> {
-        let Some(mut spool) = self.spool.take().filter(|spool| spool.records > 0) else {
+        let Some(mut spool) = self.spool.take() else { return Ok(self.known.clone()) };
+        if spool.skipped > 0 {
+            self.skipped += spool.skipped;
+            notice(format!(
+                "skipped {} user records in aggregates with a key of another shard ({} so far). \
+                 The KPL sends them again; after other aggregators, use `--wrong-shard keep`",
+                spool.skipped, self.skipped
+            ));
+        }
+        if spool.records == 0 {
             return Ok(self.known.clone());
-        };
+        }
+
         let outcome = self.query_and_put(&mut spool, window).await;
         for text in spool.notices() {
             if self.said.len() < NOTICES_MAX && self.said.insert(text.clone()) {

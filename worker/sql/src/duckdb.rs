@@ -7,17 +7,20 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use serde_json::Value;
 use tokio::process::Command;
 use tristream_cli::screen;
 use tristream_jobs::json::Json;
 use tristream_jobs::value::Type;
 
+use crate::columns::Columns;
 use crate::spool::Spool;
 use crate::types;
 
@@ -39,6 +42,7 @@ impl DuckDb {
 
     /// Prints the result as a table.
     pub(crate) async fn print(&self, spool: &mut Spool, query: &str) -> anyhow::Result<()> {
+        self.prepare(spool, query).await?;
         let is_plain = !io::stdout().is_terminal() || screen::colours_refused();
         let style = if is_plain { ".highlight off\n" } else { "" };
         self.run(spool, &format!("{style}.maxrows -1\n{query}\n;"), Stdio::inherit()).await
@@ -53,6 +57,7 @@ impl DuckDb {
         query: &str,
         is_repeatable: bool,
     ) -> anyhow::Result<impl Iterator<Item = io::Result<String>> + use<>> {
+        self.prepare(spool, query).await?;
         let query = query.trim_end_matches(|it: char| it == ';' || it.is_whitespace());
         let (setting, order) =
             if is_repeatable { ("SET threads = 1;", "ORDER BY ALL") } else { ("", "") };
@@ -80,38 +85,63 @@ impl DuckDb {
         Ok(BufReader::new(file).lines().map(move |line| line.map(finite).map(&shorten)))
     }
 
-    /// Runs on the records alone, and only after a failure with the columns of the previous window
-    /// and then other types.
-    async fn run_window(&self, spool: &mut Spool, statements: &str) -> anyhow::Result<()> {
-        let mut outcome = self.run(spool, statements, Stdio::null()).await;
-        if outcome.is_err() && spool.columns.add_absent() {
-            outcome = self.run(spool, statements, Stdio::null()).await;
+    /// Finishes the spool, and fails if the query names a column whose type is in doubt.
+    async fn prepare(&self, spool: &mut Spool, query: &str) -> anyhow::Result<()> {
+        spool.finish()?;
+        let refusals = spool.columns.refusals();
+        if refusals.is_empty() {
+            return Ok(());
         }
-        let Err(error) = outcome else { return Ok(()) };
-        let is_of_types = |error: &anyhow::Error| {
-            let kinds = ["Binder Error", "Conversion Error", "Invalid Input Error"];
-            kinds.iter().any(|it| error.to_string().contains(it))
+
+        let named = self.named_columns(spool, query).await?;
+        let is_named = |name: &String| match &named {
+            Some(named) => named.contains(name),
+            None => spool.columns.is_word(name),
         };
-        ensure!(is_of_types(&error), error);
-        let changed = spool.columns.keep_types();
-        ensure!(!changed.is_empty(), error);
-        // The previous types only let the query run while each column finds the first kind that
-        // works for it. The first kind of a single column has already failed.
-        for (at, kinds) in &changed {
-            for kind in &kinds[usize::from(changed.len() == 1)..] {
-                let earlier = spool.columns.choose(*at, Some(*kind));
-                let Err(error) = self.run(spool, statements, Stdio::null()).await else { break };
-                ensure!(is_of_types(&error), error);
-                spool.columns.choose(*at, earlier);
-            }
-        }
-        self.run(spool, statements, Stdio::null()).await
+        let errors = refusals.iter().filter(|it| is_named(&it.0)).map(|it| screen::harmless(&it.1));
+        let errors = Vec::from_iter(errors);
+        ensure!(errors.is_empty(), "the query did not run: {}", errors.join("\n"));
+        Ok(())
     }
 
-    async fn run(&self, spool: &mut Spool, statements: &str, out: Stdio) -> anyhow::Result<()> {
+    /// The columns that a query names, in lower case. `None` for a statement such as PIVOT, whose
+    /// syntax tree DuckDB does not show.
+    async fn named_columns(
+        &self,
+        spool: &Spool,
+        query: &str,
+    ) -> anyhow::Result<Option<BTreeSet<String>>> {
+        let path = spool.path("tree.json");
+        let copy = format!(
+            "COPY (SELECT json_serialize_sql({}) AS tree) TO {} (FORMAT json);",
+            literal(query),
+            literal(&path)
+        );
+        self.run(spool, &copy, Stdio::null()).await?;
+
+        let file = fs::read(&path).context("DuckDB wrote no syntax tree")?;
+        let tree: Value = serde_json::from_slice(&file).unwrap_or_default();
+        if tree["tree"]["error"] != false {
+            return Ok(None);
+        }
+        let mut named = BTreeSet::new();
+        collect_columns(&tree, &spool.columns, &mut named);
+        Ok(Some(named))
+    }
+
+    /// Runs on the records alone, and only after a failure with the columns of the previous window.
+    async fn run_window(&self, spool: &mut Spool, statements: &str) -> anyhow::Result<()> {
+        let outcome = self.run(spool, statements, Stdio::null()).await;
+        if outcome.is_err() && spool.columns.add_absent() {
+            return self.run(spool, statements, Stdio::null()).await;
+        }
+        outcome
+    }
+
+    async fn run(&self, spool: &Spool, statements: &str, out: Stdio) -> anyhow::Result<()> {
         let path = spool.path("query.sql");
         let spill = literal(&spool.path("spill"));
-        let view = spool.view().await?;
+        let view = spool.view();
         let script = format!(
             "SET autoinstall_known_extensions = false;\nSET temp_directory = {spill};\n{view}\n\
              {statements}\n"
@@ -132,7 +162,27 @@ impl DuckDb {
             message +=
                 "\nIf no record has had this field yet, declare it with --column 'NAME TYPE'.";
         }
+        if message.contains("VARCHAR") {
+            message += "\nA field of strings is VARCHAR. To read numbers or times in quotes, declare \
+                        it with --column 'NAME TYPE'.";
+        }
         bail!("the query failed in DuckDB ({}):\n{message}", output.status)
+    }
+}
+
+/// Adds the columns that a part of DuckDB's syntax tree refers to.
+fn collect_columns(tree: &Value, columns: &Columns, named: &mut BTreeSet<String>) {
+    let names = |key: &str| {
+        let names = tree[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+        names.map(str::to_ascii_lowercase)
+    };
+    // A column may follow the name of a table, and its members may follow it.
+    named.extend(names("column_names").find(|name| columns.has_name(name)));
+    named.extend(names("using_columns"));
+
+    let members = tree.as_object().into_iter().flat_map(|members| members.values());
+    for part in members.chain(tree.as_array().into_iter().flatten()) {
+        collect_columns(part, columns, named);
     }
 }
 

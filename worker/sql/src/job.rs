@@ -16,14 +16,10 @@ use serde::{Deserialize, Serialize};
 use tristream_client::{Position, Start};
 use tristream_proto::domain::{Shard, ShardId, Timestamp};
 
-use crate::columns::Column;
+use crate::column::Column;
 use crate::notice;
-use crate::shards::{Bound, Limit, Shards};
+use crate::shards::{Bound, GRACE, Limit, Shards};
 use crate::source::{Sink, Source, read_all, read_shard};
-
-/// How long a window stays open after its end, for records that have their timestamps but are not
-/// committed yet.
-const GRACE: Duration = Duration::from_secs(1);
 
 /// What a job stores beside its positions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -71,8 +67,6 @@ impl Window {
 
 /// What a job acts on. It takes the records of one window at a time.
 pub(crate) trait Effects: Sink {
-    /// Waits until the time has passed, and returns the current time.
-    async fn wait(&mut self, until: Timestamp) -> Timestamp;
     /// Stores positions and then the note. A failure may leave some of the new positions with the
     /// old note.
     async fn store(&mut self, moves: &[Position], note: &Note) -> anyhow::Result<()>;
@@ -97,8 +91,7 @@ pub(crate) async fn run(
         if map.version().0 >= note.map_version && !map.open().any(has_ended) {
             break map;
         }
-        let now = effects.wait(Timestamp(0)).await;
-        effects.wait(now.after(GRACE)).await;
+        source.pause(GRACE).await;
     };
     let mut shards = Shards::new(&map, positions, Start::TrimHorizon);
     effects.remember(&note.columns);
@@ -109,8 +102,8 @@ pub(crate) async fn run(
     loop {
         note.window = note.window.next(shards.due().context("no shard is left to read")?, length);
         let end = Timestamp(note.window.end);
-        let asked = effects.wait(end.after(GRACE)).await.before(GRACE);
-        let count = read_all(source, &mut shards, (end, asked), effects).await?;
+        source.wait(end.after(GRACE)).await;
+        let count = read_all(source, &mut shards, Limit::Time(end), effects).await?;
         note.bounds = shards.bounds();
         note.records = count;
         note.map_version = shards.map_version;
@@ -131,8 +124,7 @@ async fn read_again(
     let mut count = 0;
     for &bound @ Bound(shard, _, to, _) in &note.bounds {
         shards.rewind(bound);
-        let limit = (Limit::Counter(to), Timestamp(0));
-        count += read_shard(source, shards, shard.into(), limit, sink).await?;
+        count += read_shard(source, shards, shard.into(), Limit::Counter(to), sink).await?;
     }
     if count < note.records {
         notice(format!("{} records of the unfinished window have expired", note.records - count));

@@ -7,16 +7,19 @@
 //!     |                        job       the order of a window's steps, and its note
 //!      \                       /
 //!       source  (shards)      reads all shards up to a limit
-//!       spool   (columns)     the records in a temporary file, and their table  (types)
+//!       spool   (columns)     the records in a temporary file, and their table
+//!       column  (inference)   the type of a field, and its values  (types)
 //!       duckdb                runs the query on that file
 //! ```
 //!
 //! Invariant: a window's bounds are stored before its query runs. Must not parse SQL: DuckDB does
 //! that.
 
+mod column;
 mod columns;
 mod continuous;
 mod duckdb;
+mod inference;
 mod job;
 mod range;
 mod results;
@@ -36,14 +39,16 @@ use tristream_cli::{screen, when};
 use tristream_client::Start;
 use tristream_proto::domain::{StreamName, Timestamp};
 
-use crate::columns::Column;
+use crate::column::Column;
 use crate::duckdb::DuckDb;
+use crate::spool::WrongShard;
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
 The query reads the table `records`. Its columns are the top-level fields of the JSON records, and
-_arrival, _partition_key, _shard, _sequence_number and _subsequence_number. A value that its column
-cannot hold exactly is NULL. Its record is in _data, or in _data_base64 if it is not UTF-8.
+_arrival, _partition_key, _shard, _sequence_number and _subsequence_number. A query that names a
+field with mixed types fails, unless --column declares it. A value that a declared column cannot
+hold exactly is NULL. Its record is in _data, or in _data_base64 if it is not UTF-8.
 
 With --window, the query runs once per tumbling window of arrival time, over all shards. Each result
 row becomes a JSON record in the stream of --into, with window_id, window_start and window_end. After
@@ -96,13 +101,17 @@ pub struct Args {
     #[arg(long, value_name = "COLUMN", requires = "window")]
     key: Option<String>,
     /// Declare a field and its DuckDB type, such as `amount DOUBLE`, so that the column exists even
-    /// if no record has it. Repeat the flag for several fields.
+    /// if no record has it, or its values have mixed types. Repeat the flag for several fields.
     #[arg(long, value_name = "'NAME TYPE'", value_parser = Column::declared)]
     column: Vec<Column>,
     /// Cut the digits after the second that a declared column does not keep, instead of making the
     /// value NULL.
     #[arg(long)]
     truncate_times: bool,
+    /// What to do with an aggregated record that has a key of another shard. By default, a range
+    /// query fails, and a continuous one skips it.
+    #[arg(long, value_enum, value_name = "ACTION")]
+    wrong_shard: Option<WrongShard>,
     /// The DuckDB binary.
     #[arg(long, value_name = "PATH", env = "TRISTREAM_DUCKDB", default_value = "duckdb")]
     duckdb: PathBuf,

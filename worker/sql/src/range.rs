@@ -3,7 +3,6 @@
 //! Invariant: the query runs only after the whole range was read. Must not know groups or windows.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish};
@@ -13,14 +12,10 @@ use tristream_proto::domain::{HashKeyRange, StoredRecord};
 
 use crate::columns::Columns;
 use crate::duckdb::DuckDb;
-use crate::shards::Shards;
+use crate::shards::{Limit, OVERRUN, Shards};
 use crate::source::{Patience, Remote, Sink, read_all};
-use crate::spool::Spool;
+use crate::spool::{Spool, WrongShard};
 use crate::{Args, notice};
-
-/// A range without an end stops at each shard's tip. If producers outpace the reader, it stops this
-/// long after now, which allows for a clock that is behind those of the nodes.
-const OVERRUN: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
     let from = args.from.unwrap_or(Start::TrimHorizon);
@@ -30,13 +25,26 @@ pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
         Start::Timestamp(time) => ensure!(time < end, "--from must be before --to, or before now"),
         _ => {}
     }
+
     let patience = Patience::new(&args.endpoints, false);
     let mut source = Remote::open(args.endpoints.client()?, &args.stream, patience).await?;
     source.allows_stale = args.allow_stale;
     let mut shards = Shards::new(&source.stream.map, BTreeMap::new(), from);
-    let mut spool = Spool::new(Columns::new(&args.query, &args.column))?;
+    let wrong_shard = args.wrong_shard.unwrap_or(WrongShard::Skip);
+    let mut spool = Spool::new(Columns::new(&args.query, &args.column), wrong_shard)?;
     let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    read_all(&mut source, &mut shards, (end, end), &mut Progress(&mut spool, bar)).await?;
+    read_all(&mut source, &mut shards, Limit::Tip(args.to), &mut Progress(&mut spool, bar)).await?;
+
+    let skipped = spool.skipped;
+    ensure!(
+        skipped == 0 || args.wrong_shard.is_some(),
+        "the query did not run, because {skipped} user records are in aggregates with a key of \
+         another shard. If the KPL wrote them, it has sent them again: add `--wrong-shard skip`. \
+         After other aggregators, add `--wrong-shard keep`"
+    );
+    if skipped > 0 {
+        notice(format!("skipped {skipped} user records in aggregates with a key of another shard"));
+    }
     if spool.records == 0 {
         notice("the range has no records");
     }

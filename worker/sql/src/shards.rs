@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tristream_client::{Event, Position, Start};
@@ -15,6 +16,11 @@ use tristream_proto::domain::{
 
 /// How many shards may hold an event, each of about 1 MiB. Further shards read theirs again.
 const HELD_MAX: usize = 256;
+/// How long after its timestamp a record is expected to be committed.
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
+/// If producers outpace the reader of a range without an end, it stops at the records that arrived
+/// this long after it began to read their shard.
+pub(crate) const OVERRUN: Duration = Duration::from_secs(60);
 
 /// How far each known shard of a stream was read.
 pub(crate) struct Shards {
@@ -36,16 +42,21 @@ struct Lane {
     is_closed: bool,
     /// As far as is known, all records that arrived before this time were handed out.
     due: Timestamp,
-    /// The rest of an event, and a time before it was requested.
+    /// When it was first read, and whether its tip has been seen since.
+    first_read: Option<Timestamp>,
+    has_seen_tip: bool,
+    /// The rest of an event, and its time.
     held: Option<(Event, Timestamp)>,
 }
 
 /// Where reading stops.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Limit {
-    /// Before the first record that arrived at or after this time, or at a tip that was seen after
-    /// it.
+    /// Before the first record that arrived at or after this time, or at a tip that the cluster's
+    /// clock shows to be later.
     Time(Timestamp),
+    /// At the tip, or before the first record that arrived at or after this time.
+    Tip(Option<Timestamp>),
     /// Before this counter.
     Counter(u64),
 }
@@ -85,22 +96,26 @@ impl Shards {
 
     pub(crate) fn step(&mut self, shard: ShardId, limit: Limit) -> Step {
         let Some(lane) = self.lanes.get_mut(&shard) else { return Step::Done };
-        if let Some((mut event, asked)) = lane.held.take() {
+        let overrun = lane.first_read.map_or(Timestamp(u64::MAX), |time| time.after(OVERRUN));
+        if let Some((mut event, time)) = lane.held.take() {
             let beyond = event.records.iter().position(|record| match limit {
-                Limit::Time(time) => record.arrival >= time,
+                Limit::Time(end) => record.arrival >= end,
+                Limit::Tip(Some(end)) => record.arrival >= end,
+                // A timestamp in the future is from a clock that has been set back since.
+                Limit::Tip(None) => (overrun..=time).contains(&record.arrival),
                 Limit::Counter(counter) => record.sequence_number.counter >= counter,
             });
             let count = beyond.unwrap_or(event.records.len());
             let records: Vec<_> = event.records.drain(..count).collect();
             if let Some(last) = records.last() {
                 lane.next = last.sequence_number.counter + 1;
-                lane.held = Some((event, asked));
+                lane.held = Some((event, time));
                 return Step::Take(records, lane.shard.range);
             }
 
             if let Some(first) = event.records.first() {
                 lane.due = first.arrival;
-                lane.held = Some((event, asked));
+                lane.held = Some((event, time));
                 if self.lanes.values().filter(|lane| lane.held.is_some()).nth(HELD_MAX).is_some() {
                     self.lanes.entry(shard).and_modify(|lane| lane.held = None);
                 }
@@ -114,7 +129,8 @@ impl Shards {
             }
 
             if event.millis_behind == 0 && !event.stale && !lane.is_closed {
-                lane.due = lane.due.max(asked);
+                lane.due = lane.due.max(time.before(GRACE));
+                lane.has_seen_tip = true;
             }
             // The last records before the limit may have expired.
             if let (Limit::Counter(counter), Some(next)) = (limit, event.next) {
@@ -123,7 +139,8 @@ impl Shards {
         }
 
         let is_reached = match limit {
-            Limit::Time(time) => lane.due >= time,
+            Limit::Time(end) => lane.due >= end,
+            Limit::Tip(_) => lane.has_seen_tip,
             Limit::Counter(counter) => lane.next >= counter,
         };
         match lane.next {
@@ -133,9 +150,11 @@ impl Shards {
         }
     }
 
-    /// Accepts an event of a subscription that was opened after the time `asked`.
-    pub(crate) fn receive(&mut self, event: Event, asked: Timestamp) {
-        self.lanes.entry(event.shard).and_modify(|lane| lane.held = Some((event, asked)));
+    /// Accepts an event that its node made at this time.
+    pub(crate) fn receive(&mut self, event: Event, time: Timestamp) {
+        let Some(lane) = self.lanes.get_mut(&event.shard) else { return };
+        lane.first_read.get_or_insert(time);
+        lane.held = Some((event, time));
     }
 
     /// Gives up a shard that is no longer in the stream's map.
@@ -183,8 +202,16 @@ impl Shards {
         for shard in shards {
             let (next, is_ended) = counter_of(self.stored.get(&shard.id));
             let is_closed = !shard.is_open();
-            let due = Timestamp(0);
-            let lane = Lane { shard: shard.clone(), next, is_ended, is_closed, due, held: None };
+            let lane = Lane {
+                shard: shard.clone(),
+                next,
+                is_ended,
+                is_closed,
+                due: Timestamp(0),
+                first_read: None,
+                has_seen_tip: false,
+                held: None,
+            };
             self.lanes.entry(shard.id).or_insert(lane);
             for parent in &shard.parents {
                 self.lanes.entry(*parent).and_modify(|lane| lane.is_closed = true);

@@ -1,8 +1,8 @@
 //! Reads the shards of a stream up to a limit, one after the other, so that a repeat has the same
 //! order.
 //!
-//! Invariant: no subscription outlives a call of `read_shard`. A heartbeat that waited in a buffer
-//! can therefore never pass for news about the tip, and the first event of a new subscription
+//! Invariant: all times are those of the nodes. This machine's clock only measures how long to
+//! wait. No subscription outlives a call of `read_shard`, because the first event of a new one
 //! reports the tip without a wait. Must not know what happens to the records.
 
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tokio::time::{Instant, sleep};
-use tristream_cli::CONFIRM_TIME;
 use tristream_cli::endpoints::{Endpoints, explain};
+use tristream_cli::{CONFIRM_TIME, when};
 use tristream_client::{Client, Error, Event, Start, StreamDescription, Subscription};
 use tristream_proto::domain::{
     HashKeyRange, Retry, ShardId, ShardMap, StoredRecord, StreamName, Timestamp,
@@ -21,6 +21,9 @@ use crate::notice;
 use crate::shards::{Limit, Shards, Step};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A timer does not count the time for which the machine is suspended, so the clock is read again
+/// this often.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// How often nodes may refuse a shard that is in the map: they may lag.
 const REFUSALS_MAX: u32 = 5;
 
@@ -32,6 +35,9 @@ pub(crate) trait Source {
     async fn read(&mut self, shard: ShardId, start: Start) -> anyhow::Result<Option<Event>>;
     /// Closes the subscription.
     fn close(&mut self);
+    /// Waits until the cluster's time is about `until`. It may return too early.
+    async fn wait(&mut self, until: Timestamp);
+    async fn pause(&mut self, time: Duration);
 }
 
 /// Takes the records that were read.
@@ -39,18 +45,17 @@ pub(crate) trait Sink {
     fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()>;
 }
 
-/// Reads all records that arrived before `end`. The time `asked` is not before `end`, and counts as
-/// having passed. Returns their number.
+/// Reads all shards up to a limit, and returns the number of records.
 pub(crate) async fn read_all(
     source: &mut impl Source,
     shards: &mut Shards,
-    (end, asked): (Timestamp, Timestamp),
+    limit: Limit,
     sink: &mut impl Sink,
 ) -> anyhow::Result<usize> {
     let mut last = None;
     let mut count = 0;
     while let Some(shard) = shards.after(last) {
-        count += read_shard(source, shards, shard, (Limit::Time(end), asked), sink).await?;
+        count += read_shard(source, shards, shard, limit, sink).await?;
         last = Some(shard);
     }
     Ok(count)
@@ -61,7 +66,7 @@ pub(crate) async fn read_shard(
     source: &mut impl Source,
     shards: &mut Shards,
     shard: ShardId,
-    (limit, asked): (Limit, Timestamp),
+    limit: Limit,
     sink: &mut impl Sink,
 ) -> anyhow::Result<usize> {
     let mut count = 0;
@@ -72,7 +77,10 @@ pub(crate) async fn read_shard(
                 sink.take(&records, range)?;
             }
             Step::Read(start) => match source.read(shard, start).await? {
-                Some(event) => shards.receive(event, asked),
+                Some(event) => {
+                    let time = time_of(&event);
+                    shards.receive(event, time);
+                }
                 None => shards.expire(shard, &source.map().await?),
             },
             Step::Done => {
@@ -81,6 +89,11 @@ pub(crate) async fn read_shard(
             }
         }
     }
+}
+
+/// Until a node is upgraded, this machine's clock stands in for its own.
+fn time_of(event: &Event) -> Timestamp {
+    event.time.unwrap_or_else(when::now)
 }
 
 /// Decides whether an error is retried, and reports each outage once.
@@ -141,6 +154,14 @@ pub(crate) struct Remote<'a> {
     /// Whether a range query accepts a tip that no quorum has confirmed.
     pub(crate) allows_stale: bool,
     has_gap: bool,
+    /// The time of the last event, by the clock of its node and by this machine's.
+    clocks: Option<Clocks>,
+}
+
+#[derive(Clone, Copy)]
+struct Clocks {
+    cluster: Timestamp,
+    own: Timestamp,
 }
 
 impl<'a> Remote<'a> {
@@ -158,6 +179,7 @@ impl<'a> Remote<'a> {
             stale_since: None,
             allows_stale: false,
             has_gap: false,
+            clocks: None,
         })
     }
 
@@ -178,6 +200,8 @@ impl<'a> Remote<'a> {
     /// A window waits for a quorum to confirm a tip. A range query waits as long as a failover
     /// takes, and fails if its result would be incomplete.
     fn judge(&mut self, mut event: Event) -> anyhow::Result<Event> {
+        self.clocks = Some(Clocks { cluster: time_of(&event), own: when::now() });
+
         let is_range = !self.patience.is_patient;
         ensure!(
             !(is_range && self.has_gap),
@@ -246,5 +270,23 @@ impl Source for Remote<'_> {
 
     fn close(&mut self) {
         self.subscription = None;
+    }
+
+    async fn wait(&mut self, until: Timestamp) {
+        let Some(Clocks { cluster, own }) = self.clocks else { return };
+        let length = until.since(cluster);
+        // The timer ends the wait if this machine's clock is set back.
+        let deadline = Instant::now() + length;
+        loop {
+            let left = length.saturating_sub(when::now().since(own));
+            if left.is_zero() || Instant::now() >= deadline {
+                return;
+            }
+            sleep(left.min(SLEEP_MAX)).await;
+        }
+    }
+
+    async fn pause(&mut self, time: Duration) {
+        sleep(time).await;
     }
 }

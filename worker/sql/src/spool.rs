@@ -1,12 +1,13 @@
-//! Keeps records in a private temporary directory, and defines the table on them. The types depend
-//! on all records, so the records are first stored as they are, and then converted into the file
-//! that DuckDB reads.
+//! Keeps records in a private temporary file, and defines the table on it. Each row is a line of
+//! JSON, in which DuckDB reads the values itself once their types are known.
 //!
-//! Invariant: every user record becomes at least one row, whatever its data, and the files leave a
-//! reserve on the disk. Must not know where the records come from.
+//! Invariant: every user record becomes at least one row, whatever its data, or is counted as one
+//! of another shard. The file leaves a reserve on the disk. Must not know where the records come
+//! from.
 
+use std::fmt::Write as _;
 use std::fs::{File, Permissions};
-use std::io::{BufRead, BufReader, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, ensure};
@@ -21,39 +22,58 @@ use crate::columns::Columns;
 use crate::duckdb::literal;
 use crate::source::Sink;
 
-/// Each line has the members that need no conversion, a tab, and the object if there is one.
-const RAW_FILE: &str = "records.raw";
 const FILE: &str = "records.json";
 /// The free space that must remain, and after how many bytes it is checked again.
 const RESERVE_BYTES: u64 = 256 << 20;
 const CHECK_BYTES: u64 = 8 << 20;
+
+/// What becomes of an aggregated record that has a key of another shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum WrongShard {
+    /// Leave its records out, because the KPL has sent them again.
+    Skip,
+    /// Query its records, because other aggregators do not send them again.
+    Keep,
+}
 
 /// The records of one run of a query. Dropping it removes its directory.
 pub(crate) struct Spool {
     pub(crate) columns: Columns,
     pub(crate) records: u64,
     pub(crate) bytes: u64,
+    wrong_shard: WrongShard,
+    /// The user records that were left out, because their aggregates are in the wrong shard.
+    pub(crate) skipped: u64,
     /// The path of `directory`.
     root: String,
     file: BufWriter<File>,
     directory: TempDir,
+    /// Reused for each row.
+    line: String,
     line_bytes_max: usize,
     has_misfits: bool,
 }
 
 impl Spool {
-    pub(crate) fn new(columns: Columns) -> anyhow::Result<Spool> {
+    pub(crate) fn new(columns: Columns, wrong_shard: WrongShard) -> anyhow::Result<Spool> {
         let mut builder = tempfile::Builder::new();
         builder.prefix("tristream-sql-").permissions(Permissions::from_mode(0o700));
         let directory = builder.tempdir().context("cannot create a directory (check TMPDIR)")?;
         let root = directory.path().to_str().context("TMPDIR is not UTF-8")?.to_owned();
-        let file = File::create(directory.path().join(RAW_FILE)).context("cannot create a file")?;
-        let file = BufWriter::with_capacity(1 << 16, file);
-        let records = 0;
-        let bytes = 0;
-        let line_bytes_max = 0;
-        let has_misfits = false;
-        Ok(Spool { columns, records, bytes, root, file, directory, line_bytes_max, has_misfits })
+        let file = File::create(directory.path().join(FILE)).context("cannot create a file")?;
+        Ok(Spool {
+            columns,
+            records: 0,
+            bytes: 0,
+            wrong_shard,
+            skipped: 0,
+            root,
+            file: BufWriter::with_capacity(1 << 16, file),
+            directory,
+            line: String::new(),
+            line_bytes_max: 0,
+            has_misfits: false,
+        })
     }
 
     /// The path of a file in its directory.
@@ -61,30 +81,18 @@ impl Spool {
         format!("{}/{name}", self.root)
     }
 
-    /// Converts the records, and returns the statement that defines `records`. No record may
-    /// follow.
-    pub(crate) async fn view(&mut self) -> anyhow::Result<String> {
+    /// Ends the file, and names the columns. No record may follow.
+    pub(crate) fn finish(&mut self) -> anyhow::Result<()> {
         self.columns.assign_names();
-        let rules = self.columns.rules();
-        let failure = format!("cannot write to {}", self.root);
-        self.file.flush().context(failure.clone())?;
-        *self.file.get_mut() = File::create(self.path(FILE)).context(failure.clone())?;
-        for line in BufReader::new(File::open(self.path(RAW_FILE))?).lines() {
-            let line = line.context("cannot read the copy of the records")?;
-            let (head, values) = match line.split_once('\t') {
-                Some((head, object)) => (head, self.columns.convert(&rules, Json::parse(object)?)),
-                None => (line.as_str(), String::new()),
-            };
-            self.append(&format!("{{{head}{values}}}\n"))?;
-            // Lets a stop signal through.
-            tokio::task::consume_budget().await;
-        }
-        self.file.flush().context(failure)?;
-        let values =
-            Vec::from_iter((0..rules.len()).map(|at| format!(", c{at}: 'VARCHAR'"))).concat();
+        self.file.flush().with_context(|| format!("cannot write to {}", self.root))
+    }
+
+    /// The statement that defines `records` on the finished file.
+    pub(crate) fn view(&self) -> String {
+        let values = self.columns.member_types();
         // DuckDB reads the path as a glob pattern.
         let pattern = self.path(FILE).replace('[', "[[]").replace('*', "[*]").replace('?', "[?]");
-        Ok(format!(
+        format!(
             "CREATE VIEW records AS SELECT {}\nFROM read_json({}, format = 'newline_delimited', \
              hive_partitioning = false, maximum_object_size = {}, columns = {{arrival: 'BIGINT', \
              key: 'VARCHAR', shard: 'VARCHAR', sequence: 'VARCHAR', subsequence: 'BIGINT', \
@@ -92,10 +100,10 @@ impl Spool {
             self.columns.select_list(),
             literal(&pattern),
             self.line_bytes_max.max(16 << 20),
-        ))
+        )
     }
 
-    /// What the user should know about the records, once they are converted.
+    /// What the user should know about the records.
     pub(crate) fn notices(&self) -> Vec<String> {
         let misfits = "some records are not JSON objects, or have fields that cannot be columns: \
                        see _data and _data_base64";
@@ -104,36 +112,47 @@ impl Spool {
     }
 
     fn write(&mut self, record: &UserRecord) -> anyhow::Result<()> {
-        let head = format!(
-            r#""arrival":{},"key":{},"shard":"{}","sequence":"{}","subsequence":{}"#,
-            record.arrival.0,
-            quote(record.partition_key.as_str()),
-            record.sequence_number.shard,
-            record.sequence_number,
-            record.subsequence_number,
-        );
         self.records += 1;
+        let number = record.sequence_number;
         for row in rows(&record.data) {
-            self.has_misfits |= !row.is_ok_and(|object| self.columns.observe(object));
-            let rest = match row.map_err(|data| (data, str::from_utf8(data))) {
-                // In valid JSON, a line break is only ever white space.
-                Ok(object) => format!("\t{}", object.raw().replace(['\n', '\r'], " ")),
-                Err((_, Ok(text))) => format!(r#","data":{}"#, quote(text)),
-                Err((data, _)) => format!(r#","base64":"{}""#, STANDARD.encode(data)),
-            };
-            self.append(&format!("{head}{rest}\n"))?;
+            let line = &mut self.line;
+            line.clear();
+            write!(
+                line,
+                r#"{{"arrival":{},"key":{},"shard":"{}","sequence":"{number}","subsequence":{}"#,
+                record.arrival.0,
+                quote(record.partition_key.as_str()),
+                number.shard,
+                record.subsequence_number,
+            )?;
+
+            let has_all_columns = row.is_ok_and(|object| self.columns.write(object, number, line));
+            self.has_misfits |= !has_all_columns;
+            if let Err(data) = row {
+                match str::from_utf8(data) {
+                    Ok(text) => write!(line, r#","data":{}"#, quote(text))?,
+                    Err(_) => write!(line, r#","base64":"{}""#, STANDARD.encode(data))?,
+                }
+            }
+            self.append_line()?;
         }
         Ok(())
     }
 
-    fn append(&mut self, line: &str) -> anyhow::Result<()> {
-        self.line_bytes_max = self.line_bytes_max.max(line.len());
+    fn append_line(&mut self) -> anyhow::Result<()> {
+        // In valid JSON, a line break is only ever white space.
+        if self.line.contains('\n') {
+            self.line = self.line.replace('\n', " ");
+        }
+        self.line.push_str("}\n");
+
+        self.line_bytes_max = self.line_bytes_max.max(self.line.len());
         let before = self.bytes;
-        self.bytes += line.len() as u64;
+        self.bytes += self.line.len() as u64;
         if before / CHECK_BYTES != self.bytes / CHECK_BYTES {
             self.check_disk(RESERVE_BYTES)?;
         }
-        let written = self.file.write_all(line.as_bytes());
+        let written = self.file.write_all(self.line.as_bytes());
         written.with_context(|| format!("cannot write to {}", self.root))
     }
 
@@ -151,14 +170,20 @@ impl Spool {
 }
 
 impl Sink for Spool {
-    /// Unpacks aggregated records as the KCL does: it skips one with a key of another shard, which
-    /// the KPL puts again.
+    /// Unpacks aggregated records.
     fn take(&mut self, records: &[StoredRecord], range: HashKeyRange) -> anyhow::Result<()> {
-        records.iter().try_for_each(|record| match Aggregate::parse(record) {
-            Ok(Some(aggregate)) if !aggregate.belongs_to(range) => Ok(()),
-            Ok(Some(aggregate)) => aggregate.user_records().try_for_each(|it| self.write(&it)),
-            Ok(None) | Err(_) => self.write(&UserRecord::from(record)),
-        })
+        for record in records {
+            let Ok(Some(aggregate)) = Aggregate::parse(record) else {
+                self.write(&UserRecord::from(record))?;
+                continue;
+            };
+            if self.wrong_shard == WrongShard::Keep || aggregate.belongs_to(range) {
+                aggregate.user_records().try_for_each(|it| self.write(&it))?;
+            } else {
+                self.skipped += aggregate.count() as u64;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -6,8 +6,9 @@ use tristream_proto::domain::{
 };
 
 use super::*;
-use crate::columns::{Column, Columns};
+use crate::column::Column;
 use crate::source::Sink;
+use crate::spool::WrongShard;
 
 async fn duckdb() -> DuckDb {
     let path = std::env::var_os("TRISTREAM_DUCKDB").unwrap_or("duckdb".into());
@@ -25,7 +26,7 @@ fn spool(query: &str, known: &[Column], records: &[impl AsRef<[u8]>]) -> Spool {
         data: data.to_vec().into(),
     };
     let records: Vec<_> = records.iter().map(AsRef::as_ref).zip(1..).map(record).collect();
-    let mut spool = Spool::new(Columns::new(query, known)).unwrap();
+    let mut spool = Spool::new(Columns::new(query, known), WrongShard::Skip).unwrap();
     spool.take(&records, HashKeyRange::uniform(1)[0]).unwrap();
     spool
 }
@@ -53,7 +54,7 @@ async fn odd_records_neither_fail_nor_vanish() {
     ];
     let query = "SELECT sum(n) AS n, count(*) AS all, list(coalesce(_data, _data_base64)) AS rest \
                  FROM records; ";
-    let mut spool = spool(query, &[], &records);
+    let mut spool = spool(query, &[Column::declared("n DOUBLE").unwrap()], &records);
     let mut rest = vec![Value::Null, Value::Null];
     rest.extend(records[2..9].iter().map(|it| Value::from(str::from_utf8(it).unwrap())));
     rest.push("/wA=".into());
@@ -61,7 +62,35 @@ async fn odd_records_neither_fail_nor_vanish() {
         rows(&duckdb, &mut spool, query).await,
         json!([{"n": 7.5, "all": 10, "rest": rest}])
     );
-    assert_eq!(spool.notices().len(), 2);
+    assert_eq!(spool.notices().len(), 3);
+}
+
+#[tokio::test]
+#[ignore = "needs DuckDB: .ci/run pipeline"]
+async fn only_a_query_that_names_a_mixed_column_fails() {
+    let duckdb = duckdb().await;
+    let records =
+        [r#"{"count":1,"o":{"count":\r\n2}}"#.replace(r"\r\n", "\r\n"), r#"{"count":"1"}"#.into()];
+    for query in [
+        "SELECT max(count) FROM records",
+        "SELECT r.COUNT FROM records r",
+        r#"SELECT * FROM records WHERE "count" > 0"#,
+        "SELECT 1 FROM records JOIN (SELECT 1 AS count) USING (count)",
+        "PIVOT records ON count",
+    ] {
+        let error = duckdb.rows(&mut spool(query, &[], &records), query, true).await.err().unwrap();
+        assert!(error.to_string().contains("--column 'count DOUBLE'"), "{query}: {error}");
+    }
+    for (query, expected) in [
+        ("SELECT count(*) AS count FROM records", json!([{"count": 2}])),
+        (
+            "SELECT max(o.count::INT) AS v, 'count' AS w FROM records",
+            json!([{"v": 2, "w": "count"}]),
+        ),
+        ("SELECT COLUMNS('^c') FROM records", json!([{"count": "1"}, {"count": 1}])),
+    ] {
+        assert_eq!(rows(&duckdb, &mut spool(query, &[], &records), query).await, expected);
+    }
 }
 
 #[tokio::test]
@@ -102,7 +131,7 @@ async fn remembered_and_declared_columns_exist_in_every_window() {
     known.push(Column::declared("code DECIMAL(4, 1)").unwrap());
     for (record, expected) in [
         ("{}", json!({"a": null, "c": null, "d": 0})),
-        (r#"{"amount":"none"}"#, json!({"a": null, "c": null, "d": 1})),
+        (r#"{"amount":null}"#, json!({"a": null, "c": null, "d": 0})),
         (r#"{"amount":0.5,"code":"2.5"}"#, json!({"a": 0.5, "c": 2.5, "d": 0})),
         (r#"{"code":"x"}"#, json!({"a": null, "c": null, "d": 1})),
     ] {

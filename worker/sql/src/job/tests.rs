@@ -42,7 +42,11 @@ struct World {
     taken: Vec<StoredRecord>,
     published: BTreeMap<Window, Vec<StoredRecord>>,
     records_read: usize,
-    idle_waits: usize,
+    idle_millis: u64,
+    /// How much too early each wait returns, as with a clock that is ahead.
+    ahead: u64,
+    /// The last event of the open subscription was at its tip.
+    is_at_tip: bool,
 }
 
 impl World {
@@ -119,6 +123,16 @@ impl World {
         self.dice.pop().map_or(sides - 1, |die| die % sides)
     }
 
+    fn pass_time(&mut self, until: u64) {
+        if until > self.now {
+            // The job has caught up. Some time after the last change and fault, it has nothing left
+            // to do.
+            let is_idle = self.now > self.last && self.dice.is_empty();
+            self.idle_millis += if is_idle { until - self.now } else { 0 };
+            self.now = until;
+        }
+    }
+
     fn may_crash(&mut self) -> anyhow::Result<()> {
         ensure!(self.roll(12) != 0, "crash");
         Ok(())
@@ -179,8 +193,11 @@ impl Source for Process<'_> {
 
     async fn read(&mut self, shard: ShardId, start: Start) -> anyhow::Result<Option<Event>> {
         let world = &mut *self.0.borrow_mut();
-        ensure!(world.idle_waits < 4, "idle");
+        ensure!(world.idle_millis < 20_000, "idle");
         world.may_crash()?;
+        if world.is_at_tip {
+            world.pass_time(world.now + 500);
+        }
         // A node without a quorum is behind and says so. A follower may be behind without knowing.
         let stale = world.roll(6) == 0;
         let is_behind = stale || (world.roll(6) == 0 && world.is_lagging);
@@ -198,10 +215,24 @@ impl Source for Process<'_> {
         let counter = records.last().map_or(from, |it| it.sequence_number.counter + 1);
         let next = Some(SequenceNumber { counter, ..SequenceNumber::start_of(shard, 1) });
         world.records_read += records.len();
-        Ok(Some(Event { shard, records, millis_behind: u64::from(!is_at_tip), stale, next, end }))
+        world.is_at_tip = is_at_tip && !is_behind;
+        let millis_behind = u64::from(!is_at_tip);
+        let time = Some(Timestamp(world.now));
+        Ok(Some(Event { shard, records, millis_behind, stale, next, end, time }))
     }
 
-    fn close(&mut self) {}
+    fn close(&mut self) {
+        self.0.borrow_mut().is_at_tip = false;
+    }
+
+    async fn wait(&mut self, until: Timestamp) {
+        let world = &mut *self.0.borrow_mut();
+        world.pass_time(until.0.saturating_sub(world.ahead));
+    }
+
+    async fn pause(&mut self, time: Duration) {
+        self.0.borrow_mut().now += time.as_millis() as u64;
+    }
 }
 
 impl Sink for Process<'_> {
@@ -212,17 +243,6 @@ impl Sink for Process<'_> {
 }
 
 impl Effects for Process<'_> {
-    async fn wait(&mut self, until: Timestamp) -> Timestamp {
-        let world = &mut *self.0.borrow_mut();
-        if until.0 > world.now {
-            // The job has caught up. Some waits after the last change and fault, it has nothing
-            // left to do.
-            world.idle_waits += usize::from(world.now > world.last && world.dice.is_empty());
-            world.now = until.0;
-        }
-        Timestamp(world.now)
-    }
-
     async fn store(&mut self, moves: &[Position], note: &Note) -> anyhow::Result<()> {
         let world = &mut *self.0.borrow_mut();
         for position in moves {
@@ -286,8 +306,9 @@ proptest! {
         changes in changes(900),
         dice in dice(),
         backlog in 0..30_000u64,
+        ahead in prop_oneof![Just(0), 0..30_000u64],
     ) {
-        let world = World { now: BEGIN + backlog, ..World::new(&changes, dice) }.run(&[2]);
+        let world = World { now: BEGIN + backlog, ahead, ..World::new(&changes, dice) }.run(&[2]);
         prop_assert_eq!(world.late_records(), 0);
     }
 }
