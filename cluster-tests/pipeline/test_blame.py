@@ -86,8 +86,9 @@ def test_the_agent_reports_a_pipe_once(c, tmp_path):
     c.stream("piped")
     os.mkfifo(tmp_path / "a.log")
     agent = c.spawn("piped", "agent", "piped", tmp_path / "*.log", "--once", cwd=tmp_path)
-    assert agent.child.wait(60) == 0
-    assert (c.root / "piped.log").read_text().count("a.log is skipped") == 1
+    assert agent.child.wait(60) == 1
+    *notices, error = (c.root / "piped.log").read_text().splitlines()
+    assert "".join(notices).count("a.log is skipped") == 1 and "a.log is skipped" in error
 
 
 @pytest.mark.servers

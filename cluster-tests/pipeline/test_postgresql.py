@@ -32,7 +32,8 @@ TABLES = {
     "identities": ("id int GENERATED ALWAYS AS IDENTITY", {}, [{}, {"id": 9}], ["1", "9"]),
     "counted": ("id serial, n int", CSV, ["9,8", ",6"], ["9|8", "1|6"]),
     "shifted": ("id bigserial, sku text, note text", CSV, ["101,A-1,x", "102,A-2"], ["101|A-1|x"]),
-    "short": ("id serial, n int", CSV, ["7", "x,8", "6"], ["1|7", "2|6"]),
+    "short": ("id serial, n int", CSV, ["7", "5,8", "6"], ["5|8"]),
+    "cropped": ("id bigserial, sku text, note text", CSV, ["102,A-2"], []),
     "uncounted": ("id serial, n int", CSV | {"DataTableColumns": "n"}, ["7", "9,8"], ["1|7"]),
     "compact": ("t timestamp", CSV, ["2017-02-07T1030-0500"], ["2017-02-07 15:30:00"]),
     "ordered": ("d date", CSV, ["02/07/2017", "07.02.2017"], ["2017-02-07"]),
@@ -124,7 +125,7 @@ LAYOUTS = {
     "stray": ([["1,A,x"], ["A,x"] * 100], "sku,note", 101, 0),
     "mixed": ([["102,A-2", "103,A-3", "104,A-4,x"]], "id,sku,note", 1, 2),
 }
-MORE = ["echo", "anew", "upgraded", *LAYOUTS]
+MORE = ["echo", "upgraded", *LAYOUTS]
 
 
 @pytest.fixture(scope="module")
@@ -192,9 +193,18 @@ def test_a_table_is_loaded(db, loads, table):
     assert job["set_aside"] == len(records) - len(rows)
 
 
+def note_layout(db, table, omits_counters):
+    """Writes what a worker of release 0.9.0 has noted after a delivery's first lines."""
+    note = f'layout of own-{table} for "{table}"'
+    for text in [note, f"{note} omits counters"][: 1 + omits_counters]:
+        db.sql(f"INSERT INTO tristream_batches VALUES ('{text}')")
+
+
 @pytest.mark.parametrize("table", LAYOUTS)
-def test_lines_of_another_layout_wait_for_the_list_of_columns(c, db, table):
+def test_lines_against_a_noted_layout_wait_for_the_list_of_columns(c, db, loads, table):
     (first, *later), columns, delivered, aside = LAYOUTS[table]
+    loads["short"]()
+    note_layout(db, table, omits_counters=table == "cut")
     db.sql(f"CREATE TABLE {table} (id bigserial, sku text, note text)")
     load(c, table, first, **CSV)()
     for batch in later:
@@ -206,18 +216,9 @@ def test_lines_of_another_layout_wait_for_the_list_of_columns(c, db, table):
     assert db.sql(f"SELECT count(*) FROM {table}") == [str(delivered)]
 
 
-def test_a_new_delivery_inherits_no_layout(c, db):
-    for batch in LAYOUTS["cut"][0]:
-        db.sql("DROP TABLE IF EXISTS anew; CREATE TABLE anew (id bigserial, sku text, note text)")
-        load(c, "anew", batch, **CSV)
-        wait("the rows", lambda batch=batch: len(db.sql("TABLE anew")) == len(batch))
-        c.firehose.delete_delivery_stream(DeliveryStreamName="own-anew")
-
-
 def test_the_layout_that_an_older_worker_noted_still_applies(c, db, loads):
     loads["short"]()
-    note = 'layout of own-upgraded for "upgraded"'
-    db.sql(f"INSERT INTO tristream_batches VALUES ('{note}'), ('{note} omits counters')")
+    note_layout(db, "upgraded", omits_counters=True)
     db.sql("CREATE TABLE upgraded (id serial, n int)")
     assert load(c, "upgraded", ["7", "9,8", "6"], **CSV)()["set_aside"] == 1
     assert db.sql("TABLE upgraded") == ["1|7", "2|6"]
@@ -238,7 +239,7 @@ def test_the_least_privileges_suffice_and_housekeeping_blocks_nothing(c, db):
     url = f"postgres://loader@127.0.0.1:{db.port}/postgres"
     c.allow(section("databases.tight", connection=url, tables=["tight"]))
     group = "firehose.tight-tight"
-    load(c, "tight", ["7"], "tight", **CSV)
+    load(c, "tight", ["7"], "tight", DataTableColumns="n", **CSV)
     for error, grant in [
         ("no schema", "USAGE ON SCHEMA tight"),
         ("table tristream_batches", "SELECT, INSERT ON tight.tristream_batches"),
@@ -364,7 +365,7 @@ def test_a_pooled_session_keeps_no_setting(c, db):
     db.sql("CREATE TABLE seen (name text)")
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
         listener.settimeout(60)
-        url = f"postgres://tristream@127.0.0.1:{listener.getsockname()[1]}/postgres"
+        url = f"postgres://tristream@127.0.0.1:{listener.getsockname()[1]}/postgres?sslmode=disable"
         c.allow(section("databases.pooled", connection=url, tables=["plain"]))
         with socket.create_connection(("127.0.0.1", db.port), 60) as server:
             pooled = threads.submit(pool)
@@ -397,7 +398,9 @@ def test_tls_verifies_the_server(c, db):
     leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=DNS:localhost"]
     certificate("signed", *signer, *leaf)
     db.sql("CREATE ROLE careful SUPERUSER LOGIN PASSWORD 'secret'")
-    rules = "hostssl all careful all scram-sha-256\nhost all tristream all trust\n"
+    db.sql("CREATE ROLE careless SUPERUSER LOGIN")
+    rules = "hostnossl all careless all trust\n"
+    rules += "hostssl all careful all scram-sha-256\nhost all tristream all trust\n"
     (data / "pg_hba.conf").write_text(rules)
     name, address = (
         f"postgres://careful:secret@{host}:{db.port}/postgres?hostaddr=127.0.0.1"
@@ -413,6 +416,11 @@ def test_tls_verifies_the_server(c, db):
         ("signed", f"{pairs} sslmode=verify-ca {authority}", None),
         ("signed", f"{address}&sslmode=verify-full&{authority}", "not valid for name"),
         ("signed", f"{name}&channel_binding=require", "sslrootcert"),
+        ("signed", address, None),
+        ("localhost", f"{address}&sslmode=prefer", None),
+        ("localhost", f"{address}&sslmode=prefer&{authority}", "sslrootcert"),
+        ("localhost", f"{address}&sslmode=disable", "no encryption"),
+        ("localhost", address.replace("careful:secret", "careless"), None),
     ]
     urls = enumerate(case[1] for case in cases)
     c.allow(*(section(f"databases.tls{n}", connection=url, tables=["plain"]) for n, url in urls))

@@ -68,10 +68,10 @@ def test_a_refused_option_is_named_without_the_password(tmp_path):
 
 
 @pytest.mark.servers
-def test_the_log_names_the_columns_that_lines_fill(c, postgresql):
+def test_a_line_without_its_serial_column_is_set_aside_with_advice(c, postgresql):
     postgresql.sql("CREATE TABLE filled (id bigserial, sku text, note text, status text)")
     url = f"postgres://tristream@127.0.0.1:{postgresql.port}/postgres"
     c.allow(section("databases.filled", connection=url, tables=["filled"]))
-    assert load(c, "filled", ["100,A-100,gift"], "filled", CopyOptions="CSV")()["delivered"] == 1
-    log, said = c.data / "worker/worker.log", 'fill the columns (sku, note, status) of "filled"'
-    wait("the log", lambda: said in log.read_text(), 10)
+    job = load(c, "filled", ["100,A-100,gift"], "filled", CopyOptions="CSV")()
+    assert job["set_aside"] == 1 and "DataTableColumns" in job["last_error"]["message"]
+    assert postgresql.sql("TABLE filled") == []

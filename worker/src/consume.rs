@@ -14,7 +14,7 @@ use tristream_cli::{StartArg, resolve_and_say, screen, when};
 use tristream_client::GroupOptions;
 use tristream_client::domain::StreamName;
 use tristream_jobs::filter::Filter;
-use tristream_jobs::mapping::Rules;
+use tristream_jobs::mapping::{ItemReports, Rules};
 
 use crate::bucket::Bucket;
 use crate::function::{Function, Program, Reach};
@@ -26,7 +26,8 @@ use crate::settings::DISK_RESERVE_MIB;
 const HELP: &str = "\
 COMMAND is a Lambda runtime, which fetches Kinesis events from AWS_LAMBDA_RUNTIME_API. Each record is
 handled at least once, and each key in order. Run the command several times to share the shards. By
-default a failed batch is retried for ever, and blocks its shard.
+default a failed batch is retried for ever, and blocks its shard. If the response has
+`batchItemFailures`, the retry begins at the first record that it names.
 
 Examples:
   tristream consume orders --group mail -- python3 -m awslambdaric app.handler
@@ -59,7 +60,7 @@ pub struct Args {
     /// Halve a failed batch until the failing record is alone.
     #[arg(long)]
     bisect: bool,
-    /// Continue at the first record in the response's `batchItemFailures`.
+    /// Fail a batch whose response is not JSON, as a mapping with `ReportBatchItemFailures` does.
     #[arg(long)]
     report_batch_item_failures: bool,
     /// Pass only records that match one of these patterns, such as '{"data":{"kind":["order"]}}'.
@@ -110,13 +111,15 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     function.warm_up(region).await.context("the handler does not start")?;
 
+    let item_reports =
+        if args.report_batch_item_failures { ItemReports::Expected } else { ItemReports::Optional };
     let rules = Rules {
         unpacks: args.unpack,
         filters: args.filter,
         retries: args.retries,
         age_max: args.max_record_age,
         bisects: args.bisect,
-        reports_items: args.report_batch_item_failures,
+        item_reports,
     };
     let reserve_bytes = DISK_RESERVE_MIB << 20;
     let sink = args

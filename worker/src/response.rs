@@ -5,6 +5,7 @@
 
 use serde_json::{Map, Value};
 use tristream_jobs::json::{Json, Kind, repaired};
+use tristream_jobs::value::Type;
 
 /// Deeper values are not needed, and become their text if they cannot be represented.
 const DEPTH_MAX: usize = 6;
@@ -16,15 +17,41 @@ pub(crate) fn parse(body: &[u8]) -> Option<Value> {
         .or_else(|| Some(convert(Json::parse(&repaired(body)).ok()?, 0)))
 }
 
+/// Like `parse`, but a number that a double would round becomes a string with its digits.
+pub(crate) fn parse_with_digits(body: &[u8]) -> Option<Value> {
+    Some(with_digits(Json::parse(&repaired(body)).ok()?, 0))
+}
+
+fn with_digits(json: Json<'_>, depth: usize) -> Value {
+    match json.kind() {
+        Kind::Object | Kind::Array if depth < DEPTH_MAX => {
+            map_parts(json, |part| with_digits(part, depth + 1))
+        }
+        Kind::Number if is_long(json) => json.raw().into(),
+        _ => convert(json, depth),
+    }
+}
+
+fn is_long(number: Json<'_>) -> bool {
+    if number.is_integer() {
+        number.raw().parse::<i64>().is_err()
+    } else {
+        Type::Double.for_database(number).is_err()
+    }
+}
+
+fn map_parts(json: Json<'_>, convert: impl Fn(Json<'_>) -> Value) -> Value {
+    if json.kind() == Kind::Array {
+        return json.items().into_iter().map(convert).collect();
+    }
+    let members = json.members().into_iter();
+    Map::from_iter(members.map(|(name, it)| (name.into_owned(), convert(it)))).into()
+}
+
 fn convert(json: Json<'_>, depth: usize) -> Value {
     serde_json::from_str(json.raw()).unwrap_or_else(|_| match json.kind() {
-        Kind::Object if depth < DEPTH_MAX => {
-            let members = json.members().into_iter();
-            Map::from_iter(members.map(|(name, it)| (name.into_owned(), convert(it, depth + 1))))
-                .into()
-        }
-        Kind::Array if depth < DEPTH_MAX => {
-            json.items().into_iter().map(|it| convert(it, depth + 1)).collect()
+        Kind::Object | Kind::Array if depth < DEPTH_MAX => {
+            map_parts(json, |part| convert(part, depth + 1))
         }
         _ => json.raw().into(),
     })

@@ -58,7 +58,19 @@ pub struct Rules {
     /// Whether a failed batch is halved.
     pub bisects: bool,
     /// Whether a response can name the records that failed.
-    pub reports_items: bool,
+    pub item_reports: ItemReports,
+}
+
+/// How the member `batchItemFailures` of a handler's response is treated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ItemReports {
+    /// Every response is a success, as at AWS without `ReportBatchItemFailures`.
+    #[default]
+    Ignored,
+    /// It is honored, and a response that is not JSON is a success.
+    Optional,
+    /// It is honored, and a response that is not JSON fails its batch.
+    Expected,
 }
 
 /// A failure destination.
@@ -130,7 +142,11 @@ impl Rules {
             retries: fields.at("MaximumRetryAttempts").number(-1..=10_000, -1)?.try_into().ok(),
             age_max: age.try_into().ok().map(Duration::from_secs),
             bisects: fields.at("BisectBatchOnFunctionError").flag()?.unwrap_or(false),
-            reports_items: !responses.is_empty(),
+            item_reports: if responses.is_empty() {
+                ItemReports::Ignored
+            } else {
+                ItemReports::Expected
+            },
         })
     }
 }
@@ -173,4 +189,10 @@ pub fn function_name(field: &Fields<'_>) -> Result<String, Invalid> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
     let name = name.filter(|name| name.chars().all(is_legal));
     name.map(str::to_owned).ok_or_else(|| field.invalid("must be the name or ARN of a function"))
+}
+
+/// The version or alias in the name or ARN of a function.
+pub fn qualifier(function: &str) -> &str {
+    let qualified = function.split_once("function:").map_or(function, |(_, name)| name);
+    qualified.split_once(':').map_or("$LATEST", |(_, qualifier)| qualifier)
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::{anyhow, bail, ensure};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use tokio::time::timeout;
@@ -63,6 +63,9 @@ const PARTLY_DROPPED: &str =
 #[derive(Clone)]
 pub(crate) struct Database(Config, Option<tls::Tls>, bool, Arc<AtomicU64>);
 
+/// A client, and the task of its connection.
+type Connected = (Client, BoxFuture<'static, Result<(), Error>>);
+
 impl Database {
     pub(crate) fn new(connection: &str, truncates_times: bool) -> anyhow::Result<Database> {
         let (mut config, tls) = tls::parse(connection)?;
@@ -70,21 +73,28 @@ impl Database {
         Ok(Database(config, tls, truncates_times, Arc::default()))
     }
 
-    async fn connect(&self) -> anyhow::Result<(Client, BoxFuture<'static, Result<(), Error>>)> {
-        let Some(tls) = &self.1 else {
-            let (client, connection) = self.0.connect(NoTls).await?;
-            return Ok((client, connection.boxed()));
+    async fn connect(&self) -> anyhow::Result<Connected> {
+        let Some(tls) = &self.1 else { return self.connect_plainly().await };
+        let error = match self.0.connect(tls.connector()?).await {
+            Ok((client, connection)) => return Ok((client, connection.boxed())),
+            Err(error) => anyhow::Error::from(error),
         };
-        let connected = self.0.connect(tls.connector()?).await.map_err(anyhow::Error::from);
-        let (client, connection) = connected.map_err(|error| {
-            if tls::is_unknown_issuer(&error) {
-                anyhow!(
-                    "{error:#}: set sslrootcert to the certificate of the server or its authority"
-                )
-            } else {
-                error
-            }
-        })?;
+
+        // As with libpq, a server may offer TLS, and accept this user only without it.
+        if !tls.is_required {
+            return self.connect_plainly().await.map_err(|plain| {
+                let is_same = format!("{plain:#}") == format!("{error:#}");
+                if is_same { plain } else { anyhow!("{error:#}; without TLS: {plain:#}") }
+            });
+        }
+        if tls::is_unknown_issuer(&error) {
+            bail!("{error:#}: set sslrootcert to the certificate of the server or its authority");
+        }
+        Err(error)
+    }
+
+    async fn connect_plainly(&self) -> anyhow::Result<Connected> {
+        let (client, connection) = self.0.connect(NoTls).await?;
         Ok((client, connection.boxed()))
     }
 
@@ -157,7 +167,7 @@ async fn insert(
 
     let mut table = Table::read(client, command, truncates_times).await?;
     let mut rejected = Vec::new();
-    table.choose_layout(client, job, records).await?;
+    table.follow_noted_layout(client, job, records).await?;
     let is_countable = skips::is_countable(client, &table.name).await?;
     let mut unexplained = 0;
     let reject =

@@ -20,6 +20,7 @@ use crate::doubt::Doubt;
 use crate::function::{Failure, Function};
 use crate::progress::{Trouble, Turn};
 use crate::query::Values;
+use crate::response;
 
 /// After this many halvings of one invocation, retries no longer pause, so that many bad records do
 /// not hold up a shard.
@@ -140,7 +141,10 @@ impl Transformer {
             let invoked =
                 self.function.invoke(&self.function_arn, event.clone(), &mut doubt, &turn.progress);
             let trouble = match invoked.await {
-                Ok(response) => return Ok(crate::response::parse(&response).unwrap_or_default()),
+                Ok(body) if self.keys.is_empty() => {
+                    return Ok(response::parse(&body).unwrap_or_default());
+                }
+                Ok(body) => return Ok(response::parse_with_digits(&body).unwrap_or_default()),
                 Err(Failure::Unavailable(trouble)) => trouble,
                 Err(Failure::Error(trouble)) if retries > 0 => {
                     retries -= 1;

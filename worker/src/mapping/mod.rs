@@ -56,15 +56,14 @@ impl Work for Handler {
 
 impl Handler {
     async fn handle(&self, batch: &Batch, turn: &mut Turn) -> Counts {
-        let (mut records, strays) = if self.rules.unpacks {
-            crate::unpack(batch, true)
+        // Only the KPL sends the records of an aggregate again if it is in the wrong shard, so the
+        // handler gets them in any case.
+        let mut records = if self.rules.unpacks {
+            crate::unpack(batch, false).0
         } else {
-            (batch.records.iter().map(UserRecord::from).collect(), Vec::new())
+            batch.records.iter().map(UserRecord::from).collect()
         };
-        if !strays.is_empty() {
-            turn.progress.note(&crate::stray());
-        }
-        let count = records.len() + strays.len();
+        let count = records.len();
         records.retain(|record| rules::passes(&self.rules, record));
         let mut counts = Counts { filtered: count - records.len(), ..Counts::default() };
         let (mut count, size) = self.lanes;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tristream_client::UserRecord;
 use tristream_client::domain::Timestamp;
 use tristream_jobs::json::Json;
-use tristream_jobs::mapping::Rules;
+use tristream_jobs::mapping::{ItemReports, Rules};
 
 use crate::progress::Trouble;
 
@@ -110,7 +110,7 @@ pub(super) fn first_failure(
     records: &[UserRecord],
     response: &[u8],
 ) -> Option<(usize, Trouble)> {
-    if !rules.reports_items || response.trim_ascii().is_empty() {
+    if rules.item_reports == ItemReports::Ignored || response.trim_ascii().is_empty() {
         return None;
     }
     let malformed = || {
@@ -118,7 +118,9 @@ pub(super) fn first_failure(
             "the response is not {\"batchItemFailures\": [{\"itemIdentifier\": SEQUENCE_NUMBER}]}";
         Some((0, Trouble::new(INVALID_RESPONSE, why)))
     };
-    let Some(response) = crate::response::parse(response) else { return malformed() };
+    let Some(response) = crate::response::parse(response) else {
+        return if rules.item_reports == ItemReports::Expected { malformed() } else { None };
+    };
     let items = match &response["batchItemFailures"] {
         Value::Null => return None,
         Value::Array(items) => items,
@@ -165,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_response_names_the_first_failure_or_fails_everything() {
-        let rules = Rules { reports_items: true, ..Rules::default() };
+        let rules = Rules { item_reports: ItemReports::Expected, ..Rules::default() };
         let records = records(4);
         let item = |at: usize| json!({"itemIdentifier": records[at].sequence_number.to_string()});
         for (items, first) in [
@@ -180,6 +182,16 @@ mod tests {
             let found = first_failure(&rules, &records[..3], response.as_bytes());
             assert_eq!(found.map(|(at, _)| at), first, "{items}");
         }
+    }
+
+    #[test]
+    fn a_response_that_is_not_json_fails_only_where_a_report_is_expected() {
+        let fails = |item_reports| {
+            let rules = Rules { item_reports, ..Rules::default() };
+            first_failure(&rules, &records(1), b"OK").is_some()
+        };
+        assert!(fails(ItemReports::Expected));
+        assert!(!fails(ItemReports::Optional));
     }
 
     #[test]

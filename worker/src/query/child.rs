@@ -12,7 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use tristream_jobs::json::Json;
 
-use super::dialect::{Filter, compile, print};
+use super::dialect::{Filter, compile, spelled};
 use super::{Task, Values};
 use crate::firehose::partition_value;
 
@@ -83,8 +83,8 @@ fn evaluate(filter: &Filter, keys: &[String], arrival_ms: u64, data: &[u8]) -> V
                 Json::parse(&text).map_err(|_| format!("the result {text} is not JSON"))?.members();
             let value = |key: &String| {
                 let member = members.iter().find(|it| it.0 == *key).map(|it| it.1);
-                let number = member.and_then(|it| it.raw().parse().ok());
-                number.map_or_else(|| partition_value(key, member), |it| Ok(print(it)))
+                let number = member.and_then(|it| spelled(it.raw()));
+                number.map_or_else(|| partition_value(key, member), Ok)
             };
             let values = keys.iter().map(value).collect::<Values>()?;
             if *found.get_or_insert_with(|| values.clone()) != values {
@@ -108,7 +108,13 @@ mod tests {
             br#"{"id": 12345678901234567890, "ms": 1772600767089, "at": "2026-03-04T05:06:07Z",
             "day": "2026-03-04", "a-b": {"c": "X y"}, "ok": true}"#;
         for (query, expected) in [
-            (".id", "12345678901234567000"),
+            (".id", "12345678901234567890"),
+            (".id | tostring", "12345678901234567890"),
+            (r#""c-\(.id)""#, "c-12345678901234567890"),
+            (r#"[.id, "a"] | join("-")"#, "12345678901234567890-a"),
+            (r#""1234567890123456789" | tonumber"#, "1234567890123456789"),
+            ("(.id + 0)", "12345678901234567000"),
+            ("(0.1 + 0.2)", "0.30000000000000004"),
             (".ok", "true"),
             ("(20 / 10)", "2"),
             (r#".ms | (. / 1000) | strftime("%Y/%m/%d")"#, "2026/03/04"),

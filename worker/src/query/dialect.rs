@@ -1,7 +1,8 @@
 //! Makes jaq evaluate a query as jq 1.6 does. Operators are rewritten as calls of the definitions
 //! in `dialect.jq`. Pure.
 //!
-//! Invariant: a number is a double wherever it is calculated with or becomes text.
+//! Invariant: a number is a double wherever it is calculated with. One that is only passed on keeps
+//! its digits, unlike in jq, which would give different IDs the same value.
 
 use std::mem::take;
 
@@ -15,6 +16,8 @@ use jaq_core::ops::Math;
 use jaq_core::path::{Opt, Part, Path};
 use jaq_json::Val;
 use jaq_std::ValT;
+use tristream_jobs::json::Json;
+use tristream_jobs::value::{Misfit, Type};
 
 pub(super) type Filter = jaq_core::Filter<JustLut<Val>>;
 
@@ -57,8 +60,18 @@ pub(super) fn compile(query: &str) -> Result<Filter, String> {
     })
 }
 
+/// The text of a number: its own digits if a double would change them, and otherwise as jq prints
+/// it. `None` for any other JSON.
+pub(super) fn spelled(json: &str) -> Option<String> {
+    let double: f64 = json.parse().ok()?;
+    let Ok(number) = Json::parse(json) else { return Some(print(double)) };
+    let is_rounded = Type::Double.for_database(number) == Err(Misfit::Rounded);
+    let is_integer = number.is_integer() && double != 0.0;
+    Some(if is_integer || is_rounded { json.to_owned() } else { print(double) })
+}
+
 /// A number as jq prints it.
-pub(super) fn print(number: f64) -> String {
+fn print(number: f64) -> String {
     let text = format!("{:e}", number.clamp(f64::MIN, f64::MAX));
     let Some((mantissa, exponent)) = text.split_once('e') else { return "null".to_owned() };
     let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i64;
@@ -72,7 +85,7 @@ pub(super) fn print(number: f64) -> String {
 
 /// jaq prints a number as it has read it.
 fn normalized(value: Val) -> Val {
-    let text = value.as_f64().map(print);
+    let text = value.as_f64().and_then(|_| spelled(&value.to_string()));
     text.and_then(|it| jaq_json::read::parse_single(it.as_bytes()).ok()).unwrap_or(value)
 }
 

@@ -33,8 +33,6 @@ const TYPE: &str = "
     FROM pg_type t LEFT JOIN pg_range ON rngtypid = t.oid WHERE t.oid = $1";
 const IS_DAY_FIRST: &str = "SELECT nullif(right(current_setting('DateStyle'), 3), 'YMD') = 'DMY'";
 const FIND: &str = "SELECT FROM tristream_batches WHERE id = $1";
-const NOTE: &str =
-    "INSERT INTO tristream_batches (id, loaded) VALUES ($1, 'infinity') ON CONFLICT DO NOTHING";
 
 /// The columns that a command loads.
 pub(super) struct Table<'a> {
@@ -92,10 +90,10 @@ impl<'a> Table<'a> {
         Ok(Table { command, name, columns, keys, reading, omits_counters: false })
     }
 
-    /// Decides whether the lines of a delivery leave out the counters, unless it lists its columns.
-    /// A single line cannot tell, so the ledger notes how the first rows were read. A batch that
-    /// contradicts this waits for the user's list.
-    pub(super) async fn choose_layout(
+    /// Lines have all columns, unless the delivery lists its own. Releases up to 0.9.2 noted in the
+    /// ledger whether the first lines of a delivery left out the counters, and such a delivery keeps
+    /// that layout. A batch that contradicts it waits for the user's list.
+    pub(super) async fn follow_noted_layout(
         &mut self,
         client: &Client,
         job: &Job,
@@ -109,6 +107,18 @@ impl<'a> Table<'a> {
             return Ok(());
         }
 
+        let has = |id: String| async move {
+            client.execute_typed(FIND, &[(&id, Type::TEXT)]).await.map(|rows| rows == 1)
+        };
+        // Only release 0.9.0 wrote notes that outlive their delivery.
+        let mut note = format!("layout of {} for {}", job.name, self.name);
+        if !has(note.clone()).await? {
+            note += &format!(" since {}", job.created.0);
+        }
+        if !has(note.clone()).await? {
+            return Ok(());
+        }
+
         let mut counts = [0, 0];
         for record in records {
             for (count, omits_counters) in counts.iter_mut().zip([false, true]) {
@@ -118,20 +128,7 @@ impl<'a> Table<'a> {
             tokio::task::consume_budget().await;
         }
         let [with, without] = counts;
-
-        let run =
-            |sql, id: String| async move { client.execute_typed(sql, &[(&id, Type::TEXT)]).await };
-        // Only release 0.9.0 wrote notes that outlive their delivery.
-        let mut note = format!("layout of {} for {}", job.name, self.name);
-        if run(FIND, note.clone()).await? == 0 {
-            note += &format!(" since {}", job.created.0);
-        }
-        let short = format!("{note} omits counters");
-        // The insert waits for a concurrent one, so all shards get the same layout.
-        if with + without > 0 && run(NOTE, note).await? == 1 && with == 0 {
-            run(NOTE, short.clone()).await?;
-        }
-        self.omits_counters = run(FIND, short).await? == 1;
+        self.omits_counters = has(format!("{note} omits counters")).await?;
 
         anyhow::ensure!(
             with + without == 0 || self.omits_counters == (without > with),

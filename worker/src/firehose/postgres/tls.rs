@@ -1,13 +1,14 @@
 //! The TLS options of a PostgreSQL connection string, and which certificates they trust.
 //!
-//! Invariant: with TLS, the server's certificate is always verified, so TLS is never merely
-//! preferred.
+//! Invariant: where TLS is required, the server's certificate is verified. Where it is only
+//! preferred, nothing is, because an attacker could as well offer no TLS.
 
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail, ensure};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -16,13 +17,15 @@ use rustls::{
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use tristream_cli::http::{authorities, system_bundle};
+use tristream_cli::http::{authorities, trusted_by_default};
 
 /// The options `sslmode` and `sslrootcert`.
 #[derive(Clone, Debug)]
 pub(super) struct Tls {
     mode: String,
     roots: Option<String>,
+    /// Otherwise, a plain connection will do.
+    pub(super) is_required: bool,
 }
 
 /// Reads a URL or `KEY=VALUE` pairs. No error quotes a value, because it may be a password.
@@ -55,17 +58,18 @@ pub(super) fn parse(connection: &str) -> anyhow::Result<(Config, Option<Tls>)> {
         || config.get_channel_binding() == ChannelBinding::Require
         || config.get_ssl_mode() == SslMode::Require;
     let mode = option("sslmode")?.unwrap_or_default();
-    let is_on = match mode.as_str() {
-        "disable" => false,
-        "" | "allow" | "prefer" => is_implied,
-        "require" | "verify-ca" | "verify-full" => true,
+    let ssl_mode = match mode.as_str() {
+        "disable" => SslMode::Disable,
+        "" | "allow" | "prefer" if !is_implied => SslMode::Prefer,
+        "" | "allow" | "prefer" | "require" | "verify-ca" | "verify-full" => SslMode::Require,
         _ => bail!("sslmode must be disable, allow, prefer, require, verify-ca or verify-full"),
     };
 
     let roots = roots.filter(|path| path != "system");
     ensure!(roots.iter().all(|path| path.starts_with('/')), "sslrootcert must be an absolute path");
-    config.ssl_mode(if is_on { SslMode::Require } else { SslMode::Disable });
-    Ok((config, is_on.then_some(Tls { mode, roots })))
+    config.ssl_mode(ssl_mode);
+    let tls = Tls { mode, roots, is_required: ssl_mode == SslMode::Require };
+    Ok((config, (ssl_mode != SslMode::Disable).then_some(tls)))
 }
 
 /// Names the option that the library has refused, unless it may be a part of a password that lacks
@@ -88,31 +92,74 @@ fn refusal(connection: &str, error: &tokio_postgres::Error) -> anyhow::Error {
 }
 
 impl Tls {
-    /// Reads the trusted certificates, so a renewed file applies to the next connection.
     pub(super) fn connector(&self) -> anyhow::Result<MakeRustlsConnect> {
-        let own = std::env::var("AWS_CA_BUNDLE").ok().filter(|path| !path.is_empty());
-        let paths = match self.roots.as_deref() {
-            None => [own.as_deref(), system_bundle()],
-            path => [path, None],
-        };
-        let mut trusted = Vec::new();
-        let mut roots = RootCertStore::empty();
-        for path in paths.into_iter().flatten() {
-            trusted.extend(authorities(path)?);
-        }
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        ensure!(!roots.is_empty(), "no certificate is trusted: set sslrootcert to a PEM file");
         #[allow(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let chains =
-            WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone()).build()?;
-        let verifier = Arc::new(Verifier { chains, trusted, tls: self.clone() });
+        let verifier: Arc<dyn ServerCertVerifier> = if self.is_required {
+            Arc::new(self.verifier(provider.clone())?)
+        } else {
+            Arc::new(AnyServer(provider.signature_verification_algorithms.supported_schemes()))
+        };
+
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let mut config =
             config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(MakeRustlsConnect::new(config))
+    }
+
+    /// Reads the trusted certificates, so a renewed file applies to the next connection.
+    fn verifier(&self, provider: Arc<CryptoProvider>) -> anyhow::Result<Verifier> {
+        let trusted = match &self.roots {
+            Some(path) => authorities(path)?,
+            None => trusted_by_default()?,
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        ensure!(!roots.is_empty(), "no certificate is trusted: set sslrootcert to a PEM file");
+
+        let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build()?;
+        Ok(Verifier { chains, trusted, tls: self.clone() })
+    }
+}
+
+/// Accepts every certificate, also one of X.509 version 1. It has the schemes that it offers.
+#[derive(Debug)]
+struct AnyServer(Vec<SignatureScheme>);
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.clone()
     }
 }
 

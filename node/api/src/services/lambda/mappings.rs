@@ -1,7 +1,7 @@
 //! The operations on event source mappings. A change takes effect without an intermediate state.
 
 use serde_json::{Value, json};
-use tristream_jobs::mapping::{Mapping, function_name};
+use tristream_jobs::mapping::{Mapping, function_name, qualifier};
 use tristream_jobs::{Fields, Job, Kind, description, prefix};
 
 use super::arn;
@@ -14,10 +14,13 @@ const FIXED: [&str; 5] =
 pub(super) async fn create(call: &JobCall<'_>) -> Output {
     let mapping = Mapping::new(&call.input)?;
     let stream = call.stream(&mapping.source).await?.name.clone();
-    for other in call.list("lambda").await? {
-        if call.has_written(&other) {
-            return Ok(describe(call, &other));
-        }
+    let others = call.list("lambda").await?;
+    if let Some(written) = others.iter().find(|other| call.has_written(other)) {
+        return Ok(describe(call, written));
+    }
+
+    check_qualifier(&call.input, &others)?;
+    for other in others {
         let plan = Mapping::new(configuration(&other));
         if plan.is_ok_and(|it| (&it.source, &it.function) == (&mapping.source, &mapping.function)) {
             return Err(Failure::Exists(format!(
@@ -63,8 +66,14 @@ pub(super) async fn list(call: &JobCall<'_>) -> Output {
 
 pub(super) async fn update(call: &JobCall<'_>) -> Output {
     let old = named(call).await?;
-    let mut configuration = configuration(&old).clone();
+    let before = configuration(&old);
+    let mut configuration = before.clone();
     description::update(&mut configuration, without(&call.input, &FIXED));
+
+    // The mappings of one function can only move to its next version one by one.
+    if function_of(&configuration) != function_of(before) {
+        check_qualifier(&configuration, &call.list("lambda").await?)?;
+    }
     Ok(describe(call, &call.update(&old, Kind::Mapping { configuration }).await?))
 }
 
@@ -88,6 +97,32 @@ pub(super) async fn untag(call: &JobCall<'_>) -> Output {
     let keys = Fields::new(&call.input).at("tagKeys").items(50)?;
     let keys = keys.iter().map(Fields::required).collect::<Result<Vec<_>, _>>()?;
     call.tag(&named(call).await?, Vec::new(), &keys).await
+}
+
+/// Refuses a function that another mapping uses under another version or alias. Workers have one
+/// version of each function, so both would run the same code.
+fn check_qualifier(new: &Value, others: &[Job]) -> Result<(), Failure> {
+    let qualifier_of =
+        |it: &Value| qualifier(it["FunctionName"].as_str().unwrap_or_default()).to_owned();
+    let Some(function) = function_of(new) else { return Ok(()) };
+    let own = qualifier_of(new);
+
+    for other in others {
+        let theirs = qualifier_of(configuration(other));
+        if function_of(configuration(other)).as_ref() == Some(&function) && theirs != own {
+            return Err(Failure::Invalid(format!(
+                "The mapping {} uses {function}:{theirs}, and {function}:{own} would run the same \
+                 code, because workers have one version of each function. Give each version a name \
+                 of its own in worker.toml, or use the same qualifier.",
+                other.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn function_of(configuration: &Value) -> Option<String> {
+    function_name(&Fields::new(configuration).at("FunctionName")).ok()
 }
 
 async fn named(call: &JobCall<'_>) -> Result<Job, Failure> {
