@@ -19,7 +19,7 @@ use tristream_proto::sigv4::Credentials;
 use self::object::Object;
 use crate::batch::{self, BYTES_MAX, Keys, RECORDS_MAX};
 use crate::convert::Step;
-use crate::csv::Delimiter;
+use crate::csv::{Delimiter, Table};
 use crate::split::Splitter;
 use crate::{dialect, syntax};
 
@@ -212,7 +212,9 @@ impl Flow {
         let start = flow.text("multiLineStartPattern")?;
         let start = start.map(|it| dialect::compile(&it, true, &mut warnings));
         let csv = match steps.first() {
-            Some(Step::Csv { delimiter, .. }) => Some(delimiter.clone()),
+            Some(Step::Csv { names, delimiter, .. }) => {
+                Some(Table { delimiter: delimiter.clone(), columns: names.len() })
+            }
             _ => None,
         };
         let splitter = Splitter {

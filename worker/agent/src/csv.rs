@@ -38,6 +38,13 @@ impl Delimiter {
     }
 }
 
+/// What the end of a row depends on.
+#[derive(Clone, Debug)]
+pub(crate) struct Table {
+    pub(crate) delimiter: Delimiter,
+    pub(crate) columns: usize,
+}
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Row {
     /// The fields, without their quotes.

@@ -167,8 +167,8 @@ impl Files {
         self.metrics.files.set(self.tails.len() as i64);
     }
 
-    /// Offers the unread records to `take`, in order. With `is_last`, the run ends after a pass that
-    /// is done.
+    /// Offers the unread records to `take`, in order. With `is_last`, the run ends after a pass
+    /// that is done.
     pub(crate) fn read(
         &mut self,
         splitter: &Splitter,

@@ -1,7 +1,7 @@
 //! The file of rejects: a line of JSON for each record that a flow cannot send.
 //!
-//! Invariants: a reject is on disk before the checkpoint passes its line, so a crash can only repeat
-//! it. No failure to write one stops the flow, and each one that is not kept is counted.
+//! Invariants: a reject is on disk before the checkpoint passes its line, so a crash can only
+//! repeat it. No failure to write one stops the flow, and each one that is not kept is counted.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};

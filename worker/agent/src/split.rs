@@ -11,7 +11,7 @@ use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
 use tristream_cli::binary::{self, Binary};
 
-use crate::csv::{Delimiter, Row};
+use crate::csv::{Delimiter, Row, Table};
 
 /// How many lines a quoted row of CSV may span. A cell of Excel has at most 254.
 const ROW_LINES_MAX: usize = 256;
@@ -150,7 +150,7 @@ pub(crate) struct Splitter {
     /// Matches the first line of each record, with its ending. Without it, each line is a record.
     pub(crate) start: Option<Regex>,
     /// Present if the file is CSV. A carriage return then ends a line too, and quotes join lines.
-    pub(crate) csv: Option<Delimiter>,
+    pub(crate) csv: Option<Table>,
     pub(crate) header_lines: usize,
     /// The most text that is held at once.
     pub(crate) record_bytes_max: usize,
@@ -193,8 +193,9 @@ impl Splitter {
             (Some(start), _) if is_new_line && !is_header => {
                 lines = self.join_until(start, window, lines)?;
             }
-            (None, Some(delimiter)) if is_new_line => {
-                lines = self.join_quoted(delimiter, window, lines)?;
+            (None, Some(table)) if is_new_line => {
+                lines = self.join_across_returns(table, window, lines)?;
+                lines = self.join_quoted(&table.delimiter, window, lines)?;
             }
             _ => {}
         }
@@ -264,6 +265,34 @@ impl Splitter {
             lines = Lines { text_end: line.text_end, end: line.end, within: line.within, ..lines };
         }
         Some(lines)
+    }
+
+    /// Adds the rest of a line up to its line feed, if all of it has no more fields than one row.
+    /// Its carriage returns then end no row, as when `paste` has joined files of Windows.
+    fn join_across_returns(&self, table: &Table, window: Window, first: Lines) -> Option<Lines> {
+        let has_line_feed = |end: usize| window.bytes[..end].ends_with(window.encoding.newline());
+        if first.within != Within::Start || has_line_feed(first.end) || table.columns < 2 {
+            return Some(first);
+        }
+
+        let mut end = first.end;
+        for _ in 0..table.columns {
+            let line = match self.line(window, end) {
+                None if window.is_final => break,
+                line => line?,
+            };
+            end = line.end;
+
+            let (text, is_garbled) = window.encoding.decode(&window.bytes[..line.text_end]);
+            let row = Row::parse(&String::from_utf8_lossy(&text), &table.delimiter, false);
+            let fits = row.is_some_and(|row| row.values.len() <= table.columns);
+            if !fits || line.within != Within::Start || end > self.record_bytes_max {
+                break;
+            } else if has_line_feed(end) {
+                return Some(Lines { text: text.into(), is_garbled, ..line });
+            }
+        }
+        Some(first)
     }
 
     /// Adds the rest of a row whose first line ends within quotes. If no line closes the field
@@ -410,7 +439,7 @@ mod tests {
     }
 
     fn csv(header_lines: usize) -> Splitter {
-        let csv = Some(Delimiter::Text(",".into()));
+        let csv = Some(Table { delimiter: Delimiter::Text(",".into()), columns: 2 });
         Splitter { csv, record_bytes_max: 1_000, ..splitter(None, header_lines) }
     }
 

@@ -1,5 +1,5 @@
-//! Decides where the reading of a gzip file begins: at its start, where the file that was compressed
-//! into it was left, or nowhere.
+//! Decides where the reading of a gzip file begins: at its start, where the file that was
+//! compressed into it was left, or nowhere.
 //!
 //! Invariants: a gzip file from before the flow's first start is read only to finish a known file.
 //! A known file is the original of at most one gzip file, so equal content is not mistaken for it
@@ -83,7 +83,9 @@ impl Files {
         let damaged = self.tails.values().filter_map(|tail| {
             let (_, why) = tail.damage.as_ref()?;
             let is_final = tail.changed <= time && !source(&tail.path).exists();
-            let error = io::Error::other(format!("it cannot be decompressed: {why}"));
+            let error = io::Error::other(format!(
+                "it cannot be decompressed ({why}): replace it, or move it out of its directory"
+            ));
             is_final.then(|| (tail.path.clone(), error))
         });
         for (path, error) in Vec::from_iter(damaged) {
@@ -140,14 +142,31 @@ impl Files {
         Ok(true)
     }
 
-    /// Whether an archive that the agent cannot look into was made from a known file. Compressors
-    /// give it the modification time of that file, some only to the second.
+    /// Whether `gunzip` has made a file from an archive whose lines were all read.
+    pub(super) fn is_unpacked(&self, path: &Path, (length, modified): Stamp) -> bool {
+        self.cursors().chain(self.departed.values()).any(|cursor| {
+            let Some(Archive::Examined { place, length: all }) = cursor.archive else {
+                return false;
+            };
+            let has_same_time = cursor.stamp.is_some_and(|(_, time)| time == modified);
+            let is_read = place.offset == all;
+            has_same_time && is_read && all == length && source(cursor.name.as_ref()) == path
+        })
+    }
+
+    /// Whether an archive that the agent cannot look into was made from a known file.
     pub(super) fn is_known_archive(&self, archive: &Tail) -> bool {
-        let Some((_, modified)) = archive.cursor.stamp else { return false };
+        let has_known_time = archive.cursor.stamp.is_some_and(|(_, it)| self.knows_time(it));
+        has_known_time || self.is_being_compressed(archive)
+    }
+
+    /// Whether a known file has the modification time of an archive. Compressors keep that time,
+    /// some only to the second.
+    pub(super) fn knows_time(&self, modified: u64) -> bool {
         let has_time =
             |(_, time): Stamp| modified == time || modified == time - time % 1_000_000_000;
         let mut known = self.cursors().chain(self.departed.values()).filter(|it| !it.is_skipped);
-        self.is_being_compressed(archive) || known.any(|it| it.stamp.is_some_and(has_time))
+        known.any(|it| it.stamp.is_some_and(has_time))
     }
 
     fn is_being_compressed(&self, archive: &Tail) -> bool {

@@ -36,7 +36,8 @@ impl Files {
             }
 
             let at_end = at_end && !self.is_inherited(identity, &path, seen);
-            match Tail::new((identity, &path, seen), at_end || is_older, now) {
+            let is_sent = self.is_unpacked(&path, seen);
+            match Tail::new((identity, &path, seen), at_end || is_older || is_sent, now) {
                 Ok(mut tail) => {
                     tail.changed = tail.changed.max(earlier);
                     if generation(&path) > 0 {

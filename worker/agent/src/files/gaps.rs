@@ -9,11 +9,13 @@ use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 
-use crate::gzip;
 use crate::tail::{Identity, stamp};
 
 /// What rotations put before their number or date.
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
+
+/// The extensions of the usual compressors.
+const ARCHIVES: [&str; 6] = ["gz", "xz", "zst", "bz2", "lz4", "lzma"];
 
 /// The regular files of a directory, by name.
 type Directory = BTreeMap<String, Metadata>;
@@ -118,7 +120,7 @@ impl Gap<'_> {
 
     fn has_times_of(&self, path: &Path, file: &Metadata) -> bool {
         // Compression makes a new file, at any later time.
-        let latest = if gzip::is_named(path) { u64::MAX } else { self.next_millis };
+        let latest = if is_archive(path) { u64::MAX } else { self.next_millis };
         let created = Identity::of(file).created();
         let is_timely = created.is_none_or(|time| (self.held_millis..=latest).contains(&time));
         is_timely && stamp(file).1 >= self.modified_nanos
@@ -200,7 +202,12 @@ fn only_letters(path: &Path) -> PathBuf {
     without(path, |character| !character.is_alphabetic())
 }
 
-/// A path without `.gz` and without some characters in its name.
+pub(super) fn is_archive(path: &Path) -> bool {
+    path.extension().is_some_and(|own| ARCHIVES.iter().any(|usual| own == *usual))
+}
+
+/// A path without a compressor's extension and without some characters in its name.
 fn without(path: &Path, is_dropped: fn(char) -> bool) -> PathBuf {
-    path.with_file_name(text(path.file_name()).trim_end_matches(".gz").replace(is_dropped, ""))
+    let name = if is_archive(path) { path.file_stem() } else { path.file_name() };
+    path.with_file_name(text(name).replace(is_dropped, ""))
 }

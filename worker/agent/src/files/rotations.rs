@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use tristream_cli::when;
 
-use super::gaps::Gaps;
+use super::gaps::{Gaps, is_archive};
 use super::{DEPARTED_MAX, Files, LINGER_MILLIS};
 use crate::gzip::{self, Archives, Content};
 use crate::listing::{Renames, unrotated};
@@ -210,7 +210,12 @@ impl Files {
             let bases = unrotated(&name).filter(|it| !suffix(it).contains(char::is_alphabetic));
             let seen = renamed.get(&path).filter(|it| it.0.is_at(&path)).map(|it| &it.1);
             let mut formers = bases.map(|it| path.with_file_name(it)).chain(seen.cloned());
-            let (former, evidence) = formers.find_map(|it| wanted.get_key_value(&it))?;
+
+            // A dated log may have been created and compressed since the last scan.
+            let source = path.with_extension("");
+            let is_dated = gzip::is_named(&path) && self.listing.matches(&source);
+            let dated = is_dated.then_some((&source, &Evidence::Replaced));
+            let (former, evidence) = formers.find_map(|it| wanted.get_key_value(&it)).or(dated)?;
 
             let file = entry.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
             let identity = Identity::of(&file);
@@ -279,8 +284,13 @@ impl Files {
         unsent.retain(|path| !self.is_compressed_copy(path));
 
         for path in unsent {
-            let what = "it is not sent; if it is a rotated log, widen the pattern to match it, and \
-                        name the first pattern in formerFilePattern or --former-file-pattern";
+            let what = if is_archive(&path) && !gzip::is_named(&path) {
+                "it may have lines that were not sent; compress logs with gzip, or one rotation \
+                 later"
+            } else {
+                "it is not sent; if it is a rotated log, widen the pattern to match it, and name \
+                 the first pattern in formerFilePattern or --former-file-pattern"
+            };
             self.has_unsent = true;
             metrics::report(&self.metrics.missing_files, &path, what);
         }
@@ -291,11 +301,18 @@ impl Files {
             || self.cursors().chain(self.departed.values()).any(|it| it.identity == identity)
     }
 
-    /// Whether a gzip file is still being made from a known file, or has the content of one, or has
-    /// none.
+    /// Whether an archive is still being made from a known file, or has the content of one, or has
+    /// none. Unless it is a gzip file, only its time can tell of its content.
     fn is_compressed_copy(&self, path: &Path) -> bool {
-        let source =
-            gzip::is_named(path).then(|| path.with_extension("").metadata().ok()).flatten();
+        if !is_archive(path) {
+            return false;
+        }
+        let has_known_time = path.metadata().is_ok_and(|it| self.knows_time(stamp(&it).1));
+        if has_known_time && !gzip::is_named(path) {
+            return true;
+        }
+
+        let source = path.with_extension("").metadata().ok();
         let mut known = self.cursors().chain(self.departed.values());
         source.is_some_and(|it| self.knows(Identity::of(&it)))
             || Content::of(path).is_some_and(|content| {

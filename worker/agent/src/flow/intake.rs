@@ -1,7 +1,8 @@
-//! Decides what becomes of each record of a flow's files: it is converted and buffered, or rejected.
+//! Decides what becomes of each record of a flow's files: it is converted and buffered, or
+//! rejected.
 //!
-//! Invariant: a record that is neither buffered nor rejected is blank, or the flow has asked to skip
-//! it. Nothing is counted for a record that will be offered again.
+//! Invariant: a record that is neither buffered nor rejected is blank, or the flow has asked to
+//! skip it. Nothing is counted for a record that will be offered again.
 
 use std::borrow::Cow;
 

@@ -151,3 +151,59 @@ fn archives_are_resent() {
     flow.resend(0, world.now).unwrap();
     assert_eq!(world.finish(&mut flow), sent(&["a", "b"]));
 }
+
+#[test]
+fn another_compression_outside_the_pattern_fails_a_run_if_it_may_hide_lines() {
+    for unread in ["", "b\n"] {
+        let mut world = World::new("log");
+        world.append("log", "a\n");
+        world.once();
+
+        // The times at which files are created come from a coarse clock.
+        std::thread::sleep(Duration::from_millis(50));
+        world.append("log", unread);
+        world.rotate(false);
+        world.append("log.1.gz", b"\xfd7zXZ\0data");
+        world.end_compression("log.1");
+        fs::rename(world.path("log.1.gz"), world.path("log.1.xz")).unwrap();
+        world.append("log", "c\n");
+
+        let (stored, error) = world.once();
+        assert_eq!(stored, ["c"]);
+        assert_eq!(error.is_some(), !unread.is_empty(), "{error:?}");
+    }
+}
+
+#[test]
+fn a_dated_log_that_no_run_has_seen_is_read_from_its_archive() {
+    let mut world = World::new("app-*.log");
+    world.append("app-1.log", numbered(0..2));
+    world.once();
+    world.append("app-2.log", numbered(2..4));
+    world.compress("app-1.log");
+    world.compress("app-2.log");
+    world.append("app-3.log", numbered(4..6));
+
+    assert_eq!(world.once(), sent(&["line 2", "line 3", "line 4", "line 5"]));
+    world.append("app-4.log", numbered(6..7));
+    assert_eq!(world.once(), sent(&["line 6"]));
+}
+
+#[test]
+fn an_archive_that_is_unpacked_repeats_nothing() {
+    for keeps_archive in [false, true] {
+        let mut world = World::new("log*");
+        world.append("log", numbered(0..3));
+        world.once();
+        rotate(&mut world, false);
+        world.once();
+
+        let modified = world.path("log.1.gz").metadata().unwrap().modified().unwrap();
+        world.append("log.1", numbered(0..3));
+        File::open(world.path("log.1")).unwrap().set_modified(modified).unwrap();
+        if !keeps_archive {
+            fs::remove_file(world.path("log.1.gz")).unwrap();
+        }
+        assert_eq!(world.once(), sent(&[]), "{keeps_archive}");
+    }
+}

@@ -229,3 +229,13 @@ fn ascii_in_a_file_of_utf_16_is_rejected() {
     assert_eq!(world.drain(&mut flow, 0).len(), 2);
     assert_eq!(flow.metrics.summary(), "records sent: 0, records rejected: 1");
 }
+
+#[test]
+fn a_carriage_return_within_one_row_ends_none() {
+    let settings = json!({"dataProcessingOptions": [csv(",")], "skipHeaderLines": 2});
+    let mut world = World::with("*.csv", settings);
+    world.append("log.csv", "title\r\r\na,b\r\r\n1\r,2\r\n3,x\ry\n4,5\r6,7\n");
+    let rows = [["1", "2"], ["3", "x\ry"], ["4", "5"], ["6", "7"]];
+    let expected = rows.map(|[a, b]| json!({"a": a, "b": b}).to_string());
+    assert_eq!(world.once(), (expected.into(), None));
+}
