@@ -26,6 +26,7 @@ def failure(c, stream, text, *flags):
     [
         ("sum", "sum(v)", [10, 20, "+1000"], '"+1000"', 1030),
         ("max", "max(v)", ["9", "25", 100], "100", 100),
+        ("pattern", "max(COLUMNS('^[u-w]$'))", [200, "200", 9], '"200"', 200),
         ("rounded", "max(v)", [0.5, 2**53 + 1], str(2**53 + 1), 2**53 + 1),
     ],
 )
@@ -38,6 +39,13 @@ def test_a_column_of_mixed_types_needs_a_declaration(c, name, selected, values, 
     column = re.search("--column '(.*)'", error)[1]
     assert query(c, stream, text, column) == [{"r": expected}]
     assert [row["v"] for row in query(c, stream, "SELECT * FROM records")] == values
+
+
+def test_the_advised_decimal_holds_all_values(c):
+    fill(c, "thirds", ['{"v": 0.33333333333333333333}', '{"v": 1.5}', '{"v": 1e-22}'])
+    text = "SELECT sum(v)::TEXT AS r FROM records"
+    column = re.search("--column '(.*)'", failure(c, "thirds", text))[1]
+    assert query(c, "thirds", text, column) == [{"r": "1.8333333333333333333301"}]
 
 
 def test_null_and_absence_are_no_type_and_all_numbers_are_one(c):

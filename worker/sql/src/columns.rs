@@ -181,13 +181,19 @@ impl Columns {
     /// The names of the columns that the query mentions although their type is in doubt, in lower
     /// case, each with its error.
     pub(crate) fn refusals(&self) -> Vec<(String, String)> {
-        let mentioned = self.columns.iter().filter(|it| self.is_mentioned(&it.name));
+        let may_be_named = |it: &&Column| self.is_mentioned(&it.name) || self.is_word("columns");
+        let mentioned = self.columns.iter().filter(may_be_named);
         mentioned.filter_map(|it| Some((it.name.to_ascii_lowercase(), it.refusal()?))).collect()
     }
 
     /// Whether a column has this name, which is in lower case.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.names.contains(name)
+    }
+
+    /// The names of all columns, in lower case.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.names.iter()
     }
 
     /// Whether a name is one of the query's words, in any case.

@@ -180,10 +180,22 @@ fn collect_columns(tree: &Value, columns: &Columns, named: &mut BTreeSet<String>
     named.extend(names("column_names").find(|name| columns.has_name(name)));
     named.extend(names("using_columns"));
 
+    // An operand `COLUMNS(...)` may stand for any column. Selected by itself, it is like `*`.
+    let has_pattern = |(key, part): (&String, &Value)| key != "select_list" && is_pattern(part);
+    if tree.as_object().into_iter().flatten().any(has_pattern) {
+        named.extend(columns.names().cloned());
+    }
+
     let members = tree.as_object().into_iter().flat_map(|members| members.values());
     for part in members.chain(tree.as_array().into_iter().flatten()) {
         collect_columns(part, columns, named);
     }
+}
+
+/// Whether a part of the syntax tree is `COLUMNS(...)`, or a list that has one.
+fn is_pattern(part: &Value) -> bool {
+    let is_star = part["class"] == "STAR" && part["columns"] == true;
+    is_star || part.as_array().is_some_and(|list| list.iter().any(is_pattern))
 }
 
 /// A string literal of SQL.

@@ -10,6 +10,9 @@ use tristream_proto::domain::SequenceNumber;
 /// A double holds every decimal number with this many digits.
 const DOUBLE_DIGITS: usize = 15;
 
+/// The most digits of a DECIMAL.
+const DECIMAL_DIGITS: usize = 38;
+
 /// The kinds of values that cannot share a column, for messages, and their types.
 const KINDS: [(&str, &str); 4] = [
     ("strings", "VARCHAR"),
@@ -26,6 +29,7 @@ pub(crate) struct Inference {
     counts: [u64; 4],
     firsts: [Option<Example>; 4],
     width: Width,
+    digits: Digits,
     /// The first integer that a double does not hold.
     beyond_double: Option<Example>,
     /// The first value that its own type does not hold.
@@ -41,6 +45,13 @@ enum Width {
     Double,
 }
 
+/// The most digits that a number had before its point, and after it.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Digits {
+    whole: usize,
+    fraction: usize,
+}
+
 /// The beginning of a value, and its record.
 #[derive(Clone, Debug, PartialEq)]
 struct Example(String, SequenceNumber);
@@ -50,7 +61,7 @@ pub(crate) struct Doubt {
     /// Follows the name of the column.
     pub(crate) cause: String,
     /// A type that the user may mean.
-    pub(crate) advice: &'static str,
+    pub(crate) advice: String,
 }
 
 impl Inference {
@@ -71,6 +82,10 @@ impl Inference {
         self.firsts[kind].get_or_insert_with(example);
 
         let raw = value.raw();
+        if kind == NUMBERS {
+            self.digits.observe(raw);
+        }
+
         let fits = match value.kind() {
             Kind::Number if value.is_integer() => {
                 self.width = self.width.max(integer_width(raw));
@@ -114,7 +129,8 @@ impl Inference {
             let cause =
                 format!("has both {} and {}: {example}", KINDS[commonest].0, KINDS[rarest].0);
             let has_numbers = self.counts[NUMBERS] > 0;
-            return Some(Doubt { cause, advice: if has_numbers { "DOUBLE" } else { "VARCHAR" } });
+            let advice = if has_numbers { "DOUBLE" } else { "VARCHAR" };
+            return Some(Doubt { cause, advice: advice.to_owned() });
         }
 
         let rounded = self.beyond_double.as_ref().map(|example| (Misfit::Rounded, example));
@@ -125,7 +141,13 @@ impl Inference {
         };
         let cause = format!("cannot hold one of its values, because {misfit}: {example}");
         let is_numeric = self.counts[NUMBERS] > 0;
-        Some(Doubt { cause, advice: if is_numeric { "DECIMAL(38, 18)" } else { "VARCHAR" } })
+        let Digits { whole, fraction } = self.digits;
+        let advice = if is_numeric && whole + fraction <= DECIMAL_DIGITS {
+            format!("DECIMAL({DECIMAL_DIGITS}, {fraction})")
+        } else {
+            "VARCHAR".to_owned()
+        };
+        Some(Doubt { cause, advice })
     }
 
     /// The kinds that have occurred, from the rarest to the commonest.
@@ -133,6 +155,18 @@ impl Inference {
         let mut kinds = Vec::from_iter((0..KINDS.len()).filter(|kind| self.counts[*kind] > 0));
         kinds.sort_by_key(|kind| self.counts[*kind]);
         kinds
+    }
+}
+
+impl Digits {
+    fn observe(&mut self, number: &str) {
+        let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let shift = exponent.parse().unwrap_or(i16::MAX) as isize;
+
+        let whole = whole.trim_start_matches(['-', '0']);
+        self.whole = self.whole.max(whole.len().saturating_add_signed(shift));
+        self.fraction = self.fraction.max(fraction.len().saturating_add_signed(-shift));
     }
 }
 

@@ -77,6 +77,7 @@ async fn only_a_query_that_names_a_mixed_column_fails() {
         r#"SELECT * FROM records WHERE "count" > 0"#,
         "SELECT 1 FROM records JOIN (SELECT 1 AS count) USING (count)",
         "PIVOT records ON count",
+        "SELECT max(COLUMNS('^c')) FROM records",
     ] {
         let error = duckdb.rows(&mut spool(query, &[], &records), query, true).await.err().unwrap();
         assert!(error.to_string().contains("--column 'count DOUBLE'"), "{query}: {error}");
