@@ -62,6 +62,13 @@ def test_put_reads_rows_that_end_with_cr_in_a_file_that_ends_with_lf(c, place):
     assert sorted(stored(c, place.name)) == sorted(rows)
 
 
+@pytest.mark.parametrize("row", [b"1,a\r,z", b"1,a,hello\rworld"])
+def test_put_fails_if_a_stray_cr_cuts_a_row(c, place, row):
+    c.stream(place.name)
+    done = put(c, place.name, b"id,name,x\n0,b,c\n" + row + b"\n", "--format=csv")
+    assert done.returncode == 1 and b"follows a carriage return" in done.stderr, done.stderr
+
+
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("encoding", ENCODINGS)
 def test_put_reads_json_lines_or_says_why_not(c, place, encoding, ending):

@@ -20,6 +20,8 @@ pub(super) struct Row {
     /// Its bytes as they are in the input, without the last line end.
     pub(super) data: Vec<u8>,
     pub(super) fields: ByteRecord,
+    /// Whether CR alone has ended the row before it.
+    pub(super) follows_return: bool,
     /// Why it is not a valid row.
     pub(super) flaw: Option<String>,
 }
@@ -79,7 +81,9 @@ impl Splitter {
             Some(_) => (State::Quoted, line.previous_ending),
             None => (State::FieldStart, &[][..]),
         };
-        let mut row = self.open.take().unwrap_or_else(|| Row { line: number, ..Row::default() });
+        let follows_return = line.previous_ending == b"\r";
+        let new_row = || Row { line: number, follows_return, ..Row::default() };
+        let mut row = self.open.take().unwrap_or_else(new_row);
         let (state, is_valid) = self.follow_quotes(state, line.kept());
         row.bytes += line_break.len() + line.len();
         if row.bytes > RECORD_DATA_BYTES_CEILING {

@@ -11,6 +11,8 @@ use super::{Content, KeyField, Line, NOT_UTF8, Output, Unreadable};
 const HEAD_LINES_MAX: usize = 100;
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
+const SPLIT_ROW: &str = "it is short and follows a carriage return, which may have cut the row \
+                         before it; remove stray ones with `tr -d '\\r'`, or quote their fields";
 const SHORT_ROW: &str =
     "has fewer fields than the header; such rows are stored if they have the key";
 const REPEATED_HEADER: &str = "repeats the header; such rows are not stored";
@@ -184,6 +186,7 @@ impl Body {
         {
             let columns = header.fields.len();
             let width = row.width();
+            let is_short = row.fields.len() < columns && row.fields.len() < header.width();
             // In a table of one column, a value may well equal the name of the column.
             if columns > 1 && row.values().eq(header.values()) {
                 return output.warn(row.line, REPEATED_HEADER);
@@ -192,7 +195,9 @@ impl Body {
                     "it has {width} fields, but the header has {columns}; \
                      a field that contains the separator needs quotes"
                 ));
-            } else if row.fields.len() < columns && row.fields.len() < header.width() {
+            } else if is_short && row.follows_return {
+                row.flaw = Some(SPLIT_ROW.to_owned());
+            } else if is_short {
                 output.warn(row.line, SHORT_ROW);
             }
         }

@@ -9,7 +9,7 @@ const QUOTED: &str = "has quotes, which are taken literally and may end up in th
 const OPEN_QUOTE: &str = "ends within quotes, but each line becomes a record of its own; \
                           if the input is CSV, add --format csv";
 const RETURN: &str = "has a carriage return, which does not end a line; \
-                      if the input is CSV, add --format csv";
+                      add --format csv for CSV, and convert other text with `tr '\\r' '\\n'`";
 const JSON: &str = "looks like JSON; to take the key from a member, use --format jsonl \
                     --key-field NAME";
 const NO_DELIMITER: &str = "does not contain the delimiter, so the whole line is its only field; \
