@@ -301,7 +301,8 @@ mod tests {
     fn times_are_read_as_people_write_them() {
         assert_eq!(seconds("90s"), Ok(90));
         assert_eq!(seconds("2h"), Ok(7200));
-        for bad in ["0s", "90", "s", "1.5h", "-1s", ""] {
+        assert_eq!(seconds("1.5h"), Ok(5400));
+        for bad in ["0s", "90", "s", "1M", "-1s", ""] {
             assert!(seconds(bad).is_err(), "{bad}");
         }
     }

@@ -156,9 +156,9 @@ fn moves_and_drains_are_shown_and_a_replaced_node_is_not() {
     assert_eq!(
         shown[6..10],
         [
-            "az-c (node 4) has 1 of 3 groups; 3.0 GiB left at 20 MiB/s, about 3 min",
+            "az-c (node 4) has 1 of 3 groups; 3.0 GiB left at 20.0 MiB/s, about 3 min",
             "  held up: a reason",
-            "moves are limited to 20 MiB/s; change that with `tristream moves --rate`",
+            "moves are limited to 20.0 MiB/s; change that with `tristream moves --rate`",
             "az-a is drained for another 90 s",
         ]
     );
@@ -188,7 +188,7 @@ fn a_disk_that_is_nearly_full_has_a_line() {
     assert_eq!(shown.len(), lines + 1);
     assert_eq!(
         shown[6],
-        "disk of az-b nearly full: 812 MiB of 100.0 GiB free, 5.0 GiB reserved\n  \
+        "disk of az-b nearly full: 812.0 MiB of 100.0 GiB free, 5.0 GiB reserved\n  \
          puts need room in both other zones until space is freed"
     );
     let json = as_json(&status, &Faults::new());
@@ -280,11 +280,11 @@ fn a_grown_cluster_shows_its_zones_with_their_nodes_and_the_routes_of_moves() {
         "\
 AZ    NAME    NODE  STATE    REPLICAS    BYTES  LEADS  KINESIS
 az-a  az-a       1  leaving         1  1.0 GiB      1  127.0.0.1:4567
-az-a  az-a-2     4  up              0    0 MiB      0  127.0.0.1:4570
+az-a  az-a-2     4  up              0      0 B      0  127.0.0.1:4570
 az-b  az-b       2  up              1  1.0 GiB      0  127.0.0.1:4568
 az-b  az-b-2     5  down            0        -      0  127.0.0.1:4571
 az-c  az-c       3  up              1  1.0 GiB      0  127.0.0.1:4569
-az-c  az-c-2     6  up              0    0 MiB      0  127.0.0.1:4572
+az-c  az-c-2     6  up              0      0 B      0  127.0.0.1:4572
 2 of 3 groups have moved
   az-a to az-a-2: 1 group (removal)"
     );

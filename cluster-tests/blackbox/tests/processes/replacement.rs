@@ -120,7 +120,7 @@ async fn wipes(cluster: &Cluster) -> anyhow::Result<()> {
     fs::write(&lines, ("x".repeat(500_000) + "\n").repeat(160))?;
     run(cluster, "stream create bulk --shards 1 --wait").await?;
     run(cluster, &format!("put bulk --file {}", lines.display())).await?;
-    prints(cluster, "moves --rate 1MiB --wait", "limited to 1 MiB/s").await?;
+    prints(cluster, "moves --rate 1MiB --wait", "limited to 1.0 MiB/s").await?;
     prints(cluster, "fault wipe az-b", "az-b: killed, and its data deleted").await?;
 
     let address = cluster.kinesis("az-b")?;

@@ -91,8 +91,8 @@ impl<'a> Table<'a> {
     }
 
     /// Lines have all columns, unless the delivery lists its own. Releases up to 0.9.2 noted in the
-    /// ledger whether the first lines of a delivery left out the counters, and such a delivery keeps
-    /// that layout. A batch that contradicts it waits for the user's list.
+    /// ledger whether the first lines of a delivery left out the counters, and such a delivery
+    /// keeps that layout. A batch that contradicts it waits for the user's list.
     pub(super) async fn follow_noted_layout(
         &mut self,
         client: &Client,
