@@ -343,7 +343,6 @@ async fn check_plan(arguments: &Arguments, plan: &Plan, cluster: &Cluster) -> an
     let mut warnings = BTreeSet::new();
     if let Plan::Script(script) = plan {
         script.check(&cluster.nodes, has_stream)?;
-        warnings.extend(script.warnings.iter().map(String::as_str));
     }
 
     for kind in plan.named_kinds() {

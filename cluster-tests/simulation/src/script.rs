@@ -113,6 +113,12 @@ pub enum Workload {
     Restart,
 }
 
+/// Whether a script has a version or the times of version 2, which mark a plain list.
+fn is_version_2(json: &Value) -> bool {
+    let events = json.get("events").unwrap_or(json);
+    !json["version"].is_null() || events[0].get("at_ms").is_some()
+}
+
 impl Script {
     /// Reads one; a plain list of events is one, too.
     ///
@@ -120,7 +126,7 @@ impl Script {
     /// The text is neither.
     pub fn parse(text: &str) -> Result<Script, serde_json::Error> {
         let json = serde_json::from_str(text)?;
-        if !script::is_version_1(&json) {
+        if is_version_2(&json) {
             return Script::of_version_2(&json).map_err(|why| Error::custom(format!("{why:#}")));
         }
 

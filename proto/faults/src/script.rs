@@ -4,8 +4,7 @@
 
 mod event;
 mod fields;
-mod version_1;
-mod version_2;
+mod parse;
 
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ const EVENTS_MAX: usize = 1_000;
 /// A fault that has not hit yet stays for up to this much longer.
 pub const GRACE: Duration = Duration::from_secs(15);
 
-/// A script of either version.
+/// The events of an experiment, and what it expects.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Script {
@@ -30,26 +29,25 @@ pub struct Script {
     pub expect: Expect,
     /// In the order of the file.
     pub events: Vec<Event>,
-    /// Where it does something else than its author may think.
-    pub warnings: Vec<String>,
 }
 
 impl Script {
     /// Reads a list of events, or an object that has one in `events`.
     pub fn parse(json: &Value) -> anyhow::Result<Script> {
-        let is_version_1 = is_version_1(json);
+        ensure!(
+            !has_times_of_the_simulation(json),
+            "its events have \"at\" instead of \"at_ms\", which only the simulation accepts: \
+             rewrite it with the names of docs/reference/scenarios.md"
+        );
+
         let settings = if json.is_object() { json.clone() } else { json!({ "events": json }) };
         let mut fields = Fields::of(settings)?;
         let mut script = Script::default();
 
-        if is_version_1 {
-            version_1::drop_ignored_settings(&mut fields);
-        } else {
-            let version = fields.optional("version").unwrap_or(VERSION.into());
-            ensure!(version == VERSION, "\"version\" must be {VERSION}, and is {version}");
-            let shows = fields.optional("shows").unwrap_or_else(|| "".into());
-            script.shows = shows.as_str().context("\"shows\" must be a text")?.to_owned();
-        }
+        let version = fields.optional("version").unwrap_or(VERSION.into());
+        ensure!(version == VERSION, "\"version\" must be {VERSION}, and is {version}");
+        let shows = fields.optional("shows").unwrap_or_else(|| "".into());
+        script.shows = shows.as_str().context("\"shows\" must be a text")?.to_owned();
 
         if fields.has("seed") {
             script.seed = Some(fields.number("seed", 0..=u64::MAX)?);
@@ -62,11 +60,7 @@ impl Script {
         ensure!(events.len() <= EVENTS_MAX, "a script has at most {EVENTS_MAX} events");
 
         for (number, json) in (1..).zip(events) {
-            if is_version_1 && let Some(warning) = version_1::warning(&json) {
-                script.warnings.push(format!("event {number}: {warning}"));
-            }
-            let event = if is_version_1 { version_1::event(json) } else { Event::parse(json) };
-            script.events.push(event.with_context(|| format!("event {number}"))?);
+            script.events.push(Event::parse(json).with_context(|| format!("event {number}"))?);
         }
 
         ensure!(script.events.iter().any(|event| event.action != Action::Wait), "it has no faults");
@@ -74,10 +68,9 @@ impl Script {
     }
 }
 
-/// Whether a script has neither a version nor the times of version 2, which mark a plain list.
-pub fn is_version_1(json: &Value) -> bool {
-    let events = json.get("events").unwrap_or(json);
-    json["version"].is_null() && events[0].get("at_ms").is_none()
+fn has_times_of_the_simulation(json: &Value) -> bool {
+    let events = json.get("events").unwrap_or(json).as_array();
+    events.into_iter().flatten().any(|event| event.get("at").is_some())
 }
 
 /// Divides events at their waits. The cluster recovers between two steps, and each time then counts

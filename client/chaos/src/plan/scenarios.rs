@@ -2,9 +2,6 @@
 
 use serde_json::{Value, json};
 
-/// The events of the released scenarios in version 1, as programs expect them in the list.
-const RELEASED_EVENTS: &str = include_str!("released_events.json");
-
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     pub(crate) text: &'static str,
@@ -53,11 +50,9 @@ impl Scenario {
     /// Its line of `--scenario list --json`.
     pub(crate) fn listed(&self) -> anyhow::Result<Value> {
         let script: Value = serde_json::from_str(self.text)?;
-        let released: Value = serde_json::from_str(RELEASED_EVENTS)?;
         Ok(json!({
             "name": self.name,
             "shows": script["shows"],
-            "events": released.get(self.name).unwrap_or(&script["events"]),
             "expect": script["expect"],
             "script": script,
         }))
@@ -67,20 +62,6 @@ impl Scenario {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::script::Script;
-
-    #[test]
-    fn a_file_means_the_same_as_its_listed_events() {
-        for scenario in SCENARIOS {
-            let file = Script::parse(scenario.text).unwrap();
-            let listed = Script::parse(&scenario.listed().unwrap()["events"].to_string()).unwrap();
-            assert_eq!(file.steps, listed.steps, "{}", scenario.name);
-
-            let only_kills = ["zone-outage", "all-nodes-crash"].contains(&scenario.name);
-            assert_eq!(listed.warnings.len(), usize::from(only_kills), "{}", scenario.name);
-            assert_eq!(file.warnings, [""; 0]);
-        }
-    }
 
     #[test]
     fn every_file_is_listed() {

@@ -19,14 +19,13 @@ pub struct Script {
     /// The cluster recovers between two steps.
     pub(crate) steps: Vec<Step>,
     pub(crate) expect: Expect,
-    pub(crate) warnings: Vec<String>,
 }
 
 impl Script {
     /// Reads a list of events, or an object that has one in `events`.
     pub fn parse(text: &str) -> anyhow::Result<Script> {
         let json = serde_json::from_str(text).context("it is not valid JSON")?;
-        let script::Script { seed, expect, events, warnings, .. } = script::Script::parse(&json)?;
+        let script::Script { seed, expect, events, .. } = script::Script::parse(&json)?;
 
         let all = PROMISES.map(|(name, _)| name);
         for name in &expect.holds {
@@ -35,7 +34,7 @@ impl Script {
 
         let planned = |step: Vec<Event>| step.into_iter().map(Planned::from).collect();
         let steps = script::steps(events).into_iter().map(planned).collect();
-        Ok(Script { seed, steps, expect, warnings })
+        Ok(Script { seed, steps, expect })
     }
 
     pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
@@ -96,10 +95,11 @@ mod tests {
 
     #[test]
     fn events_are_sorted_and_a_wait_postpones_the_later_ones() {
-        let text = r#"{"seed": 6, "seconds": 8, "events": [
-            {"at": 900, "fault": "power_loss", "nodes": [2, "leader", 4], "back_after": 5},
-            {"at": 500, "fault": "wait", "until": "whole"},
-            {"at": 100, "fault": "one_way", "from": 0, "to": 1, "lasts": 500}]}"#;
+        let text = r#"{"seed": 6, "events": [
+            {"at_ms": 900, "fault": "kill", "node": [2, "leader", 4], "for_ms": 5},
+            {"at_ms": 500, "fault": "wait"},
+            {"at_ms": 100, "fault": "partition", "node": 0, "peer": 1, "direction": "to",
+             "for_ms": 500}]}"#;
         let expected = ["100ms messages from az-a to az-b blocked", "400ms az-c, az-b-2 killed"];
         assert_eq!(described(text).unwrap(), expected);
     }
@@ -115,26 +115,12 @@ mod tests {
     #[test]
     fn what_cannot_be_carried_out_is_refused_with_its_cause() {
         for (fields, cause) in [
-            (r#""clock_jump", "node": 0"#, "event 1: a real cluster does not support"),
             (r#""pause", "node": 3"#, "there is no node 3"),
-            (r#""pause", "node": 0, "last": 1"#, "\"last\" is unknown"),
-            (r#""isolate", "node": 0, "clients": true"#, "cuts off clients"),
-            (r#""bridge", "a": 1, "b": 4"#, "within az-b"),
-            (r#""loss", "node": 0, "permille": 1001"#, "from 1 to 1000"),
-            (r#""narrow_link", "node": 0, "peer": null, "kbits": 0"#, "from 1 to 10000000"),
-            (r#""gray_link", "node": 1, "peer": 4, "bytes_max": 1400"#, "within az-b"),
+            (r#""pause", "node": 0, "last": 1"#, "event 1: the field \"last\" is unknown"),
+            (r#""partition", "node": 1, "peer": 4"#, "within az-b"),
+            (r#""gray-link", "node": 1, "peer": 4, "bytes_max": 1400"#, "within az-b"),
             (r#""pause", "node": 0, "expect": {"failed": 0}"#, "unknown field `failed`"),
             (r#""pause", "node": 0, "expect": {"reshards": 1}"#, "the whole script"),
-        ] {
-            let error = described(&format!(r#"[{{"at": 1, "lasts": 1, "fault": {fields}}}]"#));
-            let error = format!("{:#}", error.unwrap_err());
-            assert!(error.contains(cause), "{error}");
-        }
-    }
-
-    #[test]
-    fn version_2_refuses_with_the_cause_too() {
-        for (fields, cause) in [
             (r#""process_crash", "node": 0"#, "\"process_crash\" is not a fault"),
             (r#""kill""#, "\"node\" is missing"),
             (r#""kill", "node": 0, "peer": 1"#, "\"peer\" is unknown"),
@@ -151,6 +137,15 @@ mod tests {
     }
 
     #[test]
+    fn a_script_of_the_simulation_is_refused_with_the_new_name() {
+        let event = json!({"at": 0, "fault": "power_loss", "nodes": [0], "back_after": 200});
+        for script in [json!([event]), json!({"seconds": 8, "events": [event]})] {
+            let error = Script::parse(&script.to_string()).unwrap_err().to_string();
+            assert!(error.contains("\"at\" instead of \"at_ms\""), "{error}");
+        }
+    }
+
+    #[test]
     fn a_mutated_scenario_is_refused_or_stays_within_the_limits() {
         let values = json!([null, -1, 0, 4, 1.5, u64::MAX, "", "wait", "stop", [], [0, 1, 2], {}]);
         let mut rng = SmallRng::seed_from_u64(1);
@@ -162,8 +157,7 @@ mod tests {
             described(scenario.text).unwrap();
 
             let listed = scenario.listed().unwrap();
-            let versions = [&listed["events"], &listed["script"]["events"]];
-            let events = (*versions.choose(&mut rng).unwrap()).clone();
+            let events = listed["script"]["events"].clone();
             let mut events: Vec<Map<_, _>> = serde_json::from_value(events).unwrap();
             let mut expect: Map<_, _> = serde_json::from_value(listed["expect"].clone()).unwrap();
             let field = events

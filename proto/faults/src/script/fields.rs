@@ -1,4 +1,4 @@
-//! Reads the fields that both versions of a script have, and checks their bounds.
+//! Reads the fields of a script and of its events, and checks their bounds.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const LASTS_MS: RangeInclusive<u64> = 0..=300_000;
 const LASTS_MS_MIN: u64 = 200;
 
 /// The fields of an object that have not been read yet.
-pub(super) struct Fields(pub(super) Map<String, Value>);
+pub(super) struct Fields(Map<String, Value>);
 
 impl Fields {
     pub(super) fn of(json: Value) -> anyhow::Result<Fields> {

@@ -71,15 +71,15 @@ enum Trial {
 fn trials() -> Vec<(String, Trial)> {
     let zone = |at: usize| ZONES[at % ZONES.len()];
     let bridge = |at: usize| {
-        let event = json!({"fault": "bridge", "a": zone(at), "b": zone(at + 1)});
+        let event = json!({"fault": "partition", "node": zone(at), "peer": zone(at + 1)});
         (format!("{} is cut from {}", zone(at), zone(at + 1)), event)
     };
     let alone = |fault, words, at| {
         (format!("{} is {words}", zone(at)), json!({"fault": fault, "node": zone(at)}))
     };
     let timed = |mut event: Value, calm_ms: u64, ms: u64| {
-        event["at"] = calm_ms.into();
-        event["lasts"] = ms.into();
+        event["at_ms"] = calm_ms.into();
+        event["for_ms"] = ms.into();
         event
     };
     let bridges = (0..3).map(|at| (bridge(at), BRIDGE_MS));
@@ -87,7 +87,7 @@ fn trials() -> Vec<(String, Trial)> {
     let single = bridges.chain(stalls).map(|((words, event), ms)| {
         (format!("{words} for {ms} ms"), Trial::Events(vec![timed(event, 0, ms)]))
     });
-    let flapping = [bridge(0), alone("isolate", "cut off", 2)].map(|(words, event)| {
+    let flapping = [bridge(0), alone("partition", "cut off", 2)].map(|(words, event)| {
         let events = FLAPS_MS.map(|ms| timed(event.clone(), ms / 2, ms));
         (format!("{words}, on and off"), Trial::Events(events.into()))
     });

@@ -128,8 +128,8 @@ async fn at_leader_memory_it_names_the_lost_records_and_spares_other_streams() -
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_heals_the_faults_of_a_script_and_no_others() -> anyhow::Result<()> {
     let cluster = start("--enable-faults").await?;
-    let script = r#"[{"at": 0, "fault": "isolate", "node": 0, "lasts": 300000},
-        {"at": 0, "fault": "process_crash", "node": "az-b", "back_after": 300000}]"#;
+    let script = r#"[{"at_ms": 0, "fault": "partition", "node": 0, "for_ms": 300000},
+        {"at_ms": 0, "fault": "kill", "node": "az-b", "for_ms": 300000}]"#;
     std::fs::write(cluster.data_dir().join("long.json"), script)?;
     run(&cluster, "fault delay --az az-a --by 1ms --for 10m", 0).await?;
     let mut chaos =
@@ -151,8 +151,8 @@ async fn ctrl_c_heals_the_faults_of_a_script_and_no_others() -> anyhow::Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_ends_a_partition_and_a_full_disk_keeps_the_report() -> anyhow::Result<()> {
     let cluster = start("--enable-faults --no-worker").await?;
-    let script = r#"[{"at": 0, "fault": "isolate", "node": 1, "lasts": 300000},
-        {"at": 2000, "fault": "process_crash", "node": 1, "back_after": 1000}]"#;
+    let script = r#"[{"at_ms": 0, "fault": "partition", "node": 1, "for_ms": 300000},
+        {"at_ms": 2000, "fault": "kill", "node": 1, "for_ms": 1000}]"#;
     std::fs::write(cluster.data_dir().join("both.json"), script)?;
     let mut chaos = tristream(&cluster, "chaos --scenario both.json --seed 1 --history /dev/full");
     let output = command::output(chaos.env("TMPDIR", cluster.data_dir()), LIMIT).await?;

@@ -16,7 +16,7 @@ const DELAY_MS: u64 = 120;
 async fn a_known_delay_is_found_in_the_figures() -> anyhow::Result<()> {
     // Every quorum includes one of two slow zones, and needs a round trip.
     let events = [0, 1].map(|node| {
-        json!({"at": 2000, "fault": "slow_zone", "node": node, "at_least": DELAY_MS, "lasts": 10000})
+        json!({"at_ms": 2000, "fault": "delay", "node": node, "delay_ms": DELAY_MS, "for_ms": 10000})
     });
     let cluster = start_with_endpoint("", json!(events)).await?;
     let line = "chaos --scenario script.json --report run.html --json";

@@ -25,13 +25,13 @@ async fn plain_nodes(script: Value) -> anyhow::Result<Cluster> {
 }
 
 fn every_halt() -> Value {
-    let whole = |at| json!({"at": at, "fault": "wait", "until": "whole"});
+    let whole = |at| json!({"at_ms": at, "fault": "wait"});
     json!([
-        {"at": 0, "fault": "process_crash", "node": 0, "back_after": 200}, whole(1),
-        {"at": 2, "fault": "stop", "node": 0, "back_after": 200}, whole(3),
-        {"at": 4, "fault": "pause", "node": 0, "lasts": 500}, whole(5),
-        {"at": 6, "fault": "power_loss", "nodes": [0], "drop_unsynced": true, "back_after": 200}, whole(7),
-        {"at": 8, "fault": "lost_disk", "node": 0, "back_after": 200},
+        {"at_ms": 0, "fault": "kill", "node": 0, "for_ms": 200}, whole(1),
+        {"at_ms": 2, "fault": "stop", "node": 0, "for_ms": 200}, whole(3),
+        {"at_ms": 4, "fault": "pause", "node": 0, "for_ms": 500}, whole(5),
+        {"at_ms": 6, "fault": "power-loss", "node": [0], "for_ms": 200}, whole(7),
+        {"at_ms": 8, "fault": "wipe", "node": 0, "for_ms": 200},
     ])
 }
 
@@ -114,7 +114,7 @@ async fn a_death_that_no_probe_saw_is_found_and_a_foreign_fault_is_no_death() ->
 #[ignore = "slow: .ci/run processes"]
 async fn without_an_endpoint_clients_leave_a_paused_node() -> anyhow::Result<()> {
     let cluster =
-        plain_nodes(json!([{"at": 0, "fault": "pause", "node": 1, "lasts": 18_000}])).await?;
+        plain_nodes(json!([{"at_ms": 0, "fault": "pause", "node": 1, "for_ms": 18_000}])).await?;
     let [out, err] = run(&cluster, "chaos --scenario script.json", 0).await?;
     has_all(&(err + &out), &["no endpoint", "serves_during_faults     holds"])
 }

@@ -22,7 +22,7 @@ pub(super) async fn start_with_endpoint(flags: &str, script: Value) -> anyhow::R
 
 /// A script whose only fault does no harm.
 pub(super) fn mild(lasts: u64) -> Value {
-    json!([{"at": 0, "fault": "slow_zone", "node": 0, "at_least": 1, "lasts": lasts}])
+    json!([{"at_ms": 0, "fault": "delay", "node": 0, "delay_ms": 1, "for_ms": lasts}])
 }
 
 pub(super) fn has_all(text: &str, parts: &[&str]) -> anyhow::Result<()> {
@@ -95,8 +95,7 @@ async fn clients_that_get_no_response_fail_the_run_although_others_succeed() -> 
 #[ignore = "slow: .ci/run processes"]
 async fn the_cluster_is_not_blamed_for_a_stall_of_the_command() -> anyhow::Result<()> {
     // Puts are under way when the command is stopped, because each one waits for a slow disk.
-    let slow =
-        |node| json!({"at": 0, "fault": "slow_sync", "node": node, "up_to": 50, "lasts": 14_000});
+    let slow = |node| json!({"at_ms": 0, "fault": "slow-disk", "node": node, "delay_ms": 50, "for_ms": 14_000});
     let cluster = start_with_endpoint("", json!([slow(0), slow(1)])).await?;
     let mut chaos =
         Running::start(tristream(&cluster, "chaos --scenario script.json --recover-within 8s"))?;
@@ -214,9 +213,9 @@ async fn a_watch_fails_if_the_producer_is_gone() -> anyhow::Result<()> {
 #[ignore = "slow: .ci/run processes"]
 async fn a_fault_that_is_healed_early_or_spares_a_node_proves_nothing() -> anyhow::Result<()> {
     let script = json!([
-        {"at": 0, "fault": "isolate", "node": "leader", "lasts": 60_000},
-        {"at": 1, "fault": "wait", "until": "whole"},
-        {"at": 3_000, "fault": "power_loss", "nodes": [0, 1], "drop_unsynced": true, "back_after": 2_000},
+        {"at_ms": 0, "fault": "partition", "node": "leader", "for_ms": 60_000},
+        {"at_ms": 1, "fault": "wait"},
+        {"at_ms": 3_000, "fault": "power-loss", "node": [0, 1], "for_ms": 2_000},
     ]);
     let cluster = start_with_endpoint("", script).await?;
     let mut chaos =
@@ -233,7 +232,8 @@ async fn a_fault_that_is_healed_early_or_spares_a_node_proves_nothing() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: .ci/run processes"]
 async fn the_native_reader_is_checked_and_served_while_a_leader_is_cut_off() -> anyhow::Result<()> {
-    let script = json!([{"at": 2_000, "fault": "isolate", "node": "leader", "lasts": 25_000}]);
+    let script =
+        json!([{"at_ms": 2_000, "fault": "partition", "node": "leader", "for_ms": 25_000}]);
     let cluster = start_with_endpoint("", script).await?;
     let [out, _] = run(&cluster, "chaos --scenario script.json --json", 0).await?;
     let result: Value = serde_json::from_str(&out)?;

@@ -10,7 +10,7 @@ use super::fields::{Fields, lasts, target};
 use crate::{Fault, Kind, Scope};
 
 impl Event {
-    /// Reads an event of version 2.
+    /// Reads an event of a script.
     pub fn parse(json: Value) -> anyhow::Result<Event> {
         let mut fields = Fields::of(json)?;
         let at = fields.at("at_ms")?;
