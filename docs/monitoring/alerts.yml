@@ -52,8 +52,7 @@ groups:
           description: "A node finds no leader or no quorum in time, or a disk is full. See `tristream status`."
           action: "Run `tristream status`."
       - alert: TristreamLeadersKeepChanging
-        # Nodes of release 0.8.0 or older renew quiet shards, which moves their leaders away and back.
-        expr: sum by (job) (increase(tristream_elections_total[10m]) - increase(tristream_renewals_total[10m])) > max by (job) (tristream_groups)
+        expr: sum by (job) (increase(tristream_elections_total[10m])) > max by (job) (tristream_groups)
         for: 15m
         labels: { severity: warning }
         annotations:

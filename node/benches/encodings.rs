@@ -10,8 +10,8 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use tristream_api::services::kinesis::{Operation, Records, SERVICE, read_put};
 use tristream_aws::{Members, Protocol, Value};
-use tristream_node::services::kinesis::{Operation, Records, SERVICE, read_put};
 use tristream_proto::domain::{
     PartitionKey, Record, SequenceNumber, ShardId, StoredRecord, Timestamp,
 };

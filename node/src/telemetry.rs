@@ -3,8 +3,6 @@
 //! The command line sets it up once. A command that must not wait for the reader also calls
 //! `screen::log::start`. Must not know what is logged.
 
-mod targets;
-
 use std::io::IsTerminal;
 
 use anyhow::{Context, anyhow};
@@ -14,14 +12,14 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tristream_cli::screen::log::Stream;
 
 /// The variable that holds the filter, such as `debug` or `tristream_raft=trace,info`.
-pub const FILTER_VARIABLE: &str = "TRISTREAM_LOG";
+const FILTER_VARIABLE: &str = "TRISTREAM_LOG";
 
 /// Libraries that log much at `info`. A filter that names them takes precedence.
 const QUIET_LIBRARIES: &str = "h2=warn,hyper=warn,tonic=warn,tower=warn";
 
 /// Sends the log to standard error. `level_default` holds where `TRISTREAM_LOG` is not set. Fails
 /// on a filter that cannot be read, and when called twice.
-pub fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
+pub(crate) fn init(level_default: &str, allows_colors: bool) -> anyhow::Result<()> {
     let wanted = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     let filter = filter(&wanted, level_default)
         .with_context(|| format!("cannot read the log filter {FILTER_VARIABLE}={wanted:?}"))?;
@@ -50,7 +48,6 @@ fn filter(wanted: &str, level_default: &str) -> anyhow::Result<EnvFilter> {
     // openraft logs an error for every group that closes; `raft` itself logs the groups that stop
     // unexpectedly.
     let quiet = format!("{consensus}=off,{QUIET_LIBRARIES}");
-    let wanted = targets::translate(wanted);
     Ok(EnvFilter::builder().parse(format!("{quiet},{wanted}"))?)
 }
 
@@ -66,7 +63,7 @@ mod tests {
 
         #[test]
         fn spaces_and_empty_directives_change_nothing(
-            wanted in "( ?(((h2|tristream_node::raft) ?= ?)?(off|debug))? ?,){0,3} ?"
+            wanted in "( ?(((h2|tristream_raft) ?= ?)?(off|debug))? ?,){0,3} ?"
         ) {
             let plain = wanted.replace(' ', "").replace(",,", ",");
             let text = |wanted| filter(wanted, "info").expect("valid").to_string();

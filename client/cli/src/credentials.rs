@@ -16,18 +16,6 @@ use tristream_http::Web;
 pub use tristream_http::credentials::{Environment, Key, NoKey, Role, Source, Sts};
 use tristream_proto::sigv4::{Credentials, OWN_REGION};
 
-/// Finds the key as the AWS CLI does. `variable` reads the environment.
-pub fn find(variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<Credentials> {
-    session(variable).map(|(key, _)| key)
-}
-
-/// Like [`find`], with the session token from the same place as the key.
-pub fn session(
-    variable: impl Fn(&str) -> Option<OsString>,
-) -> anyhow::Result<(Credentials, Option<String>)> {
-    Environment::new(&variable).written_key().map(|key| (key.credentials, key.token))
-}
-
 /// Finds the region as the AWS CLI does.
 pub fn region(variable: impl Fn(&str) -> Option<OsString>) -> Option<String> {
     Environment::new(&variable).region()
@@ -98,7 +86,8 @@ mod tests {
         std::fs::write(home.path().join(".aws/credentials"), text).unwrap();
         let found = |set: &[(&str, &str)]| {
             let all = [set, &[("HOME", home.path().to_str().unwrap())]].concat();
-            find(|name| all.iter().find(|it| it.0 == name).map(|it| it.1.into())).ok()
+            let variable = |name: &str| all.iter().find(|it| it.0 == name).map(|it| it.1.into());
+            Environment::new(&variable).written_key().ok().map(|key| key.credentials)
         };
         let id = ("AWS_ACCESS_KEY_ID", "C");
         let secret = ("AWS_SECRET_ACCESS_KEY", "c");

@@ -269,7 +269,7 @@ impl Place {
 
         let archive = if self.awaits_archive() { None } else { self.archive.get() };
         let options = node::Options::core_only().with_archive(archive.map(|it| it.0.of(process)));
-        let node = match Node::start_with(self.config(), world, options).await {
+        let node = match Node::start(self.config(), world, options).await {
             Ok(node) => node,
             Err(error) => return Ended::NotStarted(format!("{error:#}")),
         };

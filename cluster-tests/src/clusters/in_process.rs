@@ -206,7 +206,7 @@ impl Cluster {
         let runtime =
             runtime.worker_threads(2).thread_name(at.config.name()).enable_all().build()?;
         let started = runtime
-            .spawn(Node::start_with(at.config.clone(), world, node::Options::core_only()))
+            .spawn(Node::start(at.config.clone(), world, node::Options::core_only()))
             .await?;
         match started {
             Ok(node) => {

@@ -140,7 +140,7 @@ async fn a_second_copy_is_refused_and_rejoins_once_the_original_has_stopped() ->
     config.data_dir = copied.clone();
     config.peer_listen = Some("127.0.0.1:0".into());
     config.kinesis_listen = Some("127.0.0.1:0".into());
-    let second = Node::start_with(
+    let second = Node::start(
         config,
         World { net: Arc::new(cluster.wires().of(SEAT)), ..World::real() },
         node::Options::core_only(),

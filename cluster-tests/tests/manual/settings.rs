@@ -12,7 +12,8 @@ use serde::de::{
     self, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor,
 };
 use tristream_cluster_tests::clusters::binary::workspace_root;
-use tristream_node::{Config, cli};
+use tristream_node::cli;
+use tristream_server::config::Config;
 
 use super::page::{Page, Table, pages};
 

@@ -3,7 +3,6 @@
 //! A large output need not be built as a tree: an [`Output`] writes itself. It is compiled once for
 //! each encoding, so it costs one dynamic call, however many values it has.
 
-use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -80,12 +79,6 @@ impl Value {
     pub fn direct(output: impl Output) -> Value {
         Value::Direct(Direct(Arc::new(output)))
     }
-
-    /// What was given to [`Value::direct`], if it is a `T`.
-    pub fn as_direct<T: Output>(&self) -> Option<&T> {
-        let Value::Direct(Direct(output)) = self else { return None };
-        (&**output as &dyn Any).downcast_ref()
-    }
 }
 
 /// One of the writers.
@@ -100,7 +93,7 @@ pub(crate) trait Encoder: Write {
     fn as_any(&mut self) -> AnyWriter<'_>;
 }
 
-trait AnyOutput: Any + Debug + Send + Sync {
+trait AnyOutput: Debug + Send + Sync {
     fn write_any(&self, out: AnyWriter<'_>);
 }
 

@@ -133,7 +133,6 @@ pub struct Metrics {
     log_faulty_entries: Counter,
     log_repaired_entries: Counter,
     log_mended_footers: Counter,
-    log_open_ms: Gauge,
     log_open_seconds: Gauge<f64, AtomicU64>,
     log_segments_by_kind: Family<log::SegmentKind, Gauge>,
     log_segments: Gauge,
@@ -145,7 +144,6 @@ pub struct Metrics {
     tables_bytes: Gauge,
     terms: Family<Group, Gauge>,
     elections: Counter,
-    renewals: Counter,
     reshards: Counter,
     reshard_step_seconds: Family<ReshardStep, Histogram>,
     reshard_pause_seconds: Histogram,
@@ -231,7 +229,6 @@ impl Metrics {
             log_faulty_entries: Counter::default(),
             log_repaired_entries: Counter::default(),
             log_mended_footers: Counter::default(),
-            log_open_ms: Gauge::default(),
             log_open_seconds: Gauge::default(),
             log_segments_by_kind: Family::default(),
             log_segments: Gauge::default(),
@@ -243,7 +240,6 @@ impl Metrics {
             tables_bytes: Gauge::default(),
             terms: Family::default(),
             elections: Counter::default(),
-            renewals: Counter::default(),
             reshards: Counter::default(),
             reshard_step_seconds: Family::new_with_constructor(latency),
             reshard_pause_seconds: latency(),
@@ -343,11 +339,6 @@ impl Metrics {
     /// This node won an election.
     pub fn observe_election(&self) {
         self.elections.inc();
-    }
-
-    /// A quiet replica is reopened to free its memory.
-    pub fn observe_renewal(&self) {
-        self.renewals.inc();
     }
 
     /// A step of a split or merge was taken.

@@ -55,7 +55,7 @@ pub enum Kind {
     /// Serves one connection or one call.
     Connection,
     /// Accepts connections on a port.
-    Door,
+    Listener,
     /// Any other task whose failure is only logged.
     Helper,
 }
@@ -83,7 +83,7 @@ impl Kind {
             | Kind::Resharder
             | Kind::Metadata
             | Kind::Failover
-            | Kind::Door => Fate::StopNode,
+            | Kind::Listener => Fate::StopNode,
             Kind::PeerStream | Kind::Connection | Kind::Helper => Fate::LogOnly,
         }
     }

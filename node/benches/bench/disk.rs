@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tristream_node::disk::{Disk, File, Open, RealDisk, Space};
+use tristream_base::disk::{Disk, File, Open, RealDisk, Space};
 
 /// What a sync does.
 #[derive(Clone, Copy)]

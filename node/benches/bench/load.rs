@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tristream_node::log::{Entry, EntryId, EntryKind, GroupLog, Log};
+use tristream_log::{Entry, EntryId, EntryKind, GroupLog, Log};
 use tristream_proto::domain::{GroupId, NodeId};
 
 /// Appends that wait for their ack at any time, over all groups.

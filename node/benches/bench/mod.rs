@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::runtime::Runtime;
-use tristream_node::disk::Disk;
-use tristream_node::entropy::OsEntropy;
-use tristream_node::log::{Config, Log};
-use tristream_node::metrics::Metrics;
-use tristream_node::tasks::Tasks;
+use tristream_base::disk::Disk;
+use tristream_base::entropy::OsEntropy;
+use tristream_base::metrics::Metrics;
+use tristream_base::tasks::Tasks;
+use tristream_log::{Config, Log};
 
 use disk::BenchDisk;
 

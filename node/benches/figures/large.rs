@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-use tristream_node::log::Log;
+use tristream_log::Log;
 use tristream_proto::domain::GroupId;
 
 use super::{Figure, Size, listed, median};

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
-use tristream_node::log::Config;
+use tristream_log::Config;
 
 use super::{Figure, Size, listed, median};
 use crate::bench::bare::Bare;

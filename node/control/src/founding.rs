@@ -26,9 +26,6 @@ use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 use tristream_proto::wire::refusal::Kind;
 
-/// The name under which this module was released.
-#[doc(hidden)]
-pub use eligibility as standing;
 pub use probe::SelfPortrait;
 #[doc(hidden)]
 pub use refusal::Stop;

@@ -11,8 +11,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tristream_base::planted;
-use tristream_base::tasks::{Kind, Tasks};
-use tristream_boxed::boxed;
 use tristream_router::router::Router;
 use tristream_state::metadata::cluster_version::{self, AGREEMENT, FIRST};
 use tristream_state::metadata::{self, View};
@@ -26,36 +24,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Starts the loop, and opens the node to clients as soon as it may. [`Agreement::start`] also
-/// shares the settings.
-pub fn start(router: Router, metadata: metadata::Handle, tasks: &Tasks) {
-    if awaits_first_rise(&metadata) {
-        tasks.spawn(Kind::Helper, open_to_clients(router.clone(), metadata.clone()))
-    } else {
-        router.finish_starting()
-    }
-    tasks.spawn_loop("cluster version", (router, metadata), |(router, metadata)| {
-        run(router, metadata, None)
-    });
-}
-
 /// A cluster is founded with the first version, in which a stream would belong to every account and
 /// region. One that has had streams in this version is being upgraded, and keeps serving.
 fn awaits_first_rise(metadata: &metadata::Handle) -> bool {
     let view = metadata.view();
     let is_new = view.next_incarnation == View::default().next_incarnation;
     is_new && view.cluster_version == FIRST && metadata.cluster_version_max() > FIRST
-}
-
-async fn open_to_clients(router: Router, metadata: metadata::Handle) {
-    await_version(&router, &metadata).await;
-    router.finish_starting();
-}
-
-/// Waits for at most 10 seconds until a new cluster has the version that its nodes speak.
-#[boxed]
-pub async fn first_rise(router: &Router, metadata: &metadata::Handle) {
-    let _ = tokio::time::timeout(Duration::from_secs(10), await_version(router, metadata)).await;
 }
 
 /// Waits until a new cluster has its version, or turns out to have a node that speaks only the
@@ -75,7 +49,7 @@ async fn await_version(router: &Router, metadata: &metadata::Handle) {
     }
 }
 
-async fn run(router: Router, metadata: metadata::Handle, agreement: Option<Agreement>) {
+async fn run(router: Router, metadata: metadata::Handle, agreement: Agreement) {
     let mut views = metadata.watch();
     let mut leader = metadata.watch_leader();
     let mut pause = PAUSE_MIN;
@@ -84,14 +58,14 @@ async fn run(router: Router, metadata: metadata::Handle, agreement: Option<Agree
         let leads = leader.borrow_and_update().ready_here;
         let asks = leads
             && (view.cluster_version < metadata.cluster_version_max()
-                || agreement.as_ref().is_some_and(|it| it.is_pending(&view)));
+                || agreement.is_pending(&view));
         let marks = leads
             && view.cluster_version >= AGREEMENT
             && view.streams.values().any(|stream| stream.awaits_mark());
         drop(view);
         if asks {
-            raise(&router, &metadata, agreement.as_ref()).await;
-        } else if let Some(agreement) = &agreement {
+            raise(&router, &metadata, &agreement).await;
+        } else {
             agreement.end_dispute();
         }
         if marks && let Err(error) = router.mark_streams(PROPOSE_DEADLINE).await {
@@ -108,7 +82,7 @@ async fn run(router: Router, metadata: metadata::Handle, agreement: Option<Agree
 }
 
 /// Asks all nodes once, and proposes the version and the settings that their responses allow.
-async fn raise(router: &Router, metadata: &metadata::Handle, agreement: Option<&Agreement>) {
+async fn raise(router: &Router, metadata: &metadata::Handle, agreement: &Agreement) {
     let others = router.versions_and_settings().await;
     let mut spoken = Vec::from_iter(others.iter().map(|(_, version, _)| *version));
     if planted!(VersionRaisedEarly) {
@@ -118,10 +92,8 @@ async fn raise(router: &Router, metadata: &metadata::Handle, agreement: Option<&
     let from = metadata.view().cluster_version;
     let to = cluster_version::next(from, &spoken).unwrap_or(from);
     let others = others.into_iter().map(|(name, _, settings)| Some((name, settings?)));
-    let settings = match (agreement, others.collect::<Option<_>>()) {
-        (Some(agreement), Some(others)) if to >= AGREEMENT => {
-            agreement.choose(router, metadata, others).await
-        }
+    let settings = match others.collect::<Option<_>>() {
+        Some(others) if to >= AGREEMENT => agreement.choose(router, metadata, others).await,
         _ => None,
     };
 

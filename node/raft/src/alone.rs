@@ -56,7 +56,6 @@ impl Alone {
             election_timeout_min: heartbeat * 4,
             election_timeout_max: heartbeat * 6,
             knows_pulses: true,
-            renewal: None,
         };
         let groups =
             Groups::new(&config, log.clone(), &peers, &OsEntropy, tasks.clone(), metrics.clone());

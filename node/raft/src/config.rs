@@ -31,17 +31,6 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Tests turn this off to imitate an older release, in which every group has its own timers.
     pub knows_pulses: bool,
-    /// Has no effect.
-    pub renewal: Option<Renewal>,
-}
-
-/// Has no effect: a quiet replica holds little memory without being reopened.
-#[derive(Clone, Copy, Debug)]
-pub struct Renewal {
-    /// Ignored.
-    pub entries: u64,
-    /// Ignored.
-    pub quiet: Duration,
 }
 
 impl Config {

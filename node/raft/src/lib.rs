@@ -62,7 +62,7 @@ use tristream_proto::domain::NodeId;
 pub use alone::Alone;
 pub use backup::rebuild::{Piece, Pieces, Rebuild};
 pub use backup::salvage;
-pub use config::{Config, Renewal};
+pub use config::Config;
 pub use group::membership::{MoveStep, Stage};
 pub use group::readers::Reader;
 pub use group::{Group, Proposal};

@@ -32,7 +32,6 @@ use std::net::IpAddr;
 use tristream_proto::domain::Timestamp;
 
 pub use deleted::without_grants_to;
-pub use evaluate::{decide, explain, inherited_denial};
 pub use facts::{Fact, Facts};
 pub use paths::without_path;
 pub use pattern::Shape;

@@ -223,10 +223,6 @@ pub struct Raft {
     /// How long the preferred leader of a shard must be back and caught up before leadership
     /// returns to it.
     pub rebalance_after_ms: u64,
-    /// Has no effect.
-    pub renew_after_entries: u64,
-    /// Has no effect.
-    pub renew_quiet_ms: u64,
 }
 
 impl Default for Raft {
@@ -236,8 +232,6 @@ impl Default for Raft {
             election_timeout_ms_min: 600,
             election_timeout_ms_max: 1_000,
             rebalance_after_ms: 5_000,
-            renew_after_entries: 256,
-            renew_quiet_ms: 60_000,
         }
     }
 }

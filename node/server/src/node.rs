@@ -1,5 +1,5 @@
 //! Start and graceful shutdown of a node: starts the layers from the bottom up, and stops them from
-//! the top down. [`Node::start_with`] opens the ports, and `boot` starts the layers behind them.
+//! the top down. [`Node::start`] opens the ports, and `boot` starts the layers behind them.
 //!
 //! Owns the order of starting and stopping. Invariants: all ports are bound before the data
 //! directory is touched; the peer port serves before the cluster exists, because founding needs it;
@@ -156,17 +156,8 @@ impl Node {
     /// # Errors
     /// A mistake of the operator, such as a port in use or the directory of another node. Nothing
     /// was changed.
-    pub async fn start(config: Config, world: World) -> anyhow::Result<Node> {
-        Node::start_with(config, world, Options::default()).await
-    }
-
-    /// Like [`Node::start`], with `options`.
     #[boxed]
-    pub async fn start_with(
-        config: Config,
-        mut world: World,
-        options: Options,
-    ) -> anyhow::Result<Node> {
+    pub async fn start(config: Config, mut world: World, options: Options) -> anyhow::Result<Node> {
         let Options {
             reported,
             proxy_port,
@@ -254,7 +245,7 @@ impl Node {
         let http_ports =
             acceptors.for_http(kinesis_listener, keyed_proxy, optional_listeners, clients_max);
         if let Some(certificate) = certificate {
-            certificate.spawn_follower(metrics.clone(), &tasks);
+            certificate.follow(metrics.clone(), &tasks);
         }
 
         let layers = Arc::new(OnceLock::new());
@@ -294,7 +285,7 @@ impl Node {
             let net = Arc::new(tristream_base::net::KnownNames::new(clients_net, names));
             server = console::attach(server, &boot, net, faults.clone(), processes.clone());
         }
-        server.open_behind(http_ports, &http_tasks);
+        server.open(http_ports, &http_tasks);
 
         // The rest runs in the background, because it may have to wait for the other nodes.
         boot.spawn();

@@ -230,7 +230,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let options = options.refusing_to_found(founding_refusal);
 
     let started = tokio::select! {
-        started = Node::start_with(config, World::real(), options) => started,
+        started = Node::start(config, World::real(), options) => started,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
     let node = match started {

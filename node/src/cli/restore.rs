@@ -233,7 +233,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         storage_keys: storage_keys.clone(),
         accepts_unreadable: args.without_storage_key,
     };
-    let restoring = restore::run_newest(&args.source, choice, secrets.as_ref(), &dir, az, now);
+    let restoring = restore::run(&args.source, choice, secrets.as_ref(), &dir, az, now);
     let mut outcome = Box::pin(restoring).await?;
     outcome.warnings.extend(archive.as_ref().map(|_| UNCHECKED.to_owned()));
     if let Some(archive) = archive

@@ -57,15 +57,15 @@ const LOG_DRAFT: &str = "log.restoring";
 
 /// What was restored.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     /// What a restore from this source can lose, in a sentence.
-    pub may_be_lost: String,
+    pub(crate) may_be_lost: String,
     /// The shards of the lost cluster.
-    pub shards: Vec<RestoredShard>,
+    pub(crate) shards: Vec<RestoredShard>,
     /// Why the lease tables may lack checkpoints.
-    pub tables_incomplete: Option<&'static str>,
+    pub(crate) tables_incomplete: Option<&'static str>,
     /// The ID of the secret that the new nodes need, if the cluster is secured.
-    pub secret_id: Option<String>,
+    pub(crate) secret_id: Option<String>,
 }
 
 /// A [`Report`], with all else that the command prints.
@@ -84,29 +84,17 @@ pub(crate) struct Outcome {
 
 /// One shard of the lost cluster.
 #[derive(Debug, Serialize)]
-pub struct RestoredShard {
+pub(crate) struct RestoredShard {
     /// Its stream.
-    pub stream: StreamName,
+    pub(crate) stream: StreamName,
     /// Its id.
-    pub shard: String,
+    pub(crate) shard: String,
     /// The number of its last record, if it has one.
-    pub last_sequence_number: Option<SequenceNumber>,
+    pub(crate) last_sequence_number: Option<SequenceNumber>,
     /// The new shard that takes its keys, if it was open.
-    pub continues_in: Option<String>,
+    pub(crate) continues_in: Option<String>,
     /// Why it lacks records, or may lack more than [`Report::may_be_lost`] says.
-    pub incomplete: Option<String>,
-}
-
-/// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data
-/// directory. `secrets` must hold the cluster's secret, if it has one.
-pub async fn run(
-    source: &Path,
-    secrets: Option<&Secrets>,
-    dir: &Path,
-    az: &str,
-    now: Timestamp,
-) -> anyhow::Result<Report> {
-    Ok(run_newest(source, Choice::default(), secrets, dir, az, now).await?.report)
+    pub(crate) incomplete: Option<String>,
 }
 
 /// What the operator has chosen beside the source.
@@ -128,8 +116,9 @@ pub(crate) struct Choice {
     pub(crate) accepts_unreadable: bool,
 }
 
-/// Like [`run`], with a [`Choice`].
-pub(crate) async fn run_newest(
+/// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data
+/// directory. `secrets` must hold the cluster's secret, if it has one.
+pub(crate) async fn run(
     source: &Path,
     mut choice: Choice,
     secrets: Option<&Secrets>,
@@ -170,7 +159,7 @@ pub(crate) async fn stored_settings(
 
 /// Refuses a directory that holds a log or belongs to a cluster. One whose restore was interrupted
 /// does neither.
-pub fn check_unused(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn check_unused(dir: &Path) -> anyhow::Result<()> {
     let unreadable = || format!("cannot read {}", dir.display());
     let identity = unless_missing(std::fs::read_to_string(dir.join(IDENTITY)));
     let identity = identity.with_context(unreadable)?;

@@ -136,12 +136,7 @@ pub enum Misfit {
 
 impl Type {
     /// The value for a flat file, which has text, booleans, numbers, dates and timestamps.
-    pub fn cell(&self, value: Json<'_>) -> Result<Cell, Misfit> {
-        self.cell_with(value, Reading::default())
-    }
-
-    #[doc(hidden)]
-    pub fn cell_with(&self, value: Json<'_>, reading: Reading) -> Result<Cell, Misfit> {
+    pub fn cell(&self, value: Json<'_>, reading: Reading) -> Result<Cell, Misfit> {
         let whole = value.text().ok_or(Misfit::Surrogate)?;
         let text = whole.trim_ascii();
         Ok(match *self {

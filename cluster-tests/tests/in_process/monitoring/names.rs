@@ -1,7 +1,5 @@
-//! `promtool check metrics` objects only to deprecated names, and each of those has a successor
-//! with the same value.
+//! `promtool check metrics` objects to no name.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 
 use anyhow::{Context, ensure};
@@ -14,25 +12,12 @@ use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, 
 
 use super::prometheus::page;
 
-/// Each deprecated name, its successor, and how many of the old units make one of the new.
-const DEPRECATED: [(&str, &str, f64); 3] = [
-    ("tristream_cloudwatch_sum", "tristream_cloudwatch_summed", 1.0),
-    ("tristream_log_open_milliseconds", "tristream_log_open_seconds", 1e3),
-    ("tristream_shard_iterator_age_milliseconds", "tristream_shard_iterator_age_seconds", 1e3),
-];
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs promtool: .ci/run alerts"]
-async fn promtool_objects_only_to_deprecated_names() -> anyhow::Result<()> {
+async fn promtool_objects_to_nothing() -> anyhow::Result<()> {
     let page = page_with_optional_metrics().await?;
     let objections = objections(&page).await?;
-    let named: BTreeSet<&str> = objections.lines().map(super::word).collect();
-    ensure!(named == DEPRECATED.map(|(old, ..)| old).into(), "{objections}");
-    for (old, new, factor) in DEPRECATED {
-        let was = value(&page, old)?;
-        let is = value(&page, new)?;
-        ensure!(is > 0.0 && (was - is * factor).abs() < 1.0, "{old} is {was}, {new} is {is}");
-    }
+    ensure!(objections.is_empty(), "{objections}");
     Ok(())
 }
 
@@ -55,8 +40,10 @@ async fn page_with_optional_metrics() -> anyhow::Result<String> {
     raw_http::kinesis(address, "PutRecord", &put, PATIENCE).await?;
     wait_until("a reader has got a record that is a second old", async || {
         let _ = read_whole(address, "orders").await;
-        let age = page(address).await.and_then(|page| value(&page, DEPRECATED[2].0));
-        age.is_ok_and(|age| age > 1e3)
+        let age = page(address)
+            .await
+            .and_then(|page| value(&page, "tristream_shard_iterator_age_seconds"));
+        age.is_ok_and(|age| age > 1.0)
     })
     .await?;
     page(address).await

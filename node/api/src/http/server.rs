@@ -229,14 +229,9 @@ impl Server {
 
     /// Serves the connections of these listeners until the node stops, over TLS where that is
     /// given. Returns at once; `Tasks::shutdown` waits for the requests at work, for at most
-    /// `drain_wait`.
-    pub fn open(self, listeners: impl IntoIterator<Item = (Acceptor, Option<Tls>)>, tasks: &Tasks) {
-        self.open_behind(listeners.into_iter().map(|(listener, tls)| (listener, tls, None)), tasks);
-    }
-
-    /// Like [`Server::open`]. On a port with proxies, TLS is optional, and only for the connections
-    /// that they relay.
-    pub fn open_behind(
+    /// `drain_wait`. On a port with proxies, TLS is optional, and only for the connections that
+    /// they relay.
+    pub fn open(
         mut self,
         listeners: impl IntoIterator<Item = (Acceptor, Option<Tls>, Option<Proxies>)>,
         tasks: &Tasks,
@@ -255,7 +250,7 @@ impl Server {
             });
             let accept = accept_all(server.clone(), listener, greeter, tasks.clone());
             // Dropped as a whole when the node stops: no connection is accepted after that.
-            tasks.spawn(Kind::Door, accept);
+            tasks.spawn(Kind::Listener, accept);
         }
     }
 }

@@ -138,10 +138,9 @@ impl Collector for Reported {
         held.forget(Instant::now());
 
         type Value = fn(&Series) -> f64;
-        let gauges: [(&str, &str, Value); 4] = [
+        let gauges: [(&str, &str, Value); 3] = [
             // Not a counter, because values may be negative.
             ("cloudwatch_summed", "Sum of all values that clients reported", |it| it.sum),
-            ("cloudwatch_sum", "Deprecated: use tristream_cloudwatch_summed", |it| it.sum),
             ("cloudwatch_last", "Mean of the newest values that clients reported", |it| {
                 it.last.sum / it.last.count.max(f64::MIN_POSITIVE)
             }),
@@ -193,7 +192,7 @@ mod tests {
         let labels = r#"{namespace="KCL",metric="Lag",unit="Count",dimension_Shard_Id="a\"b\\c\nd",dimension_Shard_Id_="x"}"#;
         for line in [
             format!("tristream_cloudwatch_samples_total{labels} 3.0\n"),
-            format!("tristream_cloudwatch_sum{labels} 13.0\n"),
+            format!("tristream_cloudwatch_summed{labels} 13.0\n"),
             format!("tristream_cloudwatch_last{labels} 3.0\n"),
             format!("tristream_cloudwatch_last_maximum{labels} 3.0\n"),
             "tristream_cloudwatch_dropped_total 0\n".to_owned(),

@@ -76,11 +76,6 @@ impl Metrics {
             self.log_open_seconds.clone(),
         );
         r.register(
-            "log_open_milliseconds",
-            "Deprecated: use tristream_log_open_seconds",
-            self.log_open_ms.clone(),
-        );
-        r.register(
             "log_segments_of_kind",
             "Segments of the shared log, by kind: active, full, sealed, rewritten",
             self.log_segments_by_kind.clone(),
@@ -158,7 +153,6 @@ impl Metrics {
     /// The log was opened.
     pub fn set_log_open(&self, took: Duration) {
         self.log_open_seconds.set(took.as_secs_f64());
-        self.log_open_ms.set(i64::try_from(took.as_millis()).unwrap_or(i64::MAX));
     }
 
     /// Number of segments of a kind.

@@ -1,7 +1,8 @@
 //! Registers each metric under its name, with its help text.
 //!
-//! Invariant: a name that was released stays. Must not know when a metric changes.
+//! Invariant: a name that the manual shows stays. Must not know when a metric changes.
 
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::{Metrics, process};
@@ -115,11 +116,8 @@ impl Metrics {
         );
         r.register("term", "Current term of a Raft group", self.terms.clone());
         r.register("elections", "Elections that this node won", self.elections.clone());
-        r.register(
-            "renewals",
-            "Always 0: replicas are not reopened to free memory",
-            self.renewals.clone(),
-        );
+        // The alert rules of 0.9.2 subtract it, and would never fire without it.
+        r.register("renewals", "Always 0", Counter::<u64>::default());
 
         r.register(
             "trims",

@@ -40,9 +40,6 @@ use tokio_util::either::Either;
 use crate::trust::Trust;
 
 pub use acceptor::Acceptor;
-/// The released name.
-#[doc(hidden)]
-pub use acceptor::Acceptor as Door;
 pub use caller::{Caller, Transport, zone_of_agent};
 pub use connection_limit::{Admission, Port};
 #[doc(hidden)]

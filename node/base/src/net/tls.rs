@@ -116,15 +116,7 @@ impl Tls {
 
     /// Exports the expiry time. Then looks at the files from time to time, for as long as the node
     /// runs, and shows new clients what they hold.
-    #[boxed]
-    pub async fn follow(self, metrics: Arc<Metrics>) {
-        metrics.register_collector(Expiry(self.certificate.clone()));
-        self.certificate.keep_looking(metrics).await;
-    }
-
-    /// Like [`Tls::follow`], as a permanent loop among `tasks`.
-    #[doc(hidden)]
-    pub fn spawn_follower(self, metrics: Arc<Metrics>, tasks: &crate::tasks::Tasks) {
+    pub fn follow(self, metrics: Arc<Metrics>, tasks: &crate::tasks::Tasks) {
         metrics.register_collector(Expiry(self.certificate.clone()));
         tasks.spawn_loop(
             "certificate files",

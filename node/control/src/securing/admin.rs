@@ -188,8 +188,7 @@ impl Securing {
         let need = Need::new(action, resource);
         let delivery = self.guard.delivery_of(&view, &need).map(Resource::Other);
         let tags = stored_tags(&self.router, delivery.as_ref().unwrap_or(&need.resource)).await?;
-        let explained =
-            self.guard.explain_tagged(&view, &user, Remote { ip, is_over_tls }, &need, &tags);
+        let explained = self.guard.explain(&view, &user, Remote { ip, is_over_tls }, &need, &tags);
         let (is_allowed, resource, explanation) = explained.ok_or_else(no_user)?;
         Ok(wire::CheckAccessResponse { refusal: None, is_allowed, resource, explanation })
     }

@@ -42,8 +42,8 @@ impl Agreement {
         Agreement { own, has_joined, is_restored, metrics }
     }
 
-    /// Like [`super::start`]. `adopt` gets the values in force before the node serves, and whenever
-    /// they change.
+    /// Starts the loop that raises the version, and opens the node to clients as soon as it may.
+    /// `adopt` gets the values in force before the node serves, and whenever they change.
     pub fn start(
         self,
         router: Router,
@@ -53,7 +53,7 @@ impl Agreement {
     ) {
         let parts = (self, router, metadata);
         tasks.spawn_loop("cluster version", parts.clone(), |(agreement, router, metadata)| {
-            run(router, metadata, Some(agreement))
+            run(router, metadata, agreement)
         });
 
         // The lock lets one run after the other use `adopt`, which cannot be cloned.

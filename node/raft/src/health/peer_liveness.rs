@@ -227,11 +227,6 @@ impl Neighbours {
         self.iter().filter_map(claim).max().map(|(_, node)| node)
     }
 
-    /// An alias of [`Neighbours::claimed_leader`].
-    pub fn claimant(&self, group: GroupId) -> Option<NodeId> {
-        self.claimed_leader(group)
-    }
-
     /// Whether a peer has claimed `group` with a newer leadership than that of `leader` in `term`.
     pub(crate) fn has_replaced(&self, group: GroupId, term: u64, leader: NodeId) -> bool {
         self.iter().any(|(node, peer)| {

@@ -26,7 +26,6 @@ impl Thresholds {
             election_timeout_min,
             election_timeout_max,
             knows_pulses: true,
-            renewal: None,
         })
     }
 }

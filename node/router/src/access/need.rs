@@ -246,20 +246,9 @@ impl Guard {
     }
 
     /// Whether a user may do something, the ARN that was checked, and why. `None` if there is no
-    /// such user.
-    pub fn explain(
-        &self,
-        view: &View,
-        user: &str,
-        remote: Remote,
-        need: &Need,
-    ) -> Option<(bool, String, Vec<String>)> {
-        self.explain_tagged(view, user, remote, need, &BTreeMap::new())
-    }
-
-    /// Like [`Guard::explain`], with the [`stored_tags`](super::stored_tags) of the resource or its
+    /// such user. `tags` are the [`stored_tags`](super::stored_tags) of the resource or its
     /// delivery.
-    pub fn explain_tagged(
+    pub fn explain(
         &self,
         view: &View,
         user: &str,

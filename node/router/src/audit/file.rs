@@ -46,16 +46,10 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes until `stop`, and then what is left, unless that takes too long.
+    /// Writes until `stop`, and then what is left, unless that takes too long. It can run again
+    /// after a panic.
     #[boxed]
-    pub async fn run(mut self, stop: CancellationToken) {
-        self.run_borrowed(stop).await;
-    }
-
-    /// Like [`Writer::run`], but the writer can run again after a panic.
-    #[doc(hidden)]
-    #[boxed]
-    pub async fn run_borrowed(&mut self, stop: CancellationToken) {
+    pub async fn run(&mut self, stop: CancellationToken) {
         let audit = self.audit.clone();
         let dir = self.dir.clone();
         let summing = async {

@@ -325,7 +325,7 @@ impl Router {
             GroupId::TABLES => self.local_tables().and_then(|it| it.watch_leader().borrow().leader),
             _ => self.local_shard(group).and_then(|shard| shard.leadership().leader),
         };
-        known.or_else(|| self.inner.groups.neighbours().claimant(group))
+        known.or_else(|| self.inner.groups.neighbours().claimed_leader(group))
     }
 
     /// Whether a shard is closed and needs no leader, as far as this node knows.

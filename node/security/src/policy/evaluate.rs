@@ -7,34 +7,6 @@ use super::{Decision, Error, Facts, Kind, Policy, Request};
 /// How a statement compares with the request, or why a policy has no statements.
 type Finding<'a> = Result<(&'a Statement, Match<'a>), &'a Error>;
 
-/// [`Facts::decide`] without any facts.
-pub fn decide(
-    request: &Request<'_>,
-    identity: &[(&str, &Policy)],
-    resource: Option<&Policy>,
-) -> Decision {
-    Facts::default().decide(request, identity, resource)
-}
-
-/// [`Facts::inherited_denial`] without any facts.
-pub fn inherited_denial(
-    request: &Request<'_>,
-    part: &str,
-    identity: &[(&str, &Policy)],
-    resource: Option<&Policy>,
-) -> Option<Decision> {
-    Facts::default().inherited_denial(request, part, identity, resource)
-}
-
-/// [`Facts::explain`] without any facts.
-pub fn explain(
-    request: &Request<'_>,
-    identity: &[(&str, &Policy)],
-    resource: Option<&Policy>,
-) -> Vec<String> {
-    Facts::default().explain(request, identity, resource)
-}
-
 impl Facts {
     /// Decides a request by the named policies of its principal and the policy of its resource.
     pub fn decide(
@@ -71,7 +43,7 @@ impl Facts {
         is_denied.then_some(Decision::ExplicitDeny(Kind::Resource))
     }
 
-    /// Explains [`decide`] to a person, a sentence each. The first sentence states the decision.
+    /// Explains [`Facts::decide`] to a person, a sentence each. The first sentence states the decision.
     pub fn explain(
         &self,
         request: &Request<'_>,

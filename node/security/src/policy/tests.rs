@@ -67,7 +67,7 @@ fn policy(kind: Kind, changes: &[Value]) -> Policy {
 
 fn decision(request: &Request<'_>, identity: &[Value], resource: &[Value]) -> Decision {
     let attached = (!resource.is_empty()).then(|| policy(Resource, resource));
-    decide(request, &[("p", &policy(Identity, identity))], attached.as_ref())
+    Facts::default().decide(request, &[("p", &policy(Identity, identity))], attached.as_ref())
 }
 
 #[test]
@@ -164,18 +164,24 @@ fn an_explanation_names_near_misses() {
          In the policy p, statement 3 allows kinesis:PutRecord, but its condition IpAddress on aws:SourceIp is not met.\n\
          In the resource policy, statement 1 allows the account {ACCOUNT}, which leaves the grant to its identity policies."
     );
-    assert_eq!(explain(&request(ANN), &[("p", &identity)], Some(&resource)).join("\n"), expected);
+    assert_eq!(
+        Facts::default().explain(&request(ANN), &[("p", &identity)], Some(&resource)).join("\n"),
+        expected
+    );
 }
 
 #[test]
 fn an_unparsable_policy_denies_everything_and_says_why() {
     let all = policy(Identity, &[json!({})]);
     let broken = Policy::parse_or_deny("{}", Identity);
-    assert_eq!(decide(&request(ANN), &[("all", &all)], Some(&broken)), ExplicitDeny(Resource));
-    let identity = [("all", &all), ("old", &broken)];
-    assert_eq!(decide(&request(ANN), &identity, None), ExplicitDeny(Identity));
     assert_eq!(
-        explain(&request(ANN), &identity, None),
+        Facts::default().decide(&request(ANN), &[("all", &all)], Some(&broken)),
+        ExplicitDeny(Resource)
+    );
+    let identity = [("all", &all), ("old", &broken)];
+    assert_eq!(Facts::default().decide(&request(ANN), &identity, None), ExplicitDeny(Identity));
+    assert_eq!(
+        Facts::default().explain(&request(ANN), &identity, None),
         [
             "The request is denied explicitly, which overrides any Allow.",
             "In the policy all, statement 1 allows the request.",
@@ -186,7 +192,8 @@ fn an_unparsable_policy_denies_everything_and_says_why() {
 
 fn permits(text: &str, action: &str, resource: &str) -> bool {
     let policy = Policy::parse(text, Identity).unwrap();
-    decide(&Request { action, resource, ..request(ANN) }, &[("p", &policy)], None) == Allow
+    Facts::default().decide(&Request { action, resource, ..request(ANN) }, &[("p", &policy)], None)
+        == Allow
 }
 
 #[test]
@@ -262,8 +269,8 @@ fn a_part_inherits_a_deny_unless_the_statement_exempts_it() {
         deny["Principal"] = json!({"AWS": ACCOUNT});
         let attached = policy(Resource, &[deny.clone()]);
         let found = [
-            inherited_denial(&request(ANN), part, &[("p", &own)], None),
-            inherited_denial(&request(ANN), part, &[], Some(&attached)),
+            Facts::default().inherited_denial(&request(ANN), part, &[("p", &own)], None),
+            Facts::default().inherited_denial(&request(ANN), part, &[], Some(&attached)),
         ];
         assert_eq!(found.map(|it| it.is_some()), expected, "{deny}");
     }
@@ -316,7 +323,9 @@ fn a_condition_that_cannot_be_evaluated_never_widens_access() {
             assert_eq!(decision(&request, &allow, &[]), ImplicitDeny(Identity), "{condition}");
             assert_eq!(decision(&request, &deny, &[]), ExplicitDeny(Identity), "{condition}");
             for statements in [&allow[..], &deny] {
-                let why = explain(&request, &[("p", &policy(Identity, statements))], None).concat();
+                let why = Facts::default()
+                    .explain(&request, &[("p", &policy(Identity, statements))], None)
+                    .concat();
                 assert!(why.contains("cannot be evaluated"), "{why}");
             }
         }

@@ -49,7 +49,7 @@ pub(super) fn start(
     // The lines that wait must survive a restart, so each run borrows the same writer.
     let parts = (Arc::new(Mutex::new(writer)), tasks.stopping());
     let writing = tasks.restarting("audit log", parts, |(writer, stop)| async move {
-        writer.lock().await.run_borrowed(stop).await;
+        writer.lock().await.run(stop).await;
     });
     tasks.spawn_to_end(Kind::Helper, writing);
     (audit, copier)

@@ -202,7 +202,6 @@ impl Boot {
             heartbeat: Duration::from_millis(timing.heartbeat_ms),
             election_timeout_min: Duration::from_millis(timing.election_timeout_ms_min),
             election_timeout_max: Duration::from_millis(timing.election_timeout_ms_max),
-            renewal: None,
         };
         let groups = Groups::new(
             &config,

@@ -258,10 +258,10 @@ pub fn serve(
 
     let stopping = tasks.stopping();
     let failing = tasks.clone();
-    tasks.spawn(Kind::Door, async move {
+    tasks.spawn(Kind::Listener, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stopping.cancelled_owned());
         if let Err(error) = served.await {
-            failing.failed(Kind::Door, error);
+            failing.failed(Kind::Listener, error);
         }
     });
 }

@@ -61,7 +61,7 @@ pub(super) fn start(listener: Box<dyn Listener>, nodes: Vec<String>, key: String
     for node in 0..balancer.nodes.len() {
         tasks.spawn_loop("health checks", balancer.clone(), move |balancer| balancer.watch(node));
     }
-    tasks.spawn(Kind::Door, balancer.accept_all(listener, tasks.clone()));
+    tasks.spawn(Kind::Listener, balancer.accept_all(listener, tasks.clone()));
 }
 
 impl Balancer {

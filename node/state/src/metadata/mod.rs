@@ -56,9 +56,6 @@ pub use data_keys::{DataKeys, Period, StoredKey};
 pub use placement::{Health, Layout, Move, Node, Order, Reason};
 pub use queues::{Queue, QueueChange, QueueStart};
 pub use recent::{DoneCall, Recent};
-/// The released name.
-#[doc(hidden)]
-pub use rescale_plan as plan;
 pub use security::Security;
 pub use settings::{Commitment, Consumer, Distribution, Settings, ShardMetric};
 pub use shared_settings::SharedSettings;

@@ -12,7 +12,7 @@ use crate::filter::passes;
 use crate::json::repaired;
 
 fn cell(kind: Type, json: &str) -> Result<Cell, Misfit> {
-    kind.cell(Json::parse(json).unwrap())
+    kind.cell(Json::parse(json).unwrap(), Reading::default())
 }
 
 #[test]

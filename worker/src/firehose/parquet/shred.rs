@@ -144,7 +144,7 @@ impl<'a> Node<'a> {
     }
 
     fn cell(&self, value: Json<'_>) -> Result<Cell, String> {
-        fit(self.column.reading, |reading| self.rule.cell_with(value, reading))
+        fit(self.column.reading, |reading| self.rule.cell(value, reading))
             .map_err(|misfit| self.refusal(value, misfit))
     }
 

@@ -74,7 +74,7 @@ async fn each_protocol_is_answered_and_all_add_up() {
     let page = String::from_utf8_lossy(&page.body);
     let labels = r#"{namespace="KPL",metric="Records",unit="Count",dimension_StreamName="orders"}"#;
     assert!(page.contains(&format!("tristream_cloudwatch_samples_total{labels} 4.0\n")), "{page}");
-    assert!(page.contains(&format!("tristream_cloudwatch_sum{labels} 22.5\n")), "{page}");
+    assert!(page.contains(&format!("tristream_cloudwatch_summed{labels} 22.5\n")), "{page}");
     assert!(page.contains(r#"{operation="PutMetricData",code="ok"} 3"#), "{page}");
 }
 

@@ -25,7 +25,7 @@ fn open(limits: Limits) -> (MemoryPort, Arc<Metrics>) {
     let ports = Ports { kinesis: 4567, tls: None, peer: 5567 };
     let acceptor = acceptor(listener, &limits, &metrics).beside(ports);
     let server = Server::new(api, ready, metrics.clone(), Arc::new(OsEntropy), limits);
-    server.with_standing(|| Standing::Serving).open([(acceptor, None)], &Tasks::new());
+    server.with_standing(|| Standing::Serving).open([(acceptor, None, None)], &Tasks::new());
     (port, metrics)
 }
 

@@ -192,7 +192,7 @@ impl TestServer {
             Server::new(api_seen, ready_seen, metrics.clone(), Arc::new(OsEntropy), limits);
         let server = change(server);
         let trust = server.guard.parts.trust.clone();
-        server.open([(acceptor, None)], &tasks);
+        server.open([(acceptor, None, None)], &tasks);
         TestServer { trust, fake, tasks, metrics, address, api, ready }
     }
 

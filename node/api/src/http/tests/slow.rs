@@ -22,7 +22,7 @@ fn open(limits: Limits) -> MemoryPort {
     let ready = watch::channel(Ok(())).1;
     let acceptor = acceptor(listener, &limits, &metrics);
     let server = Server::new(api, ready, metrics, Arc::new(OsEntropy), limits);
-    server.open([(acceptor, None)], &Tasks::new());
+    server.open([(acceptor, None, None)], &Tasks::new());
     port
 }
 

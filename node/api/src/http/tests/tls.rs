@@ -49,7 +49,7 @@ impl TwoPorts {
         };
         let (plain, first) = acceptor();
         let (secure, second) = acceptor();
-        server.open([(first, None), (second, Some(tls))], &tasks);
+        server.open([(first, None, None), (second, Some(tls), None)], &tasks);
         TwoPorts { fake, plain, secure, roots, tasks }
     }
 

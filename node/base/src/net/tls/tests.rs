@@ -134,7 +134,7 @@ async fn the_expiry_of_the_served_chain_is_exported() {
         let line = format!("tristream_tls_certificate_expiry_timestamp_seconds {}", day * DAY);
         port.metrics.encode().lines().any(|exported| exported == line)
     };
-    futures::FutureExt::now_or_never(port.tls.clone().follow(port.metrics.clone()));
+    port.tls.clone().follow(port.metrics.clone(), &crate::tasks::Tasks::new());
     assert!(exports(90), "{}", port.metrics.encode());
     let leaf = Made::days(0, 300);
     let issuer = Made::days(0, 200);

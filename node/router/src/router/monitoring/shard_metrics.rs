@@ -56,25 +56,24 @@ impl Collector for ShardMetrics {
             if shards.is_empty() {
                 continue;
             }
-            if metric == ShardMetric::IteratorAgeMilliseconds {
-                encode_age_seconds(&mut encoder, &shards)?;
-            }
-            let (name, help) = words(metric);
-            let kind = match metric {
-                ShardMetric::IteratorAgeMilliseconds => ConstGauge::new(0u64).metric_type(),
-                _ => ConstCounter::new(0u64).metric_type(),
-            };
-            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
-            for shard in shards {
-                let one = family.encode_family(&shard.labels)?;
-                match (metric, value(metric, &shard.told)) {
-                    (ShardMetric::IteratorAgeMilliseconds, age) => ConstGauge::new(age).encode(one),
-                    (_, count) => ConstCounter::new(count).encode(one),
-                }?;
+            match counter_of(metric) {
+                Some(counter) => encode_counter(&mut encoder, counter, &shards)?,
+                None => encode_age_seconds(&mut encoder, &shards)?,
             }
         }
         Ok(())
     }
+}
+
+fn encode_counter(
+    encoder: &mut DescriptorEncoder<'_>,
+    (name, help, value): Counter,
+    shards: &[&Shown],
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    shards.iter().try_for_each(|shard| {
+        ConstCounter::new(value(&shard.told)).encode(family.encode_family(&shard.labels)?)
+    })
 }
 
 fn encode_age_seconds(encoder: &mut DescriptorEncoder<'_>, shards: &[&Shown]) -> fmt::Result {
@@ -104,42 +103,40 @@ fn shown(router: &Router) -> Vec<Shown> {
         .collect()
 }
 
-/// The metric's name and help text. The name is CloudWatch's, in Prometheus style.
-fn words(metric: ShardMetric) -> (&'static str, &'static str) {
-    match metric {
-        ShardMetric::IncomingBytes => {
-            ("shard_incoming_bytes", "Bytes (data and partition keys) written to the shard")
+/// A counter's name, which is CloudWatch's in Prometheus style, its help text and its value.
+type Counter = (&'static str, &'static str, fn(&Told) -> u64);
+
+/// `None` for the iterator age, which is a gauge.
+fn counter_of(metric: ShardMetric) -> Option<Counter> {
+    Some(match metric {
+        ShardMetric::IncomingBytes => (
+            "shard_incoming_bytes",
+            "Bytes (data and partition keys) written to the shard",
+            |told| told.incoming_bytes,
+        ),
+        ShardMetric::IncomingRecords => {
+            ("shard_incoming_records", "Records written to the shard", |told| told.incoming_records)
         }
-        ShardMetric::IncomingRecords => ("shard_incoming_records", "Records written to the shard"),
-        ShardMetric::OutgoingBytes => {
-            ("shard_outgoing_bytes", "Bytes (data and partition keys) that GetRecords returned")
-        }
+        ShardMetric::OutgoingBytes => (
+            "shard_outgoing_bytes",
+            "Bytes (data and partition keys) that GetRecords returned",
+            |told| told.outgoing_bytes,
+        ),
         ShardMetric::OutgoingRecords => {
-            ("shard_outgoing_records", "Records that GetRecords returned")
+            ("shard_outgoing_records", "Records that GetRecords returned", |told| {
+                told.outgoing_records
+            })
         }
         ShardMetric::WriteProvisionedThroughputExceeded => (
             "shard_write_provisioned_throughput_exceeded",
             "Records throttled because the shard's write limit was exceeded",
+            |told| told.refused_records,
         ),
         ShardMetric::ReadProvisionedThroughputExceeded => (
             "shard_read_provisioned_throughput_exceeded",
             "GetRecords calls throttled because the shard's read limit was exceeded",
+            |told| told.refused_reads,
         ),
-        ShardMetric::IteratorAgeMilliseconds => (
-            "shard_iterator_age_milliseconds",
-            "Deprecated: use tristream_shard_iterator_age_seconds",
-        ),
-    }
-}
-
-fn value(metric: ShardMetric, told: &Told) -> u64 {
-    match metric {
-        ShardMetric::IncomingBytes => told.incoming_bytes,
-        ShardMetric::IncomingRecords => told.incoming_records,
-        ShardMetric::OutgoingBytes => told.outgoing_bytes,
-        ShardMetric::OutgoingRecords => told.outgoing_records,
-        ShardMetric::WriteProvisionedThroughputExceeded => told.refused_records,
-        ShardMetric::ReadProvisionedThroughputExceeded => told.refused_reads,
-        ShardMetric::IteratorAgeMilliseconds => told.reader_age_ms,
-    }
+        ShardMetric::IteratorAgeMilliseconds => return None,
+    })
 }

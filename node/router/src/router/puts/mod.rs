@@ -126,8 +126,11 @@ impl Router {
         // Without a local replica, a change of leader shows only in the other nodes' leadership
         // claims.
         let neighbours = self.inner.groups.neighbours();
-        let before = neighbours.claimant(group);
-        while neighbours.claimant(group).is_none_or(|now| now == silent || Some(now) == before) {
+        let before = neighbours.claimed_leader(group);
+        while neighbours
+            .claimed_leader(group)
+            .is_none_or(|now| now == silent || Some(now) == before)
+        {
             tokio::time::sleep(ANSWER_GRACE).await;
         }
         tokio::time::sleep(ANSWER_GRACE).await;

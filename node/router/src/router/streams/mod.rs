@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tristream_boxed::boxed;
 use tristream_proto::domain::{
-    DIRECT_PUT_PREFIX, GroupId, HashKey, MapVersion, NodeId, ShardId, StreamName, Timestamp,
+    DIRECT_PUT_PREFIX, GroupId, HashKey, NodeId, ShardId, StreamName, Timestamp,
 };
 use tristream_raft::ProposeError;
 use tristream_state::metadata::{
@@ -147,20 +147,6 @@ impl Router {
         let fresh = self.fresh_view().await;
         let meant = fresh.view.stream_meant(name).cloned();
         meant.map_or_else(|| fresh.find(name), |stream| Ok(Some(stream)))
-    }
-
-    /// Like `stream`, but first waits, at most for `wait`, until this node has a shard map of
-    /// `version` or newer.
-    pub async fn stream_since(
-        &self,
-        name: &StreamName,
-        version: MapVersion,
-        wait: Duration,
-    ) -> Result<Option<Arc<Stream>>, Error> {
-        let mut views = self.inner.metadata.watch();
-        // The caller checks the version of the map that it gets.
-        let _ = timeout(wait, views.wait_for(|view| knows(view, name, version))).await;
-        self.stream_meant(name).await
     }
 
     /// Creates a stream (status CREATING) and waits until this node's view has it.
@@ -534,16 +520,6 @@ impl Router {
     }
 }
 
-/// Whether a view has a map of the stream of `version` or newer, or will never have one, because
-/// the stream that had this version was deleted.
-fn knows(view: &View, name: &StreamName, version: MapVersion) -> bool {
-    let newest = match view.stream_meant(name) {
-        Some(stream) => stream.map_version(),
-        None => MapVersion(view.map_version),
-    };
-    newest >= version
-}
-
 /// The nodes, in an order that begins with a different node for each new stream, so that the
 /// initial leaders are spread across the nodes.
 fn rotated(mut nodes: Vec<NodeId>, next_group: u64) -> Vec<NodeId> {
@@ -574,22 +550,6 @@ pub fn judge(outcome: Outcome, name: StreamName) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_map_version_is_known_when_it_is_here_or_was_given_out_and_is_gone() {
-        use tristream_proto::domain::HashKeyRange;
-        let name: StreamName = "orders".parse().expect("a name");
-        let mut view = View { map_version: 7, ..View::default() };
-        let asks = |view: &View| [7, 8].map(|version| knows(view, &name, MapVersion(version)));
-        assert_eq!(asks(&view), [true, false], "deleted; a later version may yet come");
-        let range = HashKeyRange::uniform(1)[0];
-        let mut stream = crate::router::puts::stream(6, &[(0, range, None)]);
-        stream.name = name.clone();
-        view.streams.insert(name.clone(), Arc::new(stream));
-        assert_eq!(asks(&view), [false, false], "7 was another stream's, or is to come");
-        assert!(knows(&view, &name, MapVersion(6)));
-        assert!(knows(&view, &name, MapVersion(0)));
-    }
 
     #[test]
     fn leaders_of_successive_one_shard_streams_spread_over_all_nodes() {

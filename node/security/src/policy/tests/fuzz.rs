@@ -82,10 +82,11 @@ fn target(text: &str) -> bool {
         let (identity, resource) =
             if kind == Identity { (&named[..], None) } else { (&[][..], Some(&policy)) };
         for request in [ANN, OTHER_ROOT].map(request) {
-            let decision = decide(&request, identity, resource);
+            let decision = Facts::default().decide(&request, identity, resource);
             assert!(is_valid || decision == ExplicitDeny(kind));
             assert_eq!(
-                explain(&request, identity, resource)[0] == "The request is allowed.",
+                Facts::default().explain(&request, identity, resource)[0]
+                    == "The request is allowed.",
                 decision == Allow
             );
         }

@@ -83,7 +83,7 @@ proptest! {
         let single: Vec<_> = identity.chunks(1).rev().map(|it| policy(Identity, it)).collect();
         let named: Vec<_> = single.iter().map(|it| ("p", it)).collect();
         resource.reverse();
-        prop_assert_eq!(decide(&request(who), &named, Some(&policy(Resource, &resource))), before);
+        prop_assert_eq!(Facts::default().decide(&request(who), &named, Some(&policy(Resource, &resource))), before);
     }
 
     #[test]
@@ -91,7 +91,7 @@ proptest! {
         let decision = decision(&request(who), &identity, &resource);
         let identity = policy(Identity, &identity);
         let resource = policy(Resource, &resource);
-        let text = explain(&request(who), &[("p", &identity)], Some(&resource)).join(" ");
+        let text = Facts::default().explain(&request(who), &[("p", &identity)], Some(&resource)).join(" ");
         prop_assert_eq!(text.starts_with("The request is allowed."), decision == Allow);
         prop_assert_eq!(text.contains("denies the request"), matches!(decision, ExplicitDeny(_)));
         prop_assert!(decision != Allow || text.contains("allows the request") || who == ROOT);
