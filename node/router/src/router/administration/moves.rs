@@ -22,8 +22,8 @@ use tristream_proto::wire;
 use tristream_raft::{MoveStep, ProposeError};
 use tristream_state::metadata::{Command, Layout, Order, Reason, View};
 
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::{Error, Inner, Router};
 
 /// How long one step may take, with the search for the leader and the election of a dormant group.
@@ -40,7 +40,7 @@ impl Router {
         // The destination may lead already.
         replicas.retain(|node| *node != to && !self.members().is_gone(*node));
         replicas.push(to);
-        let attempt = |route, left| -> BoxFuture<'_, Result<MoveStep, AttemptError>> {
+        let attempt = |Turn { route, left, .. }| -> BoxFuture<'_, Result<MoveStep, AttemptError>> {
             Box::pin(async move {
                 let Route::There(node) = route else {
                     return Ok(self.step_move_here(group, to).await?);
@@ -49,10 +49,8 @@ impl Router {
                 Ok(self.inner.forward.step_move(node, request, left).await?.into())
             })
         };
-        let search = Search::new(self.inner.me, &replicas);
         let until = Instant::now() + STEP_TIME;
-        let step =
-            at_leader(search, || self.leader_of(group), until, &*self.inner.entropy, attempt).await;
+        let step = self.at_leader(group, &replicas, until, Repeat::Never, attempt).await;
         step.map_err(|error| self.explained_in(group, error, "moved"))
     }
 
@@ -171,9 +169,7 @@ impl Router {
         }
         let request = wire::DrainRequest { is_forwarded: true, ..request };
         self.inner.forward.drain(request, CALL_TIME).await.map_err(|error| match error {
-            AttemptError::Retry { why, .. } | AttemptError::RetryInDoubt(why) => {
-                Error::Unknown(why)
-            }
+            AttemptError::Retry { why, .. } => Error::Unknown(why),
             AttemptError::Final(error) => error,
         })
     }

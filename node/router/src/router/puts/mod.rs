@@ -22,7 +22,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tristream_base::entropy::Entropy;
@@ -40,7 +39,7 @@ use tristream_state::shard::AppendError;
 
 use crate::router::routing::leader_search::{Route, Search};
 use crate::router::routing::put_answer::PutAnswer;
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::retry::{AttemptError, Attempts, Repeat, Turn};
 use crate::router::{Error, Router};
 
 /// How long a put still waits for the former leader's response after a new leader is known.
@@ -183,7 +182,6 @@ impl Router {
                     }
                 }
             }
-            Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
         }
     }
 
@@ -382,7 +380,7 @@ async fn put_share(
         Err(error) => (stream.map.get(shard).map_or(GroupId::META, |it| it.group), error),
     };
 
-    // Whatever the last attempt says, an earlier one may have stored the records.
+    // The doubt outlasts the attempts at one shard, and so also covers the wait for a newer map.
     let error = match share.doubt {
         Some(why) => Error::Unknown(why),
         None => error,
@@ -402,22 +400,20 @@ async fn at_shard(
     check_size(&share.records)?;
     let shard = stream.map.get(shard).ok_or(Error::NoShard(shard))?;
 
-    let attempts = ShareAttempts {
-        cluster,
-        stream,
-        shard,
-        records: &share.records,
-        is_repeatable: is_repeatable(&share.records),
-        views: cluster.views(),
-        doubt: Mutex::new(share.doubt.take()),
+    let records = &share.records;
+    let target = ShareTarget { cluster, stream, shard, records, views: cluster.views() };
+    let mut attempts = Attempts {
+        search: Search::new(cluster.me(), &shard.replicas),
+        until,
+        repeat: if is_repeatable(records) { Repeat::InDoubt } else { Repeat::Never },
+        entropy: cluster.entropy(),
+        doubt: share.doubt.take(),
     };
 
-    let search = Search::new(cluster.me(), &shard.replicas);
     let leader = || cluster.leader_of(shard.group);
-    let attempt = |route, left| attempts.attempt(route, left).boxed();
-    let answer = at_leader(search, leader, until, cluster.entropy(), attempt).await;
+    let answer = attempts.run(leader, |turn| target.attempt(turn).boxed()).await;
 
-    share.doubt = attempts.doubt.into_inner();
+    share.doubt = attempts.doubt;
     answer
 }
 
@@ -427,20 +423,19 @@ fn is_repeatable(records: &[Record]) -> bool {
 }
 
 /// What the attempts to store one share on one shard have in common.
-struct ShareAttempts<'a> {
+struct ShareTarget<'a> {
     cluster: &'a dyn Cluster,
     stream: &'a Stream,
     shard: &'a Shard,
     records: &'a [Record],
-    is_repeatable: bool,
     views: watch::Receiver<Arc<View>>,
-    /// See [`Share::doubt`].
-    doubt: Mutex<Option<String>>,
 }
 
-impl ShareAttempts<'_> {
-    /// Makes one attempt, and decides whether another one may follow.
-    async fn attempt(&self, route: Route, left: Duration) -> Result<PutAnswer, AttemptError> {
+impl ShareTarget<'_> {
+    /// Makes one attempt.
+    async fn attempt(&self, turn: Turn) -> Result<PutAnswer, AttemptError> {
+        let Turn { route, left, is_in_doubt } = turn;
+
         // The view may have changed since the last attempt.
         match ownership(&self.views.borrow(), self.stream, self.shard) {
             Ownership::Holds => {}
@@ -449,14 +444,7 @@ impl ShareAttempts<'_> {
         }
 
         let answer = self.cluster.attempt(route, self.stream, self.shard, self.records, left).await;
-
-        let mut doubt = self.doubt.lock();
-        let is_in_doubt = doubt.is_some();
         match answer {
-            Err(AttemptError::Final(Error::Unknown(why))) if self.is_repeatable => {
-                *doubt = Some(why.clone());
-                Err(AttemptError::RetryInDoubt(why))
-            }
             // Throttling tells the caller that records were not stored. If an earlier attempt may
             // have stored them, retry instead until the outcome is known.
             Err(AttemptError::Final(Error::Throttled(why))) if is_in_doubt => {

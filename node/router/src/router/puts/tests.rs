@@ -11,6 +11,8 @@ use tristream_proto::domain::{
 };
 use tristream_state::metadata::StreamMode;
 
+use parking_lot::Mutex;
+
 use super::*;
 
 const ME: NodeId = NodeId(1);

@@ -4,11 +4,10 @@
 //! know what a call does.
 
 use std::future::ready;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use prost::Message;
 use tokio::time::{Instant, timeout};
 use tristream_boxed::boxed;
@@ -22,8 +21,8 @@ use tristream_state::table_group::{Attempt, CallId};
 use super::calls::{Call, Reply};
 use super::service::Cluster;
 use super::{ATTEMPT_TIME, POLL_TIME};
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::tables::QUEUES_OPERATION;
 use crate::router::{Error, Router};
 
@@ -63,37 +62,15 @@ impl Router {
     async fn call_queues(&self, call: Call) -> Result<(Reply, Route), Error> {
         // The leader waits for this view, so that it knows every queue that this node knows.
         let call = Call { view: self.view().applied, ..call };
-        let is_in_doubt = AtomicBool::new(false);
+        let attempt = |Turn { route, .. }| {
+            self.call_queues_at(&call, route).map_ok(move |reply| (reply, route)).boxed()
+        };
 
-        let search = Search::new(self.inner.me, &self.tables_replicas());
-        let leader = || self.leader_of(GroupId::TABLES);
+        let repeat = if call.is_repeatable() { Repeat::InDoubt } else { Repeat::Never };
+        let replicas = self.tables_replicas();
         let until = Instant::now() + CALL_TIME;
-        let attempt = |route, _| self.attempt_queues(&call, route, &is_in_doubt).boxed();
-        let result = at_leader(search, leader, until, &*self.inner.entropy, attempt).await;
-
-        // `Unavailable` promises that the call had no effect.
-        let result = result.map_err(|error| match error {
-            Error::Unavailable(why) if is_in_doubt.load(Ordering::Relaxed) => Error::Unknown(why),
-            other => other,
-        });
+        let result = self.at_leader(GroupId::TABLES, &replicas, until, repeat, attempt).await;
         result.map_err(|error| self.explained_in(GroupId::TABLES, error, "changed"))
-    }
-
-    /// Makes one attempt. Sets `is_in_doubt` if its outcome is unknown and another one may follow.
-    async fn attempt_queues(
-        &self,
-        call: &Call,
-        route: Route,
-        is_in_doubt: &AtomicBool,
-    ) -> Result<(Reply, Route), AttemptError> {
-        match self.call_queues_at(call, route).await {
-            Ok(reply) => Ok((reply, route)),
-            Err(AttemptError::Final(Error::Unknown(why))) if call.is_repeatable() => {
-                is_in_doubt.store(true, Ordering::Relaxed);
-                Err(AttemptError::RetryInDoubt(why))
-            }
-            Err(error) => Err(error),
-        }
     }
 
     async fn call_queues_at(&self, call: &Call, route: Route) -> Result<Reply, AttemptError> {

@@ -15,8 +15,8 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_state::shard::{Coalesce, ReadError};
 
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::{Error, Router};
 
 /// The time limit of one attempt. It is short, because a leader that does not respond may have been
@@ -113,10 +113,8 @@ impl Router {
             return Ok(index);
         }
 
-        let search = Search::new(self.inner.me, replicas);
-        let leader = || self.leader_of(group);
-        let attempt = |route, left| self.barrier_at(route, group, left);
-        at_leader(search, leader, until, &*self.inner.entropy, attempt).await
+        let attempt = |Turn { route, left, .. }| self.barrier_at(route, group, left);
+        self.at_leader(group, replicas, until, Repeat::Freely, attempt).await
     }
 
     /// Whether this node cannot give a barrier, but would take the whole time to find out: a leader
@@ -141,7 +139,6 @@ impl Router {
                 }
                 Route::Here => Ok(self.local_barrier(group, left).await?),
                 Route::There(node) => self.inner.forward.read_barrier(node, group, left).await,
-                Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
             }
         })
     }

@@ -17,8 +17,8 @@ use tristream_state::shard::{self, Page, PageSize};
 
 use super::Local;
 use super::page_limit::PAGE_TIME;
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::{Error, Router};
 
 /// The largest page for a read that waits for new records. It is small because no memory is
@@ -232,19 +232,16 @@ impl Router {
         shard: &Shard,
         ask: impl Fn(NodeId, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
     ) -> Result<T, Error> {
-        let me = self.inner.me;
         let replicas = self.other_replicas(shard);
-        let attempt = |route, left: Duration| match route {
+        let attempt = |Turn { route, left, .. }| match route {
             Route::There(node) => ask(node, left.min(self.with_round_trips(ATTEMPT_TIME))),
-            Route::Here | Route::NoLeader => {
+            Route::Here => {
                 Box::pin(async { Err(AttemptError::retry("no other replica responds")) })
             }
         };
 
-        let search = Search::new(me, &replicas);
-        let leader = || self.leader_of(shard.group);
         let until = Instant::now() + self.with_round_trips(READ_TIME);
-        let read = at_leader(search, leader, until, &*self.inner.entropy, attempt).await;
+        let read = self.at_leader(shard.group, &replicas, until, Repeat::Freely, attempt).await;
         read.map_err(|error| self.explained_in(shard.group, error, "read"))
     }
 

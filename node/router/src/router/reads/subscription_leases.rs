@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 use tristream_proto::domain::{GroupId, Shard};
 use tristream_state::shard::ReadError;
 
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::routing::subscription_claim::{Claim, Lost};
 use crate::router::{Error, Router};
 
@@ -164,26 +164,22 @@ impl Router {
     /// Asks the leader of a shard, on this node or one hop away.
     async fn claim(&self, shard: &Shard, claim: Claim) -> Result<Option<Lost>, Error> {
         // The shard may have moved since the subscription began.
-        let search = Search::new(
-            self.inner.me,
-            self.view().replicas(shard.group).unwrap_or(&shard.replicas),
-        );
+        let replicas = self.view().replicas(shard.group).unwrap_or(&shard.replicas).to_vec();
         let leader = || {
             self.local_shard(claim.group).inspect(|replica| replica.wake());
             self.leader_of(claim.group)
         };
-        let attempt = |route, left: Duration| -> BoxFuture<'_, Result<_, AttemptError>> {
+        let attempt = |Turn { route, left, .. }| -> BoxFuture<'_, Result<_, AttemptError>> {
             let left = left.min(self.with_round_trips(ATTEMPT_TIME));
             Box::pin(async move {
                 match route {
                     Route::Here => Ok(self.hold_here(claim)?),
                     Route::There(node) => self.inner.forward.hold(node, claim, left).await,
-                    Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
                 }
             })
         };
         let until = Instant::now() + SEARCH_TIME;
-        at_leader(search, leader, until, &*self.inner.entropy, attempt).await
+        self.attempts(&replicas, until, Repeat::Freely).run(leader, attempt).await
     }
 }
 

@@ -12,8 +12,6 @@ pub(crate) enum Route {
     Here,
     /// Another node, to which the request is forwarded.
     There(NodeId),
-    /// Every replica was asked in this round: back off, then begin another.
-    NoLeader,
 }
 
 /// The search for a group's leader.
@@ -44,18 +42,17 @@ impl Search {
     }
 
     /// The next node: the newest hint, or else any replica that was not asked in this round.
-    pub(crate) fn next(&mut self) -> Route {
+    /// `None` ends the round.
+    pub(crate) fn next(&mut self) -> Option<Route> {
         let is_new = |node: &NodeId| !self.asked.contains(node);
 
         // A hint need not be among the replicas: a successor may lead before the metadata shows its
         // replica.
         let hinted = self.hint.filter(is_new);
-        let Some(node) = hinted.or_else(|| self.replicas.iter().copied().find(is_new)) else {
-            return Route::NoLeader;
-        };
+        let node = hinted.or_else(|| self.replicas.iter().copied().find(is_new))?;
 
         self.asked.push(node);
-        if node == self.me { Route::Here } else { Route::There(node) }
+        Some(if node == self.me { Route::Here } else { Route::There(node) })
     }
 
     /// Notes which leader, if any, the node that was just asked has named.
@@ -80,9 +77,9 @@ mod tests {
                 "begin" => search.begin(known(leader)),
                 _ => {
                     asked.push(match search.next() {
-                        Route::Here => "here".to_owned(),
-                        Route::There(node) => node.to_string(),
-                        Route::NoLeader => "nobody".to_owned(),
+                        Some(Route::Here) => "here".to_owned(),
+                        Some(Route::There(node)) => node.to_string(),
+                        None => "nobody".to_owned(),
                     });
                     search.learn(known(leader));
                 }

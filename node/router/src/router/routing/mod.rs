@@ -5,7 +5,7 @@
 //! | file | job |
 //! |---|---|
 //! | `leader_search.rs` | which node to ask next |
-//! | `retry.rs` | attempts and pauses, until the deadline |
+//! | `retry.rs` | attempts and pauses until the deadline, and what an unknown outcome allows |
 //! | `forward.rs` | the calls to other nodes, and which of their failures had no effect |
 //! | `put_batches.rs` | small forwarded puts that share a request |
 //! | `put_answer.rs` | a leader's response to a put |

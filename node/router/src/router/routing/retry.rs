@@ -1,8 +1,8 @@
-//! Retries: asks one node after the other until the leader answers, the deadline passes, or the
-//! outcome is unknown.
+//! The retry rule: asks one node after the other until the leader answers, the deadline passes, or
+//! an attempt must not be repeated.
 //!
-//! Invariant: another attempt follows only an `AttemptError::Retry` or `RetryInDoubt`, which mean
-//! that retrying is safe. Must not know what is attempted.
+//! Invariant: once an attempt may have taken effect, the call never fails with an error that
+//! promises no effect. Must not know what is attempted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use tristream_base::entropy::Entropy;
-use tristream_proto::domain::NodeId;
+use tristream_proto::domain::{GroupId, NodeId};
 use tristream_raft::ProposeError;
 use tristream_state::shard::{AppendError, ReadError};
 
 use super::leader_search::{Route, Search};
-use crate::router::Error;
+use crate::router::{Error, Router};
 
 /// The first pause after all replicas were asked without success. It doubles up to `PAUSE_MAX`,
 /// because an election takes a few hundred milliseconds.
@@ -32,10 +32,7 @@ pub(crate) enum AttemptError {
         /// What went wrong.
         why: String,
     },
-    /// The attempt may have taken effect, but the shard would deduplicate a retry. The caller
-    /// remembers that the outcome is in doubt.
-    RetryInDoubt(String),
-    /// No attempt may follow: the caller gets this error.
+    /// The caller gets this error, unless it is `Unknown` and [`Repeat`] allows another attempt.
     Final(Error),
 }
 
@@ -75,50 +72,116 @@ impl Reasons {
     }
 }
 
-/// Makes attempts at the nodes that `search` names, until the time `until`. `leader` gives the
-/// leader that this node knows of; each attempt gets the time that is left.
-pub(crate) async fn at_leader<'a, T>(
-    mut search: Search,
-    leader: impl Fn() -> Option<NodeId>,
-    until: Instant,
-    entropy: &dyn Entropy,
-    attempt: impl Fn(Route, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
-) -> Result<T, Error> {
-    let mut reasons = Reasons::default();
-    let mut pause = PAUSE_MIN;
-    search.begin(leader());
+/// Whether a call is repeated after an attempt with an unknown outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Repeat {
+    /// It could take effect twice.
+    Never,
+    /// The leader recognizes a repeat. The outcome stays in doubt until an attempt succeeds.
+    InDoubt,
+    /// It does not matter whether the attempt took effect, as with a read.
+    Freely,
+}
 
-    loop {
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(Error::Unavailable(reasons.text()));
-        }
+/// One attempt of a call.
+#[derive(Clone, Copy)]
+pub(crate) struct Turn {
+    pub(crate) route: Route,
+    /// The time until the call's deadline.
+    pub(crate) left: Duration,
+    /// Whether an earlier attempt may have taken effect.
+    pub(crate) is_in_doubt: bool,
+}
 
-        let route = search.next();
-        if route == Route::NoLeader {
-            // Half of the pause is random, so that requests that failed together do not retry at
-            // the same moment.
-            let jitter = entropy.u64() % (pause.as_millis() as u64 / 2).max(1);
-            sleep((pause / 2 + Duration::from_millis(jitter)).min(left)).await;
+/// The attempts of one call.
+pub(crate) struct Attempts<'a> {
+    pub(crate) search: Search,
+    pub(crate) until: Instant,
+    pub(crate) repeat: Repeat,
+    /// Randomizes the pauses.
+    pub(crate) entropy: &'a dyn Entropy,
+    /// The error of the last attempt that may have taken effect. A put carries it from one shard
+    /// to that shard's children.
+    pub(crate) doubt: Option<String>,
+}
 
-            pause = (pause * 2).min(PAUSE_MAX);
-            search.begin(leader());
-            continue;
-        }
+impl Router {
+    /// Calls the leader of a group, which is sought among `replicas` until the time `until`.
+    pub(crate) async fn at_leader<'a, T>(
+        &self,
+        group: GroupId,
+        replicas: &[NodeId],
+        until: Instant,
+        repeat: Repeat,
+        attempt: impl Fn(Turn) -> BoxFuture<'a, Result<T, AttemptError>>,
+    ) -> Result<T, Error> {
+        self.attempts(replicas, until, repeat).run(|| self.leader_of(group), attempt).await
+    }
 
-        match attempt(route, left).await {
-            Ok(result) => return Ok(result),
-            Err(AttemptError::Final(error)) => return Err(error),
-            Err(AttemptError::Retry { leader, why }) => {
-                search.learn(leader);
-                reasons.note(Reason { route, is_referral: leader.is_some(), why });
+    /// For a call that chooses the first node of each round by itself.
+    pub(crate) fn attempts(
+        &self,
+        replicas: &[NodeId],
+        until: Instant,
+        repeat: Repeat,
+    ) -> Attempts<'_> {
+        let search = Search::new(self.inner.me, replicas);
+        Attempts { search, until, repeat, entropy: &*self.inner.entropy, doubt: None }
+    }
+}
+
+impl Attempts<'_> {
+    /// Makes attempts in rounds, each of which begins at the node that `first` names.
+    pub(crate) async fn run<'a, T>(
+        &mut self,
+        first: impl Fn() -> Option<NodeId>,
+        attempt: impl Fn(Turn) -> BoxFuture<'a, Result<T, AttemptError>>,
+    ) -> Result<T, Error> {
+        let mut reasons = Reasons::default();
+        let mut pause = PAUSE_MIN;
+        self.search.begin(first());
+
+        loop {
+            let left = self.until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(self.failure(Error::Unavailable(reasons.text())));
             }
-            Err(AttemptError::RetryInDoubt(why)) => {
-                // The search asks each node once per round, so this node is asked again only after
-                // the pause between rounds.
-                search.learn(None);
-                reasons.note(Reason { route, is_referral: false, why });
-            }
+
+            let Some(route) = self.search.next() else {
+                // Half of the pause is random, so that requests that failed together do not retry
+                // at the same moment.
+                let jitter = self.entropy.u64() % (pause.as_millis() as u64 / 2).max(1);
+                sleep((pause / 2 + Duration::from_millis(jitter)).min(left)).await;
+
+                pause = (pause * 2).min(PAUSE_MAX);
+                self.search.begin(first());
+                continue;
+            };
+
+            let turn = Turn { route, left, is_in_doubt: self.doubt.is_some() };
+            let (leader, why) = match attempt(turn).await {
+                Ok(result) => return Ok(result),
+                Err(AttemptError::Retry { leader, why }) => (leader, why),
+                Err(AttemptError::Final(Error::Unknown(why))) if self.repeat != Repeat::Never => {
+                    if self.repeat == Repeat::InDoubt {
+                        self.doubt = Some(why.clone());
+                    }
+                    (None, why)
+                }
+                Err(AttemptError::Final(error)) => return Err(self.failure(error)),
+            };
+
+            self.search.learn(leader);
+            reasons.note(Reason { route, is_referral: leader.is_some(), why });
+        }
+    }
+
+    /// The call's error. Whatever the last attempt says, an earlier one may have taken effect.
+    fn failure(&self, last: Error) -> Error {
+        match last {
+            error if self.doubt.is_none() => error,
+            Error::Unavailable(why) | Error::Unknown(why) => Error::Unknown(why),
+            error => Error::Unknown(error.to_string()),
         }
     }
 }
@@ -174,23 +237,34 @@ mod tests {
 
     use super::*;
     use tristream_base::entropy::OsEntropy;
+    use tristream_proto::domain::Effect;
+
+    async fn play(
+        known: Option<NodeId>,
+        answers: Vec<Result<u32, AttemptError>>,
+        time: Duration,
+    ) -> (Result<u32, Error>, Vec<Route>) {
+        play_with(Repeat::Never, known, answers, time).await
+    }
 
     /// Gives these answers in turn. Also returns the nodes that were asked.
-    async fn play(
+    async fn play_with(
+        repeat: Repeat,
         known: Option<NodeId>,
         answers: Vec<Result<u32, AttemptError>>,
         time: Duration,
     ) -> (Result<u32, Error>, Vec<Route>) {
         let answers = Mutex::new(VecDeque::from(answers));
         let asked = Mutex::new(vec![]);
-        let attempt = |route: Route, _: Duration| -> BoxFuture<'_, Result<u32, AttemptError>> {
+        let attempt = |Turn { route, .. }| -> BoxFuture<'_, Result<u32, AttemptError>> {
             asked.lock().push(route);
             let answer = answers.lock().pop_front();
             Box::pin(async move { answer.unwrap_or(Err(AttemptError::retry("still nobody"))) })
         };
         let search = Search::new(NodeId(1), &[NodeId(1), NodeId(2), NodeId(3)]);
         let until = Instant::now() + time;
-        let result = at_leader(search, || known, until, &OsEntropy, attempt).await;
+        let mut attempts = Attempts { search, until, repeat, entropy: &OsEntropy, doubt: None };
+        let result = attempts.run(|| known, attempt).await;
         (result, asked.into_inner())
     }
 
@@ -198,6 +272,25 @@ mod tests {
 
     fn not_leader(leader: u64) -> Result<u32, AttemptError> {
         Err(AppendError::NotLeader { leader: Some(NodeId(leader)) }.into())
+    }
+
+    fn silence() -> Result<u32, AttemptError> {
+        Err(AppendError::Unknown("it went silent".to_owned()).into())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_call_in_doubt_ends_as_unknown_whatever_its_last_attempt_says() {
+        let full = Err(AppendError::StorageFull("no room".to_owned()).into());
+        for last in [not_leader(2), full] {
+            for (repeat, effect) in
+                [(Repeat::InDoubt, Effect::Unknown), (Repeat::Freely, Effect::None)]
+            {
+                let (result, asked) =
+                    play_with(repeat, None, vec![silence(), last.clone()], LONG).await;
+                assert_eq!(result.map_err(|error| error.effect()), Err(effect), "{last:?}");
+                assert!(asked.len() >= 2);
+            }
+        }
     }
 
     #[tokio::test]
@@ -231,10 +324,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_doubtful_attempt_is_made_again_but_not_at_the_same_node_before_a_pause() {
-        let doubtful = || Err(AttemptError::RetryInDoubt("it went silent".to_owned()));
         let begun = Instant::now();
-        let answers = vec![doubtful(), not_leader(2), not_leader(2), Ok(1)];
-        let (result, asked) = play(Some(NodeId(2)), answers, LONG).await;
+        let answers = vec![silence(), not_leader(2), not_leader(2), Ok(1)];
+        let (result, asked) = play_with(Repeat::InDoubt, Some(NodeId(2)), answers, LONG).await;
         assert!(matches!(result, Ok(1)), "{result:?}");
         let two = Route::There(NodeId(2));
         assert_eq!(asked, [two, Route::Here, Route::There(NodeId(3)), two]);

@@ -104,7 +104,7 @@ impl Router {
                         return None;
                     }
                     Err(_) if self.is_running(member.node) => return None,
-                    Err(AttemptError::Retry { why, .. } | AttemptError::RetryInDoubt(why)) => why,
+                    Err(AttemptError::Retry { why, .. }) => why,
                     Err(AttemptError::Final(error)) => error.to_string(),
                 };
 

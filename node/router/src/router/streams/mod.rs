@@ -25,8 +25,8 @@ use tristream_state::metadata::{
     View,
 };
 
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::tables::job_table;
 use crate::router::{Error, NewStream, Router};
 
@@ -496,27 +496,26 @@ impl Router {
     async fn propose(&self, command: &Command, until: Instant) -> Result<(u64, Outcome), Error> {
         let json = serde_json::to_vec(command).map_err(|e| Error::Invalid(e.to_string()))?;
         let json = Bytes::from(json);
-        let search = Search::new(self.inner.me, &self.members().ids());
-        let leader = || self.leader_of(GroupId::META);
-        let attempt = |route, left| -> BoxFuture<'_, Result<(u64, Outcome), AttemptError>> {
-            let json = json.clone();
-            Box::pin(async move {
-                // Check here, because a metadata leader on an older release cannot distinguish an
-                // unknown command from an invalid one.
-                self.inner.metadata.check_known(command)?;
-                match route {
-                    Route::Here => {
-                        self.check_room(command).map_err(AttemptError::Final)?;
-                        Ok(self.propose_here(command, left).await?)
+        let attempt =
+            |Turn { route, left, .. }| -> BoxFuture<'_, Result<(u64, Outcome), AttemptError>> {
+                let json = json.clone();
+                Box::pin(async move {
+                    // Check here, because a metadata leader on an older release cannot distinguish an
+                    // unknown command from an invalid one.
+                    self.inner.metadata.check_known(command)?;
+                    match route {
+                        Route::Here => {
+                            self.check_room(command).map_err(AttemptError::Final)?;
+                            Ok(self.propose_here(command, left).await?)
+                        }
+                        Route::There(node) => {
+                            self.inner.forward.propose_metadata(node, json, left).await
+                        }
                     }
-                    Route::There(node) => {
-                        self.inner.forward.propose_metadata(node, json, left).await
-                    }
-                    Route::NoLeader => Err(AttemptError::retry("the metadata group has no leader")),
-                }
-            })
-        };
-        at_leader(search, leader, until, &*self.inner.entropy, attempt).await
+                })
+            };
+        let replicas = self.members().ids();
+        self.at_leader(GroupId::META, &replicas, until, Repeat::Never, attempt).await
     }
 }
 

@@ -14,8 +14,8 @@ use tristream_state::shard::{
     AppendError, Inheritance, Inherited, Sealed, WindowPart, inherit_request,
 };
 
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::{Error, Router};
 
 /// Deadline of one attempt. A node that is silent for longer may have lost the leadership, so
@@ -46,7 +46,6 @@ impl Router {
                         let answer = self.inner.forward.copy_window(node, ask, left).await?;
                         Ok(part(answer.part)?)
                     }
-                    Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
                 }
             })
         };
@@ -72,7 +71,6 @@ impl Router {
                         let answer = self.inner.forward.seal_shard(node, ask, left).await?;
                         Ok((Sealed::from(&answer), part(answer.part)?))
                     }
-                    Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
                 }
             })
         };
@@ -99,7 +97,6 @@ impl Router {
                         let answer = self.inner.forward.inherit(node, ask, left).await?;
                         Ok(Inherited::from(answer))
                     }
-                    Route::NoLeader => Err(AttemptError::retry("the group has no leader")),
                 }
             })
         };
@@ -149,14 +146,12 @@ impl Router {
         deadline: Duration,
         attempt: impl Fn(Route, Duration) -> BoxFuture<'a, Result<T, AttemptError>>,
     ) -> Result<T, Error> {
-        let search = Search::new(self.inner.me, &shard.replicas);
-        let leader = || self.leader_of(shard.group);
         let until = Instant::now() + deadline;
-        let attempt = |route, left: Duration| -> BoxFuture<'a, Result<T, AttemptError>> {
+        let attempt = |Turn { route, left, .. }| -> BoxFuture<'a, Result<T, AttemptError>> {
             let tried = attempt(route, left.min(self.with_round_trips(ATTEMPT_TIME)));
             Box::pin(async move { tried.await.map_err(repeatable) })
         };
-        at_leader(search, leader, until, &*self.inner.entropy, attempt).await
+        self.at_leader(shard.group, &shard.replicas, until, Repeat::Freely, attempt).await
     }
 }
 

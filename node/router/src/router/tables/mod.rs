@@ -10,11 +10,10 @@ pub(crate) mod internal_calls;
 pub(crate) mod job_table;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::FutureExt;
 use tokio::time::{Instant, timeout};
 use tristream_base::planted;
 use tristream_boxed::boxed;
@@ -25,8 +24,8 @@ use tristream_state::metadata::Command;
 use tristream_state::table_group::{self, Attempt, CallId};
 use tristream_tables::{Call, Request, Response};
 
-use crate::router::routing::leader_search::{Route, Search};
-use crate::router::routing::retry::{AttemptError, at_leader};
+use crate::router::routing::leader_search::Route;
+use crate::router::routing::retry::{AttemptError, Repeat, Turn};
 use crate::router::{Error, Router};
 
 /// The operation under which nodes forward the calls of queues. Users cannot call it.
@@ -70,44 +69,35 @@ impl Router {
         };
         let id = Attempt { call: id, first_attempt };
 
-        let is_write = request.is_write();
-        let in_doubt = AtomicBool::new(false);
         let time = self.with_round_trips(ATTEMPT_TIME)
             + TIME_PER_MEBIBYTE * (call.body.len() >> 20) as u32;
-        let call = &call;
-        let request = &request;
-        let in_doubt = &in_doubt;
-
-        let attempt = |route, left: Duration| -> BoxFuture<'_, Result<Response, AttemptError>> {
-            Box::pin(async move {
-                let left = left.min(time);
-                let result = match route {
-                    Route::There(node) => {
-                        self.inner.forward.call_tables(node, call, id, left).await
-                    }
-                    _ => {
-                        self.run_here(request, id, call.body.len(), left).await.map_err(Into::into)
-                    }
-                };
-                result.map_err(|error| match error {
-                    AttemptError::Final(Error::Unknown(why)) => {
-                        in_doubt.store(is_write, Ordering::Relaxed);
-                        AttemptError::RetryInDoubt(why)
-                    }
-                    other => other,
-                })
-            })
+        let attempt = |Turn { route, left, .. }| {
+            self.call_tables_at(route, &call, &request, id, left.min(time)).boxed()
         };
 
-        let first = || if is_write { self.leader_of(GroupId::TABLES) } else { Some(self.inner.me) };
-        let search = Search::new(self.inner.me, &self.tables_replicas());
-        let result = at_leader(search, first, until, &*self.inner.entropy, attempt).await;
-        result.map_err(|error| match error {
-            Error::Unavailable(why) if in_doubt.load(Ordering::Relaxed) => {
-                self.explained_in(GroupId::TABLES, Error::Unknown(why), "changed")
-            }
-            other => self.explained_in(GroupId::TABLES, other, "changed"),
-        })
+        let replicas = self.tables_replicas();
+        let result = if request.is_write() {
+            self.at_leader(GroupId::TABLES, &replicas, until, Repeat::InDoubt, attempt).await
+        } else {
+            // Any replica serves a read, so this node is asked first.
+            let first = || Some(self.inner.me);
+            self.attempts(&replicas, until, Repeat::Freely).run(first, attempt).await
+        };
+        result.map_err(|error| self.explained_in(GroupId::TABLES, error, "changed"))
+    }
+
+    async fn call_tables_at(
+        &self,
+        route: Route,
+        call: &Call,
+        request: &Arc<Request>,
+        id: Attempt,
+        left: Duration,
+    ) -> Result<Response, AttemptError> {
+        match route {
+            Route::Here => Ok(self.run_here(request, id, call.body.len(), left).await?),
+            Route::There(node) => self.inner.forward.call_tables(node, call, id, left).await,
+        }
     }
 
     /// Runs a call that another node has forwarded.
