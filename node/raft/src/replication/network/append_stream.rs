@@ -87,20 +87,22 @@ impl<'s, S> AppendStream<'s, S> {
 
 impl<S> Drop for AppendStream<'_, S> {
     fn drop(&mut self) {
-        let is_busy = |(pipeline, _): &(Pipeline<'_>, _)| pipeline.is_busy();
+        let has_requests_in_flight = self.pipeline.as_ref().is_some_and(|(it, _)| it.is_busy());
         let has_failed = match self.state {
             State::New | State::Refused => false,
-            State::Responded => self.pipeline.as_ref().is_some_and(is_busy),
+            State::Responded => has_requests_in_flight,
             State::AwaitingResponse => true,
         };
-        if has_failed && let Ok(link) = self.to.link() {
-            link.backlog.failed(self.to.group);
-            // A session that broke while it was idle has nothing to catch up.
-            self.set_failed(
-                (self.pipeline.is_none() || self.pipeline.as_ref().is_some_and(is_busy))
-                    .then(Instant::now),
-            );
+        if !has_failed {
+            return;
         }
+
+        let Ok(link) = self.to.link() else { return };
+        link.backlog.failed(self.to.group);
+
+        // A session that broke while it was idle has nothing to catch up.
+        let was_idle_session = self.pipeline.is_some() && !has_requests_in_flight;
+        self.set_failed(if was_idle_session { None } else { Some(Instant::now()) });
     }
 }
 
@@ -113,14 +115,19 @@ async fn skips_full_peer(to: &Connection) -> bool {
     if !group.is_shard() || retry.failed.lock().is_none() || !is_full() {
         return false;
     }
+
     sleep(FULL_PAUSE).await;
     let mut pauses = retry.full_pauses.lock();
     if !is_full() || transport.commits_without_full(*group) {
         *pauses = 0;
         return is_full();
     }
+
+    // The group needs this peer for a quorum, so it keeps trying, but ever more rarely: after 1, 2,
+    // 4 and so on pauses, and then after every `FULL_PAUSES_MAX`.
     *pauses += 1;
-    !pauses.is_power_of_two() && !pauses.is_multiple_of(FULL_PAUSES_MAX)
+    let is_attempt_due = pauses.is_power_of_two() || pauses.is_multiple_of(FULL_PAUSES_MAX);
+    !is_attempt_due
 }
 
 /// After a failure: waits until the group may try again, and then for a catch-up permit.
