@@ -9,7 +9,7 @@
 //! | question | file |
 //! |---|---|
 //! | When does this node leave service, and give up its leaderships? | `machine/out_of_service` |
-//! | When is a link measured, relayed, and used again? | `link`, `measurement` |
+//! | When is a link measured, relayed, and used again? | `link_state`, `link`, `measurement` |
 //! | Which links get attention, and which nodes can relay? | `machine/relays` |
 //! | When is a peer down? | `machine`, from the evidence in `contact` |
 //! | Was this process paused, or is it starved of CPU time? | `machine/own_process` |
@@ -25,6 +25,7 @@ mod contact;
 pub(crate) mod driver;
 pub(crate) mod heartbeats;
 mod link;
+mod link_state;
 mod machine;
 mod measurement;
 mod monitor;

@@ -5,7 +5,8 @@
 //! other paths are timed too. The measure of a path is its *time*, in which it delivers
 //! [`Thresholds::PROBE_BYTES`] in each direction. A link gets a *flaw* when another path has just
 //! been much better, and is relayed if that path is a relay. It is then measured again and again,
-//! and loses the flaw once it has been good for its *hold*.
+//! and loses the flaw once it has been good for its *hold*. `link_state` has the table of these
+//! states and their transitions.
 //!
 //! Pure. Invariant: a relay is used only after a connection through it has reached the peer. Must
 //! not know other links.
@@ -17,22 +18,9 @@ use tristream_base::planted;
 use tristream_proto::domain::NodeId;
 
 use super::contact::{Contact, is_within};
+use super::link_state::{Flaw, LinkState};
 use super::measurement::{Alternative, Estimate, Measurement};
 use super::{Action, Path, Thresholds};
-
-/// What is wrong with a direct link. A *node* is called slow if all its direct links have a flaw,
-/// of whatever kind.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Flaw {
-    /// No new connection reaches the peer, with this error.
-    Cut(String),
-    /// Its round trips are too long.
-    Slow,
-    /// Its bandwidth is too low for any use.
-    Narrow,
-    /// Live traffic has queued on it, and this was its time.
-    Overloaded(Duration),
-}
 
 /// What the rules need to know beyond the link.
 pub(super) struct LinkContext<'a> {
@@ -60,16 +48,14 @@ pub(super) struct LinkContext<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) contact: Contact,
-    /// The node through which the peer is reached instead.
-    pub(super) relay: Option<NodeId>,
-    pub(super) flaw: Option<Flaw>,
+    pub(super) state: LinkState,
     /// The time of the path that was better. It is not measured again, because that path now has
     /// this link's load.
     better_time: Duration,
     /// The result of the last measurement.
     pub(super) time: Duration,
-    /// Since when every measurement has found the link good.
-    pub(super) good_since: Option<Instant>,
+    /// Whether the last measurement found the link good.
+    pub(super) has_proved_good: bool,
     /// How long the link must be good before it loses its flaw.
     pub(super) hold: Duration,
     /// When it last lost a flaw.
@@ -124,14 +110,14 @@ impl Link {
         self.contact.is_prompt(limits, now)
             && !self.contact.was_stuck(limits.late, now)
             && self.contact.saturated_time(limits, now).is_none()
-            && self.flaw.is_none()
+            && self.state.flaw().is_none()
             && self.measurement.is_none()
     }
 
     /// The link's time, if it was left for its load, or if live traffic still queues on it.
     pub(super) fn overload_time(&self, limits: &Thresholds, now: Instant) -> Option<Duration> {
-        match self.flaw {
-            Some(Flaw::Overloaded(time)) => Some(time),
+        match self.state.flaw() {
+            Some(&Flaw::Overloaded(time)) => Some(time),
             _ => self.contact.saturated_time(limits, now),
         }
     }
@@ -144,12 +130,12 @@ impl Link {
         // relay that is out of service as slow counts as failed.
         let silence_max = if context.are_most_starved { limits.lasting } else { limits.late };
         let is_silent = !self.contact.has_responded(silence_max, now);
-        let has_relay_failed = self.relay.is_some() && context.relay_time.is_none();
+        let has_relay_failed = self.state.relay().is_some() && context.relay_time.is_none();
         let is_urgent = is_silent || has_relay_failed;
 
         // A silent peer that no other node reaches is down, and costs no probes.
         let could_help = |path: &Path| !is_silent || matches!(path, Path::Relay(_));
-        let has_choice = self.relay.is_some() || context.paths.iter().any(could_help);
+        let has_choice = self.state.relay().is_some() || context.paths.iter().any(could_help);
 
         // What was measured while the route still worked is outdated now.
         let began_before_failure = self.measurement.as_ref().is_some_and(|it| !it.is_urgent);
@@ -185,7 +171,7 @@ impl Link {
             || is_slow
             || is_stuck
             || is_saturated
-            || self.flaw.is_some()
+            || self.state.flaw().is_some()
             || context.is_node_suspect;
 
         let has_new_path = context.paths.len() > self.path_count;
@@ -204,7 +190,7 @@ impl Link {
 
         // The pulses of a relayed peer say nothing about its direct link.
         let round_trip =
-            if self.relay.is_none() { self.contact.round_trip } else { Duration::ZERO };
+            if self.state.relay().is_none() { self.contact.round_trip } else { Duration::ZERO };
         // Probes go on until one is clearly quicker than a good link must be.
         let mut enough = (limits.down * 2 / 3).max(2 * round_trip);
 
@@ -230,8 +216,8 @@ impl Link {
             return None;
         }
 
-        let time = match self.flaw {
-            Some(Flaw::Overloaded(time)) => time.max(context.store_time),
+        let time = match self.state.flaw() {
+            Some(&Flaw::Overloaded(time)) => time.max(context.store_time),
             Some(_) => return None,
             None => {
                 let own = self.contact.saturated_time(context.limits, context.now);
@@ -260,7 +246,7 @@ impl Link {
         }
 
         // A slow handshake is harmless on a link that is in use and works.
-        let is_relayed = self.relay.is_some();
+        let is_relayed = self.state.relay().is_some();
         let is_unreachable = findings.is_cut && (is_urgent || is_relayed);
         if findings.is_wide && !findings.is_slow && !is_unreachable {
             return Some(Verdict::Good);
@@ -287,13 +273,14 @@ impl Link {
 
         // The pulses of a relayed peer say nothing about its direct link, so the round trip is
         // estimated from the handshakes of a new connection, which take two.
-        let round_trip = match self.relay {
+        let round_trip = match self.state.relay() {
             None => self.contact.round_trip,
             Some(_) => measurement.connect_time().unwrap_or_default() / 2,
         };
         // For the same reason, a relayed link never counts as slow. Its latency shows in the time
         // that a connection takes, and so it counts as cut.
-        let is_slow = self.relay.is_none() && self.contact.is_slow() && !context.are_most_starved;
+        let is_slow =
+            self.state.relay().is_none() && self.contact.is_slow() && !context.are_most_starved;
 
         let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;
         if age < warm_up {
@@ -326,7 +313,7 @@ impl Link {
     /// ratio for which it was left, so that it does not flap at the threshold. The caller also
     /// accepts any time that was `enough` for the probes, which decides beside a fast path.
     fn good_time(&self, context: &LinkContext) -> Duration {
-        match self.flaw {
+        match self.state.flaw() {
             None => context.limits.down,
             // The load decides (`time_for_load`). This only excludes a link that has become far
             // worse.
@@ -477,9 +464,9 @@ impl Link {
     /// The flaw of a link whose bandwidth was found too low.
     fn lack_of_bandwidth(&self, measurement: &Measurement, limits: &Thresholds) -> Flaw {
         let is_good_without_load = measurement.time_for_load.is_some() && self.time <= limits.down;
-        match self.flaw {
+        match self.state.flaw() {
             // The first time stays, or a link that improves slowly would never be twice as fast.
-            Some(Flaw::Overloaded(time)) => Flaw::Overloaded(time),
+            Some(&Flaw::Overloaded(time)) => Flaw::Overloaded(time),
             _ if is_good_without_load => Flaw::Overloaded(self.time),
             _ => Flaw::Narrow,
         }
@@ -488,7 +475,7 @@ impl Link {
     /// Chooses a route while the present relay does not work.
     fn replace_relay(&self, measurement: &Measurement, context: &LinkContext) -> Option<Verdict> {
         if let Some(relay) = measurement.working_relay() {
-            let is_present_relay = self.relay == Some(relay);
+            let is_present_relay = self.state.relay() == Some(relay);
             return Some(if is_present_relay { Verdict::Poor } else { Verdict::UseRelay(relay) });
         }
 
@@ -501,7 +488,7 @@ impl Link {
 
     pub(super) fn set_flaw(&mut self, flaw: Flaw, better_time: Duration, now: Instant) {
         // The hold doubles with each relapse, so that a flapping link seldom moves the traffic.
-        if self.flaw.is_none() {
+        if self.state.flaw().is_none() {
             let is_relapse = is_within(self.returned, Thresholds::STABLE_AFTER, now);
             self.hold = if is_relapse {
                 Thresholds::HOLD_MAX.min(2 * self.hold)
@@ -510,9 +497,8 @@ impl Link {
             };
         }
 
-        self.flaw = Some(flaw);
+        self.state.find_flaw(flaw);
         self.better_time = better_time;
-        self.good_since = None;
     }
 
     /// Ends a measurement, and changes the route if its verdict asks for that.
@@ -524,20 +510,17 @@ impl Link {
         actions: &mut Vec<Action>,
     ) {
         let LinkContext { peer, now, .. } = *context;
-        let relay_before = self.relay;
+        let relay_before = self.state.relay();
 
-        if verdict == Verdict::Good {
-            self.good_since.get_or_insert(now);
-        } else {
-            self.good_since = None;
+        self.has_proved_good = verdict == Verdict::Good;
+        match verdict {
+            Verdict::Good => self.state.find_good(now),
+            Verdict::Poor | Verdict::Return => self.state.find_poor(),
+            Verdict::UseRelay(relay) => self.state.use_relay(relay),
         }
 
-        let may_return = verdict == Verdict::Return || self.is_hold_over(is_urgent, context);
-        if let Verdict::UseRelay(relay) = verdict {
-            self.relay = Some(relay);
-        } else if self.flaw.is_some() && may_return {
-            self.flaw = None;
-            self.relay = None;
+        if verdict == Verdict::Return || self.is_hold_over(is_urgent, context) {
+            self.state = LinkState::Direct;
             self.returned = Some(now);
         }
 
@@ -546,18 +529,18 @@ impl Link {
         self.pause = self.next_pause(verdict);
         actions.push(Action::EndProbes(peer));
 
-        if self.relay != relay_before {
+        if self.state.relay() != relay_before {
             // The round trips and the queue so far were those of the former route.
             self.contact.slow_since = None;
             self.contact.queue = None;
-            actions.push(Action::Route { peer, via: self.relay });
+            actions.push(Action::Route { peer, via: self.state.relay() });
         }
     }
 
     /// Whether the link has been good for long enough. The hold is cut short if the relay has
     /// failed, or if the link has been good twice while another one is stuck.
     fn is_hold_over(&self, is_urgent: bool, context: &LinkContext) -> bool {
-        let Some(since) = self.good_since else { return false };
+        let Some(since) = self.state.holding_since() else { return false };
         let was_good_before = since < context.now;
 
         context.now - since >= self.hold
@@ -567,13 +550,12 @@ impl Link {
 
     /// How much of its hold is left, in whole seconds, if the link has a flaw but is good again.
     pub(super) fn hold_left(&self, now: Instant) -> Option<Duration> {
-        self.flaw.as_ref()?;
-        let left = self.hold.saturating_sub(now - self.good_since?);
+        let left = self.hold.saturating_sub(now - self.state.holding_since()?);
         Some(Duration::from_secs(left.as_secs() + 1))
     }
 
     fn next_pause(&self, verdict: Verdict) -> Duration {
-        match self.flaw {
+        match self.state.flaw() {
             // No path is better, and probes only add load, so they become rarer.
             None if verdict != Verdict::Good => {
                 (2 * self.pause).clamp(4 * Thresholds::PAUSE_MIN, Thresholds::PAUSE_MAX)

@@ -177,7 +177,7 @@ impl Machine {
             let before = self.states.get(&peer.node).copied();
 
             let state = if self.is_up(&link.contact, before, is_lenient, now) {
-                link.relay.map_or(State::Direct, State::Relayed)
+                link.state.relay().map_or(State::Direct, State::Relayed)
             } else if before.is_some() {
                 State::Down
             } else {

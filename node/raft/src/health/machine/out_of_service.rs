@@ -125,7 +125,7 @@ impl Machine {
     fn judge_slowness(&self, now: Instant) -> bool {
         // This also holds without any direct link, so a slow node that loses its last peer for a
         // moment stays slow.
-        let all_direct_links_are_bad = self.direct_links().all(|link| link.flaw.is_some());
+        let all_direct_links_are_bad = self.direct_links().all(|link| link.state.flaw().is_some());
         let has_direct_link = self.direct_links().next().is_some();
 
         // Leaving service helps only if the other two zones can serve without this node. The review

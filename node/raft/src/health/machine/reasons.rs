@@ -8,7 +8,8 @@ use tristream_proto::domain::NodeId;
 
 use super::{Machine, State};
 use crate::health::Outage;
-use crate::health::link::{Flaw, Link};
+use crate::health::link::Link;
+use crate::health::link_state::Flaw;
 
 impl Machine {
     pub(super) fn peer_reason(
@@ -37,7 +38,7 @@ impl Machine {
             State::Direct if before == Some(State::Down) => {
                 format!("regained {name}, because it responded to a pulse")
             }
-            State::Direct if link.good_since.is_some() => {
+            State::Direct if link.has_proved_good => {
                 format!("stopped relaying to {name}, because the direct link works again")
             }
             State::Direct => format!("stopped relaying to {name}, because the relay failed"),
@@ -91,7 +92,7 @@ impl Machine {
     }
 
     fn relay_warning(&self, peer: &Member, link: &Link, relay: NodeId) -> String {
-        let cause = if link.good_since.is_some() {
+        let cause = if link.state.holding_since().is_some() {
             format!("the direct link has been back for less than {} s", link.hold.as_secs())
         } else {
             let (cause, remedy) = self.flaw(peer, link);
@@ -103,7 +104,7 @@ impl Machine {
     }
 
     fn flaw(&self, peer: &Member, link: &Link) -> (String, &'static str) {
-        match &link.flaw {
+        match link.state.flaw() {
             Some(Flaw::Cut(why)) => (
                 format!("it does not respond at {} ({why})", peer.peer),
                 "correct the address, or check what blocks it",
@@ -128,9 +129,9 @@ impl Machine {
 
     fn slowness(&self) -> String {
         let limit = self.limits.round_trip_max.as_millis();
-        let are_all_slow = self.direct_links().all(|link| link.flaw == Some(Flaw::Slow));
+        let are_all_slow = self.direct_links().all(|link| link.state.flaw() == Some(&Flaw::Slow));
         let is_one_overloaded =
-            self.direct_links().any(|link| matches!(link.flaw, Some(Flaw::Overloaded(_))));
+            self.direct_links().any(|link| matches!(link.state.flaw(), Some(Flaw::Overloaded(_))));
 
         if is_one_overloaded {
             "the links to the other zones cannot carry the load".to_owned()

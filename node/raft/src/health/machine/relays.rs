@@ -15,14 +15,17 @@ use tristream_proto::domain::NodeId;
 
 use super::Machine;
 use crate::health::contact::{Contact, is_within};
-use crate::health::link::{Flaw, Link, LinkContext};
+use crate::health::link::{Link, LinkContext};
+use crate::health::link_state::{Flaw, LinkState};
 use crate::health::{Action, Path, Thresholds};
 
 impl Machine {
     /// The peers to which this node can relay.
     pub(crate) fn reaches(&self, now: Instant) -> Vec<u64> {
         self.peers()
-            .filter(|(_, link)| link.relay.is_none() && link.contact.is_prompt(&self.limits, now))
+            .filter(|(_, link)| {
+                link.state.relay().is_none() && link.contact.is_prompt(&self.limits, now)
+            })
             .map(|(peer, _)| peer.node.0)
             .collect()
     }
@@ -64,13 +67,13 @@ impl Machine {
         let are_most_starved = self.are_most_zones_starved();
         let is_starved_alone = !are_most_starved && self.process.has_starved_for(limits.lasting);
 
-        for link in self.links.values_mut().filter(|link| link.relay.is_none()) {
-            let is_slow_like_all = are_most_starved && link.flaw == Some(Flaw::Slow);
+        for link in self.links.values_mut().filter(|link| link.state.relay().is_none()) {
+            let is_slow_like_all = are_most_starved && link.state.flaw() == Some(&Flaw::Slow);
             let is_late = link.contact.is_slow() || !link.contact.has_responded(limits.down, now);
 
             if !were_other_zones_connected || is_slow_like_all {
                 // A flaw means that something else is better, and now nothing is.
-                link.flaw = None;
+                link.state = LinkState::Direct;
             } else if is_starved_alone && is_late {
                 // A starved process cannot measure, and need not: it knows that it is the cause.
                 link.set_flaw(Flaw::Slow, limits.down, now);
@@ -90,14 +93,17 @@ impl Machine {
 
         // If a bad link has no relay and its peer is not at fault, this node may be. Its other
         // direct links are then measured too.
-        let unexplained =
-            || self.direct_links().filter(|link| link.flaw.is_some() && !link.contact.is_peer_slow);
+        let unexplained = || {
+            self.direct_links()
+                .filter(|link| link.state.flaw().is_some() && !link.contact.is_peer_slow)
+        };
         let has_unexplained_flaw = unexplained().next().is_some();
         let overload = unexplained().find_map(|link| link.overload_time(&limits, now));
 
         for peer in members.others().map(|member| member.node) {
             let Some(link) = self.links.get(&peer) else { continue };
-            let is_direct_to_other_zone = link.relay.is_none() && self.is_in_other_zone(peer);
+            let is_direct_to_other_zone =
+                link.state.relay().is_none() && self.is_in_other_zone(peer);
             let is_node_suspect = has_unexplained_flaw && is_direct_to_other_zone;
             if link.is_healthy(&limits, now) && !is_node_suspect {
                 continue;
@@ -113,7 +119,7 @@ impl Machine {
                 now,
                 paths,
                 usual_round_trip: self.usual_round_trip(peer, now),
-                relay_time: link.relay.and_then(|relay| self.time_to_relay(relay, now)),
+                relay_time: link.state.relay().and_then(|relay| self.time_to_relay(relay, now)),
                 is_node_suspect,
                 suspect_overload: if is_node_suspect { overload } else { None },
                 store_time: self.store_rate.time(limits.pulse),
@@ -123,12 +129,12 @@ impl Machine {
                 are_most_starved: self.are_most_zones_starved(),
             };
             let link = self.links.entry(peer).or_default();
-            let relay_before = link.relay;
+            let relay_before = link.state.relay();
             link.tick(&context, actions);
 
             // A relay that has just been better is no longer as narrow as it may once have been.
-            if let Some(relay) = link.relay
-                && link.relay != relay_before
+            if let Some(relay) = link.state.relay()
+                && link.state.relay() != relay_before
             {
                 self.links.entry(relay).or_default().time = Duration::ZERO;
             }
@@ -165,7 +171,7 @@ impl Machine {
         for (relay, to_relay) in self.peers() {
             let responds = to_relay.contact.has_responded(self.limits.late, now);
             let reaches_target = to_relay.contact.reaches.contains(&target.0);
-            let would_loop = to_relay.relay == Some(target);
+            let would_loop = to_relay.state.relay() == Some(target);
             // A slow relay is no better than a slow link, but better than none.
             let could_be_better = is_target_silent || !to_relay.contact.is_slow();
 
@@ -180,8 +186,8 @@ impl Machine {
 
         // Prefer a node in service, then the present relay, then a link without a flaw.
         relays.sort_by_cached_key(|(relay, to_relay)| {
-            let is_new = link.relay != Some(relay.node);
-            (to_relay.contact.is_peer_slow, is_new, to_relay.flaw.is_some())
+            let is_new = link.state.relay() != Some(relay.node);
+            (to_relay.contact.is_peer_slow, is_new, to_relay.state.flaw().is_some())
         });
 
         let best = relays.into_iter().take(Thresholds::RELAYS_MAX);
