@@ -113,13 +113,13 @@ impl Founding {
 }
 
 /// A data directory that this process has locked.
-pub struct Folder {
+pub struct LockedDirectory {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     _lock: Box<dyn Send + Sync>,
 }
 
-impl Folder {
+impl LockedDirectory {
     /// Locks the data directory, creates it if it is missing, and reads its identity. A directory
     /// without one gets a new identity for `az`, unless it holds a log.
     #[boxed]
@@ -128,7 +128,7 @@ impl Folder {
         entropy: &dyn Entropy,
         dir: &Path,
         az: &str,
-    ) -> anyhow::Result<(Folder, Identity)> {
+    ) -> anyhow::Result<(LockedDirectory, Identity)> {
         let shown = dir.display();
         disk.create_dir_all(dir)
             .with_context(|| format!("cannot create data directory {shown}"))?;
@@ -139,7 +139,7 @@ impl Folder {
             };
             anyhow::Error::new(error).context(format!("data directory {shown} {what}"))
         })?;
-        let directory = Folder { disk, dir: dir.to_owned(), _lock: lock };
+        let directory = LockedDirectory { disk, dir: dir.to_owned(), _lock: lock };
         let names = directory.disk.list(dir).with_context(|| format!("cannot list {shown}"))?;
         if names.iter().any(|name| name == FILE) {
             let identity = directory.identity().await?;
@@ -318,8 +318,8 @@ mod tests {
     use crate::disk::RealDisk;
     use crate::entropy::OsEntropy;
 
-    async fn open(dir: &Path, az: &str) -> anyhow::Result<(Folder, Identity)> {
-        Folder::open(Arc::new(RealDisk), &OsEntropy, dir, az).await
+    async fn open(dir: &Path, az: &str) -> anyhow::Result<(LockedDirectory, Identity)> {
+        LockedDirectory::open(Arc::new(RealDisk), &OsEntropy, dir, az).await
     }
 
     #[tokio::test]

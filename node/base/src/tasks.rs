@@ -62,7 +62,7 @@ pub enum Kind {
 
 /// What happens to the node when a task of the kind fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum OnFailure {
     /// The node stops: going on could break a promise.
     StopNode,
     /// The node logs the failure and goes on.
@@ -71,7 +71,7 @@ pub enum Fate {
 
 impl Kind {
     /// What a failure of this kind means for the node.
-    pub fn fate(self) -> Fate {
+    pub fn on_failure(self) -> OnFailure {
         match self {
             Kind::Boot
             | Kind::Committer
@@ -83,8 +83,8 @@ impl Kind {
             | Kind::Resharder
             | Kind::Metadata
             | Kind::Failover
-            | Kind::Listener => Fate::StopNode,
-            Kind::PeerStream | Kind::Connection | Kind::Helper => Fate::LogOnly,
+            | Kind::Listener => OnFailure::StopNode,
+            Kind::PeerStream | Kind::Connection | Kind::Helper => OnFailure::LogOnly,
         }
     }
 }
@@ -273,9 +273,9 @@ impl Tasks {
 
     /// Reports that a task of `kind` failed.
     pub fn failed(&self, kind: Kind, reason: impl std::fmt::Display) {
-        match kind.fate() {
-            Fate::LogOnly => tracing::warn!(?kind, %reason, "task failed"),
-            Fate::StopNode => {
+        match kind.on_failure() {
+            OnFailure::LogOnly => tracing::warn!(?kind, %reason, "task failed"),
+            OnFailure::StopNode => {
                 tracing::error!(?kind, %reason, "task failed, stopping the node");
                 let reason = format!("{kind:?}: {reason}");
                 self.failure.send_if_modified(|first| {

@@ -19,7 +19,7 @@ use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 
-use crate::identity::Folder;
+use crate::identity::LockedDirectory;
 
 /// The file of marks in the data directory.
 pub const FILE: &str = "marks";
@@ -110,7 +110,7 @@ impl Witness {
 
     /// Reads the file of marks, if there is one.
     #[boxed]
-    pub async fn load(&self, directory: &Folder) {
+    pub async fn load(&self, directory: &LockedDirectory) {
         match directory.read(FILE).await.map(|bytes| Marks::decode(&bytes)) {
             Ok(Some(marks)) => self.state.send_modify(|state| state.marks = marks),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

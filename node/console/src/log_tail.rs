@@ -108,7 +108,7 @@ impl Console {
         let uncommitted = (committed.map_or(first, |it| it + 1)..).map_while(|it| log.id(it));
         let acknowledged = uncommitted
             .take(UNCOMMITTED_MAX)
-            .filter(|id| groups.copies().ack(group, *id).is_some());
+            .filter(|id| groups.ack_tracker().ack(group, *id).is_some());
 
         let name = |node| members.get(node).map(|member| &member.name);
         let terms =
@@ -124,7 +124,7 @@ impl Console {
             "on_disk": log.durable(),
             "committed": committed,
             "acknowledged_early": Value::from_iter(acknowledged.map(|id| id.index)),
-            "durability": groups.copies().levels().in_force,
+            "durability": groups.ack_tracker().levels().in_force,
             "faults": self.parts.faults.as_ref().map(|faults| faults.list_all()),
             "puts": puts,
         }))

@@ -103,14 +103,14 @@ impl Console {
             warnings: parts.metrics.warnings().texts(),
             changes: parts
                 .groups
-                .neighbours()
+                .liveness()
                 .changes()
                 .into_iter()
                 .map(|it| (it.age_ms, it.text))
                 .collect(),
             damaged: parts.log.faulty().len(),
             is_disk_low: parts.groups.room().storage().is_some_and(|disk| disk.is_low),
-            durability: parts.groups.copies().levels().set.to_string(),
+            durability: parts.groups.ack_tracker().levels().set.to_string(),
             drained_ms: parts.groups.drained_for().as_millis() as u64,
             zone_delay_ms: parts.metrics.zone_delay_ms(),
             local_bytes: parts.router.archive().map(|_| parts.groups.stored_bytes()),

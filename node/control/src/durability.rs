@@ -32,7 +32,7 @@ pub fn start(
     tasks: &Tasks,
 ) {
     let put_in_force = move |in_force, objection: Option<String>| {
-        groups.copies().set_levels(Levels { set, in_force });
+        groups.ack_tracker().set_levels(Levels { set, in_force });
         metrics.set_durability(set, in_force);
         match objection {
             Some(objection) => metrics.warnings().set(SUBJECT, objection),

@@ -19,14 +19,14 @@ use anyhow::bail;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 use tristream_base::entropy::Entropy;
-use tristream_base::identity::{FORMAT_JOINED, Folder, Founder, Founding, Identity};
+use tristream_base::identity::{FORMAT_JOINED, Founder, Founding, Identity, LockedDirectory};
 use tristream_base::net::{PeerChannel, Repeated};
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::peer_client::PeerClient;
 use tristream_proto::wire::refusal::Kind;
 
-pub use probe::SelfPortrait;
+pub use probe::ProbeResponder;
 #[doc(hidden)]
 pub use refusal::Stop;
 use refusal::{Refusal, restore_advice};
@@ -145,14 +145,14 @@ fn document(cluster: String, me: &Identity, responses: &Responses) -> Founding {
 /// Probes the other nodes until this directory belongs to a cluster. `waits` receives the reason
 /// for the wait.
 pub async fn join_or_found(
-    directory: &Folder,
-    portrait: &SelfPortrait,
+    directory: &LockedDirectory,
+    probe_responder: &ProbeResponder,
     arrival: &Arrival,
     (zones, others): (&[&str], &Others),
     entropy: &dyn Entropy,
     waits: impl Fn(&str),
 ) -> anyhow::Result<()> {
-    let me = portrait.identity();
+    let me = probe_responder.identity();
     if me.founding.is_some() {
         return Ok(());
     }
@@ -160,7 +160,7 @@ pub async fn join_or_found(
         tracing::info!("empty data directory: waiting for the other nodes to found a cluster");
     }
 
-    let zones = if portrait.address.is_none() { zones } else { &[] };
+    let zones = if probe_responder.address.is_none() { zones } else { &[] };
     let began = Instant::now();
     let mut reports = Repeated::default();
     let mut has_applied = false;
@@ -195,7 +195,7 @@ pub async fn join_or_found(
                 if !std::mem::replace(&mut has_applied, true) {
                     tracing::info!("asking the cluster to admit this node");
                 }
-                missing.extend(apply(others, &me, portrait).await.err());
+                missing.extend(apply(others, &me, probe_responder).await.err());
                 waits(&missing.join("; "));
             }
             Step::Refuse(why) => bail!(why),
@@ -234,19 +234,23 @@ pub async fn join_or_found(
 
     // Persist the identity before a peer sees it, because a founder that lost its document could
     // found a second cluster.
-    portrait.change(directory, |saved| *saved = identity).await?;
+    probe_responder.change(directory, |saved| *saved = identity).await?;
     tracing::info!(%cluster, "this node belongs to a cluster");
     Ok(())
 }
 
 /// Asks the other nodes in turn to admit this one. The error is the reason of the metadata leader,
 /// if there is one.
-async fn apply(others: &Others, me: &Identity, portrait: &SelfPortrait) -> Result<(), String> {
+async fn apply(
+    others: &Others,
+    me: &Identity,
+    probe_responder: &ProbeResponder,
+) -> Result<(), String> {
     let request = wire::JoinRequest {
         az: me.az.clone(),
         nonce: me.nonce.clone(),
-        cluster_version_max: portrait.cluster_version_max,
-        address: portrait.address.clone().map(Into::into),
+        cluster_version_max: probe_responder.cluster_version_max,
+        address: probe_responder.address.clone().map(Into::into),
         is_forwarded: false,
     };
     let mut why = "the metadata group has no leader, and a join needs both other nodes. If two nodes are gone for \

@@ -30,7 +30,7 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::sleep;
 use tristream_archive::Archive;
 use tristream_base::disk::Open;
-use tristream_base::identity::Folder;
+use tristream_base::identity::LockedDirectory;
 use tristream_base::members::{Roster, Successor};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::world::World;
@@ -43,7 +43,7 @@ use tristream_state::metadata::offline;
 use tristream_state::shard::salvage::{self, End};
 use tristream_state::table_group;
 
-use crate::founding::{SelfPortrait, Stop};
+use crate::founding::{ProbeResponder, Stop};
 use plan::Plan;
 
 /// A node that stops with this reason must be started again.
@@ -112,8 +112,8 @@ type Replicas = BTreeMap<GroupId, (Remains, End)>;
 
 /// This node's part in recoveries.
 pub struct Recovery {
-    directory: Arc<Folder>,
-    portrait: SelfPortrait,
+    directory: Arc<LockedDirectory>,
+    probe_responder: ProbeResponder,
     roster: Roster,
     log: Log,
     archive: Option<Archive>,
@@ -137,8 +137,8 @@ impl Recovery {
     /// returned.
     #[boxed]
     pub async fn open(
-        directory: Arc<Folder>,
-        portrait: SelfPortrait,
+        directory: Arc<LockedDirectory>,
+        probe_responder: ProbeResponder,
         roster: Roster,
         log: Log,
         archive: Option<Archive>,
@@ -163,7 +163,7 @@ impl Recovery {
         let pending = Mutex::new(pending);
         Ok(Arc::new(Recovery {
             directory,
-            portrait,
+            probe_responder,
             roster,
             log,
             archive,
@@ -236,7 +236,7 @@ impl Recovery {
             if is_new {
                 // Allow time to send the response before the node stops.
                 sleep(PAUSE).await;
-                this.portrait.fail(&this.tasks, &Stop::Recovery.error(RESTART));
+                this.probe_responder.fail(&this.tasks, &Stop::Recovery.error(RESTART));
             }
         });
         result.await.context("it is stopping")?.map(drop)
@@ -348,7 +348,7 @@ impl Recovery {
 
         // The lost ids are fenced once `eligibility` has saved their successors.
         self.roster.learn(&view.successors, &view.layout.removed);
-        while self.portrait.identity().successors.len() < view.successors.len() {
+        while self.probe_responder.identity().successors.len() < view.successors.len() {
             sleep(PAUSE / 10).await;
         }
 

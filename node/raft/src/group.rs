@@ -49,7 +49,7 @@ use crate::group::readers::{Reader, Readers};
 use crate::repair::checkpoint_recovery;
 use crate::repair::failed_reads::has_unreadable_tail;
 use crate::repair::repairing_log::{READER_TIMEOUT, RepairingLog};
-use crate::replication::ack_tracker::Copies;
+use crate::replication::ack_tracker::AckTracker;
 use crate::replication::network::Transport;
 use crate::storage::state_machine::{Shared, StateMachine};
 use crate::types::{Command, LeaderId, Types};
@@ -315,8 +315,8 @@ impl<M: Machine> Group<M> {
     }
 
     /// Which nodes have the entries that this one created.
-    pub fn copies(&self) -> &Copies {
-        &self.inner.transport.copies
+    pub fn ack_tracker(&self) -> &AckTracker {
+        &self.inner.transport.ack_tracker
     }
 
     /// The last entry that the newest checkpoint in the local log covers.

@@ -48,11 +48,11 @@ use crate::group::leader_status::{LeaderContact, ReplicaState};
 use crate::group::readers::Readers;
 use crate::group::replica::Replica;
 use crate::group::{Group, Inner};
-use crate::health::peer_liveness::Neighbours;
+use crate::health::peer_liveness::Liveness;
 
 use crate::repair::Repair;
 use crate::repair::repairing_log::RepairingLog;
-use crate::replication::ack_tracker::Copies;
+use crate::replication::ack_tracker::AckTracker;
 use crate::replication::ballots::Ballot;
 use crate::replication::network::{Factory, Transport};
 use crate::storage::founding;
@@ -215,8 +215,8 @@ impl Groups {
             .with_context(|| format!("restoring the state of group {id}"))?;
         let factory = Factory { transport: registry.transport.clone(), group: id };
         let covered = *shared.applied.borrow();
-        let copies = registry.transport.copies.clone();
-        let store = LogStore::new(id, repairing_log.clone(), copies, stamp_ms, covered);
+        let ack_tracker = registry.transport.ack_tracker.clone();
+        let store = LogStore::new(id, repairing_log.clone(), ack_tracker, stamp_ms, covered);
         let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
         let floor = floor::of(&log)?;
 
@@ -296,8 +296,8 @@ impl Groups {
     }
 
     /// Which nodes have the entries that this one created, and its durability.
-    pub fn copies(&self) -> &Copies {
-        &self.inner.transport.copies
+    pub fn ack_tracker(&self) -> &AckTracker {
+        &self.inner.transport.ack_tracker
     }
 
     /// The node's warnings for its operator.
@@ -327,7 +327,7 @@ impl Groups {
     pub fn led_by(&self, id: GroupId) -> Option<NodeId> {
         match self.replica(id) {
             Some(group) if id.is_meta() || !group.is_learner() => group.led_by(),
-            _ => self.neighbours().claimed_leader(id),
+            _ => self.liveness().claimed_leader(id),
         }
     }
 
@@ -506,13 +506,13 @@ impl Groups {
 
     /// Whether this node's disk hangs, so that it could not save a vote.
     pub fn is_stalled(&self) -> bool {
-        self.inner.log.stalled_for() >= self.neighbours().monitor.limits.stalled
+        self.inner.log.stalled_for() >= self.liveness().monitor.limits.stalled
     }
 
     /// Whether this node's links to the other two zones are much worse than the link between those.
     #[doc(hidden)]
     pub fn is_slow(&self) -> bool {
-        self.neighbours().monitor.machine().is_slow
+        self.liveness().monitor.machine().is_slow
     }
 
     /// The group and index of each damaged entry that has not been repaired yet.
@@ -549,7 +549,7 @@ impl Groups {
     }
 
     /// The liveness and the leadership claims of this node's peers.
-    pub fn neighbours(&self) -> &Neighbours {
+    pub fn liveness(&self) -> &Liveness {
         &self.inner.transport.liveness
     }
 
@@ -557,9 +557,9 @@ impl Groups {
     pub fn unled(&self) -> Vec<GroupId> {
         let mut to_check = self.inner.events.unclaimed();
         let has_quorums = if self.inner.voters_differ.load(Ordering::Relaxed) {
-            self.neighbours().iter().all(|(_, peer)| peer.health().responds)
+            self.liveness().iter().all(|(_, peer)| peer.health().responds)
         } else {
-            self.neighbours().are_majority(|peer| peer.health().responds)
+            self.liveness().are_majority(|peer| peer.health().responds)
         };
         if has_quorums {
             to_check.extend(self.inner.transport.failing())

@@ -110,7 +110,7 @@ impl Inbound {
                     }
                     frame = frames.next(), if asked.len() < HEARTBEATS_AT_ONCE_MAX => match frame {
                         Some(Ok(frame)) => {
-                            inbound.groups.neighbours().called(NodeId(hello.node));
+                            inbound.groups.liveness().called(NodeId(hello.node));
                             asked.push(inbound.handle_beat(NodeId(hello.node), frame));
                         }
                         _ => break,
@@ -159,10 +159,10 @@ impl Inbound {
     }
 
     fn handle_pulse(&self, from: NodeId, pulse: wire::Pulse) -> wire::AppendAnswer {
-        let neighbours = self.groups.neighbours();
+        let liveness = self.groups.liveness();
         let changed = |id| self.groups.events().changed(id);
-        let claims_version = neighbours.get(from).map(|peer| peer.record_pulse(pulse, changed));
-        let reaches = neighbours.monitor.machine().reaches(Instant::now());
+        let claims_version = liveness.get(from).map(|peer| peer.record_pulse(pulse, changed));
+        let reaches = liveness.monitor.machine().reaches(Instant::now());
 
         wire::AppendAnswer {
             claims_version,
@@ -171,7 +171,7 @@ impl Inbound {
             drained_ms: self.groups.drained_for().as_millis() as u64,
             reaches,
             gives_way: self.groups.is_slow(),
-            is_out_of_service: neighbours.outage().is_some(),
+            is_out_of_service: liveness.outage().is_some(),
             ..Default::default()
         }
     }
@@ -229,7 +229,7 @@ impl Inbound {
                 let _ = responses.try_send(Ok(response));
             }
         };
-        self.groups.copies().report_to(leader, Box::new(report));
+        self.groups.ack_tracker().report_to(leader, Box::new(report));
     }
 
     /// Reads the Hello with which a stream begins. `None`: the peer was refused.
@@ -242,7 +242,7 @@ impl Inbound {
             Some(Ok(wire::ReplicateFrame { hello: Some(hello), .. })) => {
                 match self.check_hello(&hello) {
                     Ok(()) => {
-                        self.groups.neighbours().called(NodeId(hello.node));
+                        self.groups.liveness().called(NodeId(hello.node));
                         return Some(hello);
                     }
                     Err(status) => status,
@@ -302,7 +302,7 @@ impl Inbound {
     pub async fn vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
         self.check_addressee(message.to)?;
-        self.groups.neighbours().called(NodeId(message.node));
+        self.groups.liveness().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
         // An older release, or a leader that has restarted, sends an ordinary RequestVote. openraft
@@ -329,7 +329,7 @@ impl Inbound {
     pub async fn pre_vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
         self.check_addressee(message.to)?;
-        self.groups.neighbours().called(NodeId(message.node));
+        self.groups.liveness().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
         let response =

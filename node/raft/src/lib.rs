@@ -67,12 +67,12 @@ pub use group::membership::{MoveStep, Stage};
 pub use group::readers::Reader;
 pub use group::{Group, Proposal};
 pub use groups::{Groups, Seed};
-pub use health::peer_liveness::Neighbours;
+pub use health::peer_liveness::Liveness;
 #[doc(hidden)]
 pub use health::{LOST_LEASES, Outage};
 pub use inbound::Inbound;
 pub use quorum::Voters;
-pub use replication::ack_tracker::{Copies, Levels, RECEIPTS_MAX};
+pub use replication::ack_tracker::{AckTracker, Levels, RECEIPTS_MAX};
 #[doc(hidden)]
 pub use replication::ballots::{Ballot, Decision};
 pub use replication::transfers::Transfer;

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tristream_api::http;
 use tristream_archive::Archive;
 use tristream_base::faults::{Faults, FaultyNet, Processes};
-use tristream_base::identity::Folder;
+use tristream_base::identity::LockedDirectory;
 use tristream_base::memory::Budgets;
 use tristream_base::metrics::Metrics;
 use tristream_base::net::{Admission, Listener, Net, Port, SecuredNet};
@@ -37,7 +37,7 @@ use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Trust;
 use tristream_base::world::World;
 use tristream_boxed::boxed;
-use tristream_control::founding::{Arrival, SelfPortrait};
+use tristream_control::founding::{Arrival, ProbeResponder};
 use tristream_control::securing::{self, Keeper};
 use tristream_router::access::PlainHttp;
 use tristream_security::Secrets;
@@ -146,7 +146,7 @@ pub struct Node {
     is_stopping: Arc<AtomicBool>,
     processes: Arc<OnceLock<Box<dyn Processes>>>,
     faults: Option<Faults>,
-    portrait: SelfPortrait,
+    probe_responder: ProbeResponder,
 }
 
 impl Node {
@@ -199,7 +199,7 @@ impl Node {
         let acceptors = Acceptors { admission, metrics: metrics.clone(), ports: addresses.ports() };
 
         // All ports are bound, so a port that is in use has left the data directory untouched.
-        let DataDirectory { keeper, directory, arrival, portrait } =
+        let DataDirectory { keeper, directory, arrival, probe_responder } =
             DataDirectory::open(&config, &world, &trust, &metrics).await?;
 
         // All ports share the guard, which admits and audits requests, and the memory budgets.
@@ -212,7 +212,7 @@ impl Node {
         metrics.register_collector(budgets.responses.clone());
 
         // Serve the peer port. Its services refuse calls until `Boot` fills their slots.
-        let (services, slots) = peer_services(&config, &world, &portrait, &budgets, &tasks);
+        let (services, slots) = peer_services(&config, &world, &probe_responder, &budgets, &tasks);
         let (ready_tx, ready) = watch::channel(Err(readiness::STARTING.to_owned()));
         let (api_tx, api) = watch::channel(None);
         let peer_acceptor = acceptors.on(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
@@ -256,7 +256,7 @@ impl Node {
             config,
             world,
             directory,
-            portrait: portrait.clone(),
+            probe_responder: probe_responder.clone(),
             arrival,
             tasks: tasks.clone(),
             metrics: metrics.clone(),
@@ -302,7 +302,7 @@ impl Node {
             is_stopping,
             processes,
             faults,
-            portrait,
+            probe_responder,
         })
     }
 
@@ -359,7 +359,7 @@ impl Node {
     /// The reason of [`Node::failure`] as a type, if it has one.
     #[doc(hidden)]
     pub fn stop_reason(&self) -> Option<Stop> {
-        self.portrait.stop_reason()
+        self.probe_responder.stop_reason()
     }
 
     /// Graceful shutdown: closes the HTTP ports and finishes their calls, hands the leaderships of
@@ -387,9 +387,9 @@ impl Node {
 /// The locked data directory, and what it says about this node.
 struct DataDirectory {
     keeper: Arc<Keeper>,
-    directory: Arc<Folder>,
+    directory: Arc<LockedDirectory>,
     arrival: Arrival,
-    portrait: SelfPortrait,
+    probe_responder: ProbeResponder,
 }
 
 impl DataDirectory {
@@ -400,10 +400,15 @@ impl DataDirectory {
         trust: &Trust,
         metrics: &Arc<Metrics>,
     ) -> anyhow::Result<DataDirectory> {
-        let (directory, identity) =
-            Folder::open(world.disk.clone(), &*world.entropy, &config.data_dir, &config.az).await?;
+        let (directory, identity) = LockedDirectory::open(
+            world.disk.clone(),
+            &*world.entropy,
+            &config.data_dir,
+            &config.az,
+        )
+        .await?;
         let is_new = identity.founding.is_none();
-        let (portrait, arrival) = entry::arrive(config, world, &directory, identity).await?;
+        let (probe_responder, arrival) = entry::arrive(config, world, &directory, identity).await?;
         let directory = Arc::new(directory);
 
         let settings = securing::Settings {
@@ -420,7 +425,7 @@ impl DataDirectory {
         );
         let keeper = Arc::new(opening.await?);
 
-        Ok(DataDirectory { keeper, directory, arrival, portrait })
+        Ok(DataDirectory { keeper, directory, arrival, probe_responder })
     }
 }
 
@@ -452,13 +457,18 @@ fn enable_faults(
 fn peer_services(
     config: &Config,
     world: &World,
-    portrait: &SelfPortrait,
+    probe_responder: &ProbeResponder,
     budgets: &Budgets,
     tasks: &Tasks,
 ) -> (rpc::Services, rpc::Slots) {
     let put_deadline = Duration::from_millis(config.put_deadline_ms);
-    let (services, slots) =
-        rpc::services(portrait.clone(), put_deadline, budgets.responses.clone(), world, tasks);
+    let (services, slots) = rpc::services(
+        probe_responder.clone(),
+        put_deadline,
+        budgets.responses.clone(),
+        world,
+        tasks,
+    );
     (services.at_home(&config.account, &config.region), slots)
 }
 

@@ -34,7 +34,7 @@ use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 use tristream_base::disk::{Disk, RealDisk};
 use tristream_base::entropy::OsEntropy;
-use tristream_base::identity::{FILE as IDENTITY, FORMAT_JOINED, Folder, Identity};
+use tristream_base::identity::{FILE as IDENTITY, FORMAT_JOINED, Identity, LockedDirectory};
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::Tasks;
 use tristream_cli::backup::Progress;
@@ -239,7 +239,7 @@ async fn write_directory(
     let voters = plan::voters(&old);
     let disk = Arc::new(RealDisk);
     check_unused(dir)?;
-    let (directory, _) = Folder::open(disk.clone(), &OsEntropy, dir, az).await?;
+    let (directory, _) = LockedDirectory::open(disk.clone(), &OsEntropy, dir, az).await?;
     // Again, now that no node or other restore can run on it.
     check_unused(dir)?;
     let identity = Identity {

@@ -8,7 +8,7 @@
 use std::io;
 use std::time::Duration;
 
-use tristream_base::identity::{Folder, Identity};
+use tristream_base::identity::{Identity, LockedDirectory};
 use tristream_base::members::{Members, Roster};
 use tristream_base::tasks::Tasks;
 use tristream_base::witness::{self, Verdict};
@@ -17,7 +17,7 @@ use tristream_log::Shortened;
 use tristream_proto::wire;
 
 use super::refusal::{REJOIN, Refusal, restore_advice};
-use super::{Others, SelfPortrait, Stop, probe_all};
+use super::{Others, ProbeResponder, Stop, probe_all};
 
 /// How often the marks of peers are saved, if they have changed.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
@@ -25,7 +25,10 @@ const SAVE_EVERY: Duration = Duration::from_secs(5);
 /// Refuses a directory that was refused before, for any reason.
 #[doc(hidden)]
 #[boxed]
-pub async fn check_not_refused(directory: &Folder, identity: &Identity) -> anyhow::Result<()> {
+pub async fn check_not_refused(
+    directory: &LockedDirectory,
+    identity: &Identity,
+) -> anyhow::Result<()> {
     match Refusal::load(directory, identity).await? {
         Some(refusal) => Err(refusal.error(directory)),
         None => check_not_stale(directory, identity),
@@ -33,7 +36,7 @@ pub async fn check_not_refused(directory: &Folder, identity: &Identity) -> anyho
 }
 
 /// Refuses a directory that was found stale before.
-pub fn check_not_stale(directory: &Folder, identity: &Identity) -> anyhow::Result<()> {
+pub fn check_not_stale(directory: &LockedDirectory, identity: &Identity) -> anyhow::Result<()> {
     if identity.is_stale { Err(stale(directory)) } else { Ok(()) }
 }
 
@@ -41,18 +44,18 @@ pub fn check_not_stale(directory: &Folder, identity: &Identity) -> anyhow::Resul
 /// responses.
 #[boxed]
 pub async fn ask_peers(
-    directory: &Folder,
-    portrait: &SelfPortrait,
+    directory: &LockedDirectory,
+    probe_responder: &ProbeResponder,
     roster: &Roster,
     others: &Others,
 ) -> anyhow::Result<Vec<wire::ProbeResponse>> {
     let members = roster.now();
-    check_member(directory, portrait, &members).await?;
+    check_member(directory, probe_responder, &members).await?;
     let request = wire::ProbeRequest {
-        az: portrait.identity().az,
+        az: probe_responder.identity().az,
         cluster: members.cluster.clone(),
         node: members.me.0,
-        start: portrait.witness().start(),
+        start: probe_responder.witness().start(),
         ..Default::default()
     };
     let mut responses: Vec<_> = probe_all(others, &request).await.0.into_values().collect();
@@ -60,10 +63,10 @@ pub async fn ask_peers(
     for response in &responses {
         roster.learn_from(response);
     }
-    check_member(directory, portrait, &roster.now()).await?;
-    match responses.iter().try_for_each(|response| portrait.witness().hear(response)) {
+    check_member(directory, probe_responder, &roster.now()).await?;
+    match responses.iter().try_for_each(|response| probe_responder.witness().hear(response)) {
         Ok(()) => Ok(responses),
-        Err(verdict) => Err(condemn(directory, portrait, verdict).await),
+        Err(verdict) => Err(condemn(directory, probe_responder, verdict).await),
     }
 }
 
@@ -71,14 +74,14 @@ pub async fn ask_peers(
 /// and records this start.
 #[boxed]
 pub async fn check_log(
-    directory: &Folder,
-    portrait: &SelfPortrait,
+    directory: &LockedDirectory,
+    probe_responder: &ProbeResponder,
     block: u64,
     responses: &[wire::ProbeResponse],
 ) -> anyhow::Result<()> {
-    match portrait.witness().open(block, responses) {
+    match probe_responder.witness().open(block, responses) {
         Ok(()) => Ok(()),
-        Err(verdict) => Err(condemn(directory, portrait, verdict).await),
+        Err(verdict) => Err(condemn(directory, probe_responder, verdict).await),
     }
 }
 
@@ -86,12 +89,12 @@ pub async fn check_log(
 /// is stale.
 #[boxed]
 pub async fn judge_unopened(
-    directory: &Folder,
-    portrait: &SelfPortrait,
+    directory: &LockedDirectory,
+    probe_responder: &ProbeResponder,
     error: io::Error,
 ) -> anyhow::Error {
     match Shortened::of(&error) {
-        Some(loss) => condemn(directory, portrait, Verdict::Stale).await.context(loss),
+        Some(loss) => condemn(directory, probe_responder, Verdict::Stale).await.context(loss),
         None if error.kind() == io::ErrorKind::InvalidData => {
             let advice = without_rejoin(directory);
             Stop::Damaged.error(format!(
@@ -108,28 +111,28 @@ pub async fn judge_unopened(
 /// This node must stop.
 #[boxed]
 pub async fn keep(
-    directory: &Folder,
-    portrait: &SelfPortrait,
+    directory: &LockedDirectory,
+    probe_responder: &ProbeResponder,
     roster: &Roster,
     tasks: &Tasks,
 ) -> anyhow::Result<()> {
     let stopping = tasks.stopping();
-    let witness = portrait.witness();
+    let witness = probe_responder.witness();
     let mut rosters = roster.watch();
     let mut saved = String::new();
 
     loop {
         let members = rosters.borrow_and_update().clone();
         let is_last = stopping.is_cancelled();
-        check_member(directory, portrait, &members).await?;
+        check_member(directory, probe_responder, &members).await?;
 
         // After a failure the next round tries again. Meanwhile the peers and the metadata log have
         // the same facts.
-        let known = portrait.identity();
+        let known = probe_responder.identity();
         let Members { successors, removed, .. } = &*members;
         if (successors, removed) != (&known.successors, &known.removed) {
             witness.retain(|node| !members.is_gone(node));
-            let changed = portrait.change(directory, |identity| {
+            let changed = probe_responder.change(directory, |identity| {
                 identity.successors = successors.clone();
                 identity.removed = removed.clone();
             });
@@ -154,7 +157,7 @@ pub async fn keep(
         }
         tokio::select! {
             biased;
-            verdict = witness.verdict() => return Err(condemn(directory, portrait, verdict).await),
+            verdict = witness.verdict() => return Err(condemn(directory, probe_responder, verdict).await),
             () = stopping.cancelled() => {}
             _ = rosters.changed() => {}
             () = tasks.tick(SAVE_EVERY) => {}
@@ -164,32 +167,38 @@ pub async fn keep(
 
 /// Refuses the directory of a node that was replaced, removed or given up.
 async fn check_member(
-    directory: &Folder,
-    portrait: &SelfPortrait,
+    directory: &LockedDirectory,
+    probe_responder: &ProbeResponder,
     members: &Members,
 ) -> anyhow::Result<()> {
     if !members.is_gone(members.me) {
         return Ok(());
     }
-    let refusal = Refusal::of_former(&portrait.identity(), &members.successors, &members.removed);
+    let refusal =
+        Refusal::of_former(&probe_responder.identity(), &members.successors, &members.removed);
     refusal.store(directory).await;
     Err(refusal.error(directory))
 }
 
-async fn condemn(directory: &Folder, portrait: &SelfPortrait, verdict: Verdict) -> anyhow::Error {
+async fn condemn(
+    directory: &LockedDirectory,
+    probe_responder: &ProbeResponder,
+    verdict: Verdict,
+) -> anyhow::Error {
     if verdict == Verdict::Duplicate {
         // The other process may have voted and acknowledged under this id.
-        let refusal = Refusal::of_copy(&portrait.identity());
+        let refusal = Refusal::of_copy(&probe_responder.identity());
         refusal.store(directory).await;
         return refusal.error(directory);
     }
-    if let Err(error) = portrait.change(directory, |identity| identity.is_stale = true).await {
+    if let Err(error) = probe_responder.change(directory, |identity| identity.is_stale = true).await
+    {
         tracing::warn!(error = format!("{error:#}"), "cannot mark the data directory as stale");
     }
     stale(directory)
 }
 
-fn stale(directory: &Folder) -> anyhow::Error {
+fn stale(directory: &LockedDirectory) -> anyhow::Error {
     Stop::Stale.error(format!(
         "data directory {} is stale: this node had written more than it holds, so it is an older copy or its disk lost \
          writes. Its vote could undo acknowledged records. Use the current directory, or {REJOIN}. {}",
@@ -199,7 +208,7 @@ fn stale(directory: &Folder) -> anyhow::Error {
 }
 
 /// Advice for the operator in case a rejoin cannot succeed.
-fn without_rejoin(directory: &Folder) -> String {
+fn without_rejoin(directory: &LockedDirectory) -> String {
     format!(
         "A rejoin needs the nodes of both other zones. If one of them is refused too, run `tristream recover`; if all \
          are, {}",

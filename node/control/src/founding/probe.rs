@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use tristream_base::identity::{Folder, Founder, Founding, Identity};
+use tristream_base::identity::{Founder, Founding, Identity, LockedDirectory};
 use tristream_base::members::Address;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::witness::Witness;
@@ -19,7 +19,7 @@ use super::Stop;
 
 /// The identity that this node shows to peers; the peer service has a clone.
 #[derive(Clone)]
-pub struct SelfPortrait {
+pub struct ProbeResponder {
     identity: Arc<RwLock<Identity>>,
     pub(super) cluster_version_max: u32,
     durability: Durability,
@@ -31,10 +31,10 @@ pub struct SelfPortrait {
     pub(super) address: Option<Address>,
 }
 
-impl SelfPortrait {
+impl ProbeResponder {
     /// Shows this identity, and the newest cluster version that this node speaks.
-    pub fn new(identity: Identity, cluster_version_max: u32) -> SelfPortrait {
-        SelfPortrait {
+    pub fn new(identity: Identity, cluster_version_max: u32) -> ProbeResponder {
+        ProbeResponder {
             identity: Arc::new(RwLock::new(identity)),
             cluster_version_max,
             durability: Durability::default(),
@@ -53,18 +53,18 @@ impl SelfPortrait {
         durability: Durability,
         witness: Witness,
         is_rejoining: bool,
-    ) -> SelfPortrait {
-        SelfPortrait { durability, witness, is_rejoining, ..self }
+    ) -> ProbeResponder {
+        ProbeResponder { durability, witness, is_rejoining, ..self }
     }
 
     /// Also shows the name of a node that is not named after its zone.
-    pub fn at(self, address: Option<Address>) -> SelfPortrait {
-        SelfPortrait { address, ..self }
+    pub fn at(self, address: Option<Address>) -> ProbeResponder {
+        ProbeResponder { address, ..self }
     }
 
     /// Also shows this node's own values of the settings that the cluster stores.
-    pub fn set_to(self, settings: &SharedSettings) -> SelfPortrait {
-        SelfPortrait { settings: settings.to_json(), ..self }
+    pub fn set_to(self, settings: &SharedSettings) -> ProbeResponder {
+        ProbeResponder { settings: settings.to_json(), ..self }
     }
 
     /// The current identity.
@@ -84,7 +84,7 @@ impl SelfPortrait {
         tasks.failed(Kind::Boot, format!("{error:#}"));
     }
 
-    /// The reason that [`SelfPortrait::fail`] has remembered.
+    /// The reason that [`ProbeResponder::fail`] has remembered.
     #[doc(hidden)]
     pub fn stop_reason(&self) -> Option<Stop> {
         self.stop.get().copied().flatten()
@@ -93,7 +93,7 @@ impl SelfPortrait {
     /// Saves a changed identity, and then shows it to peers. Must not be called concurrently.
     pub async fn change(
         &self,
-        directory: &Folder,
+        directory: &LockedDirectory,
         change: impl FnOnce(&mut Identity),
     ) -> anyhow::Result<()> {
         let mut identity = self.identity();

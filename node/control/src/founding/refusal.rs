@@ -9,7 +9,7 @@ use std::io;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
-use tristream_base::identity::{Folder, Identity, REFUSED_FILE};
+use tristream_base::identity::{Identity, LockedDirectory, REFUSED_FILE};
 use tristream_base::members::{Successor, admissions, succession};
 use tristream_proto::domain::NodeId;
 use tristream_proto::domain::admissions::has_further_recovery;
@@ -109,7 +109,7 @@ impl Refusal {
 
     /// The stored refusal of the directory that has the identity `own`.
     pub(super) async fn load(
-        directory: &Folder,
+        directory: &LockedDirectory,
         own: &Identity,
     ) -> anyhow::Result<Option<Refusal>> {
         let path = directory.path().join(REFUSED_FILE);
@@ -128,7 +128,7 @@ impl Refusal {
     }
 
     /// Makes the refusal durable. The directory is refused now even if that fails.
-    pub(super) async fn store(&self, directory: &Folder) {
+    pub(super) async fn store(&self, directory: &LockedDirectory) {
         let write =
             async { anyhow::Ok(directory.write(REFUSED_FILE, toml::to_string(self)?).await?) };
         if let Err(error) = write.await {
@@ -142,7 +142,7 @@ impl Refusal {
     }
 
     /// The error with which the node stops.
-    pub(super) fn error(&self, directory: &Folder) -> anyhow::Error {
+    pub(super) fn error(&self, directory: &LockedDirectory) -> anyhow::Error {
         let dir = directory.path().display();
         let restore = restore_advice(directory.path());
         let fate = match self.successor {
@@ -238,7 +238,10 @@ mod tests {
         for seed in 0..16 {
             let disk = SimulatedDisk::new();
             let open = async |disk: SimulatedDisk| {
-                Folder::open(Arc::new(disk), &OsEntropy, "data".as_ref(), "az-b").await.unwrap().0
+                LockedDirectory::open(Arc::new(disk), &OsEntropy, "data".as_ref(), "az-b")
+                    .await
+                    .unwrap()
+                    .0
             };
             Refusal::of_copy(&own).store(&open(disk.restarted()).await).await;
             disk.power_loss(seed);

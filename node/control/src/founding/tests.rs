@@ -23,7 +23,7 @@ fn founded(cluster: &str) -> [Identity; 3] {
 }
 
 fn responses(of: &[&Identity]) -> Responses {
-    of.iter().map(|i| (i.az.clone(), SelfPortrait::new((*i).clone(), 1).probe())).collect()
+    of.iter().map(|i| (i.az.clone(), ProbeResponder::new((*i).clone(), 1).probe())).collect()
 }
 
 fn step(me: &Identity, arrival: Arrival, others: &[&Identity]) -> Step {
@@ -87,7 +87,7 @@ fn no_cluster_is_founded_over_the_data_of_a_rejoining_node() {
     let [a, b, c] = empty();
     let [former, ..] = founded("x");
     assert_eq!(step(&a, Arrival::Rejoin(Box::new(former)), &[&b, &c]), Step::Wait);
-    let rejoining = SelfPortrait::new(c, 1).with(Durability::default(), Witness::default(), true);
+    let rejoining = ProbeResponder::new(c, 1).with(Durability::default(), Witness::default(), true);
     let mut all = responses(&[&b]);
     all.insert("az-c".to_owned(), rejoining.probe());
     assert_eq!(decide(&a, &Arrival::Join, &ZONES, &all), Step::Wait);

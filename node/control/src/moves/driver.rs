@@ -100,7 +100,7 @@ impl<'a> Driver<'a> {
     }
 
     fn responds(&self, node: NodeId) -> bool {
-        node == self.parts.groups.me() || self.parts.groups.neighbours().responds(node)
+        node == self.parts.groups.me() || self.parts.groups.liveness().responds(node)
     }
 
     /// The view has the health of nodes only in a cluster that has grown, so what the node itself

@@ -75,10 +75,10 @@ async fn observe(parts: &Parts) {
 fn health(parts: &Parts, node: NodeId, before: Health) -> Health {
     let groups = &parts.groups;
     let now = parts.router.now();
-    let neighbours = groups.neighbours();
+    let liveness = groups.liveness();
     let is_me = node == groups.me();
-    let drained_for = if is_me { groups.drained_for() } else { neighbours.drained_for(node) };
-    let responds = is_me || neighbours.responds(node);
+    let drained_for = if is_me { groups.drained_for() } else { liveness.drained_for(node) };
+    let responds = is_me || liveness.responds(node);
     let ends = now.after(drained_for);
     let is_low = if is_me { groups.room().is_low() } else { groups.room().is_low_at(node) };
     let silent_after =
@@ -94,7 +94,7 @@ fn health(parts: &Parts, node: NodeId, before: Health) -> Health {
         _ if responds => Health::Active,
         // This process may have started after the drained node stopped.
         Health::Drained { until } if now < until => before,
-        _ if neighbours.silence(node) >= silent_after => Health::Silent,
+        _ if liveness.silence(node) >= silent_after => Health::Silent,
         _ => before,
     }
 }
@@ -194,9 +194,8 @@ impl Steward<'_> {
     async fn take_survey(&mut self) {
         let Parts { router, groups, repair_after, .. } = self.parts;
         let nodes = router.members().ids();
-        let neighbours = groups.neighbours();
-        let asked =
-            nodes.iter().filter(|node| **node == groups.me() || neighbours.responds(**node));
+        let liveness = groups.liveness();
+        let asked = nodes.iter().filter(|node| **node == groups.me() || liveness.responds(**node));
         let ask = |&node| async move {
             Some((node, router.inspect(node, wire::InspectRequest::default()).await?))
         };
@@ -205,11 +204,8 @@ impl Steward<'_> {
         let now = Instant::now();
         let mut found = BTreeMap::<GroupId, (u64, u64)>::new();
         let view = router.view();
-        let silences = view
-            .layout
-            .nodes
-            .iter()
-            .map(|(node, row)| (*node, &*row.az, neighbours.silence(*node)));
+        let silences =
+            view.layout.nodes.iter().map(|(node, row)| (*node, &*row.az, liveness.silence(*node)));
         let lost = repair_after.map(|after| self.absences.lost(silences.collect(), after, now));
         let mut survey = Survey { lost: lost.unwrap_or_default(), ..Survey::default() };
 

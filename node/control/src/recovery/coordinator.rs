@@ -194,7 +194,7 @@ impl Recovery {
     /// A new connection, because the last one may have reached a process that has ended.
     fn channel(&self, member: &Member) -> anyhow::Result<Channel> {
         self.world.net.introduce(&member.peer, &member.az);
-        let az = self.portrait.identity().az;
+        let az = self.probe_responder.identity().az;
         Ok(peer_channel(&self.world.net, &az, &member.peer, BULK_WINDOW_BYTES)?.open())
     }
 

@@ -20,7 +20,7 @@ use anyhow::{anyhow, bail, ensure};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tristream_base::entropy::Entropy;
-use tristream_base::identity::Folder;
+use tristream_base::identity::LockedDirectory;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::{Held, Posture, Stage, Trust};
@@ -55,7 +55,7 @@ pub struct Settings {
 /// Keeps the [`Trust`] of a node in step with its files and with the metadata.
 pub struct Keeper {
     settings: Settings,
-    directory: Arc<Folder>,
+    directory: Arc<LockedDirectory>,
     file: SecretFile,
     trust: Trust,
     entropy: Arc<dyn Entropy>,
@@ -70,7 +70,7 @@ impl Keeper {
     #[boxed]
     pub async fn open(
         settings: Settings,
-        (directory, is_new): (Arc<Folder>, bool),
+        (directory, is_new): (Arc<LockedDirectory>, bool),
         trust: Trust,
         world: &World,
         metrics: Arc<Metrics>,

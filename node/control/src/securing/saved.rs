@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use tristream_base::disk::Disk;
-use tristream_base::identity::Folder;
+use tristream_base::identity::LockedDirectory;
 use tristream_base::trust::Stage;
 use tristream_security::Secrets;
 
@@ -32,7 +32,7 @@ impl Saved {
     /// The state of a directory that has no such file.
     pub(super) const OPEN: Saved = Saved { stage: Some(Stage::Open), secrets: Vec::new() };
 
-    pub(super) async fn load(directory: &Folder) -> anyhow::Result<Saved> {
+    pub(super) async fn load(directory: &LockedDirectory) -> anyhow::Result<Saved> {
         let failed = || format!("cannot read {}", directory.path().join(FILE).display());
         match directory.read(FILE).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Saved::OPEN),
@@ -40,7 +40,7 @@ impl Saved {
         }
     }
 
-    pub(super) async fn save(&self, directory: &Folder) -> anyhow::Result<()> {
+    pub(super) async fn save(&self, directory: &LockedDirectory) -> anyhow::Result<()> {
         let written = directory.write(FILE, toml::to_string(self)?).await;
         written.with_context(|| format!("cannot write {}", directory.path().join(FILE).display()))
     }

@@ -72,7 +72,7 @@ async fn wins_pre_vote(groups: &Groups, id: GroupId, group: &dyn Replica, pause:
     let me = groups.me();
     let lease = groups.config().lease();
     let voter_ids = voters.ids();
-    let leader = groups.neighbours().claimed_leader(id);
+    let leader = groups.liveness().claimed_leader(id);
     let is_voter = voter_ids.contains(&me);
 
     // A replica that is empty or was dormant may not know the current voters, and they may not know
@@ -83,7 +83,7 @@ async fn wins_pre_vote(groups: &Groups, id: GroupId, group: &dyn Replica, pause:
     let is_asked = |node: NodeId| asks_all || voter_ids.contains(&node) || leader == Some(node);
     // A peer that does not respond to pulses is skipped.
     let recipients =
-        groups.neighbours().iter().filter(|(node, peer)| peer.health().responds && is_asked(*node));
+        groups.liveness().iter().filter(|(node, peer)| peer.health().responds && is_asked(*node));
 
     let ask = |(to, _): (NodeId, _)| {
         let connection = Connection::new(groups.transport().clone(), id, to);
@@ -176,7 +176,7 @@ pub(crate) async fn handle_pre_vote(
 /// Whether this replica has no valid leader, so that it would vote for a new one.
 pub(crate) fn has_lost_leader(groups: &Groups, group: &dyn Replica) -> bool {
     // Just after this process was paused, the leader's pulses may still be waiting in its sockets.
-    if !groups.neighbours().can_detect_failures() {
+    if !groups.liveness().can_detect_failures() {
         return false;
     }
 

@@ -48,7 +48,7 @@ pub(crate) async fn run(groups: impl Fn() -> Option<Groups>) {
         };
 
         // Just after this process was paused, the leaders' pulses may be waiting in its sockets.
-        let may_start_elections = groups.neighbours().can_detect_failures();
+        let may_start_elections = groups.liveness().can_detect_failures();
         let due = if may_start_elections { scanner.schedule.due(now) } else { Vec::new() };
         let mut due = due.into_iter();
 
@@ -95,7 +95,7 @@ impl Scanner {
 
         // When a peer goes down or returns, any group may have lost or regained its leader.
         let peers: Vec<_> =
-            groups.neighbours().iter().map(|(node, peer)| (node, peer.health())).collect();
+            groups.liveness().iter().map(|(node, peer)| (node, peer.health())).collect();
         let has_health_changed = peers != self.peers;
         if has_health_changed {
             self.peers = peers;
@@ -131,7 +131,7 @@ impl Scanner {
             ReplicaState::Stopped | ReplicaState::Idle => true,
             ReplicaState::Leader { term } => {
                 claim = Some(term);
-                !groups.neighbours().has_replaced(id, term, groups.me())
+                !groups.liveness().has_replaced(id, term, groups.me())
             }
             ReplicaState::SteppingDown => false,
             // This uses the health as of the start of the scan. A peer that has begun to renew its
@@ -182,7 +182,7 @@ impl Scanner {
     fn is_claimed_by_peer(&self, groups: &Groups, id: GroupId, term: u64) -> bool {
         let renewing = self.peers.iter().filter(|(_, health)| health.renews_claims);
         renewing
-            .filter_map(|(node, _)| groups.neighbours().get(*node))
+            .filter_map(|(node, _)| groups.liveness().get(*node))
             .any(|peer| peer.claim_renewed_at(id, term).is_some())
     }
 }
@@ -190,7 +190,7 @@ impl Scanner {
 /// Wakes the dormant replicas if a peer runs an older release, which needs a leader in every group
 /// but does not request pre-votes in one of which it has no entry.
 fn wake_for_older_peers(groups: &Groups, ids: &BTreeSet<GroupId>) {
-    if !groups.neighbours().iter().any(|(_, peer)| peer.needs_every_leader()) {
+    if !groups.liveness().iter().any(|(_, peer)| peer.needs_every_leader()) {
         return;
     }
 

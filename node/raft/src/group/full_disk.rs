@@ -52,7 +52,8 @@ impl Transport {
 
     /// Whether a group that this node leads commits without its nearly full replicas.
     pub(crate) fn commits_without_full(&self, group: GroupId) -> bool {
-        self.has_room(self.me) && self.copies.has_quorum_peer(group, |node| self.has_room(node))
+        self.has_room(self.me)
+            && self.ack_tracker.has_quorum_peer(group, |node| self.has_room(node))
     }
 
     /// Whether this node's free space is at least its reserve divided by `divisor`.

@@ -41,7 +41,7 @@ impl Groups {
     }
 
     fn leading(&self) -> Leading {
-        self.neighbours().monitor.machine().leading
+        self.liveness().monitor.machine().leading
     }
 }
 

@@ -31,7 +31,7 @@ impl Groups {
             loop {
                 let Some(inner) = group.upgrade() else { return };
                 let seen = role(&server.borrow_and_update());
-                inner.transport.copies.set_voters(inner.id, &inner.voters());
+                inner.transport.ack_tracker.set_voters(inner.id, &inner.voters());
                 let now = inner.refresh_leadership();
                 inner.events.changed(inner.id);
 

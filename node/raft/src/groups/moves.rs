@@ -25,7 +25,7 @@ impl Groups {
         to: NodeId,
         is_due: impl Future<Output = Result<(), ProposeError>> + Send,
     ) -> Result<MoveStep, ProposeError> {
-        let elsewhere = || ProposeError::NotLeader { leader: self.neighbours().claimed_leader(id) };
+        let elsewhere = || ProposeError::NotLeader { leader: self.liveness().claimed_leader(id) };
         let group = self.replica(id).ok_or_else(elsewhere)?;
         if let Some(step) = group.step_move(to, Box::pin(is_due)).await? {
             return Ok(step);

@@ -22,8 +22,7 @@ impl Groups {
         let leader = group.leadership().borrow().leader?;
         // The pair must include the leader, which chooses the nearest follower that is in service.
         let partners = if leader == self.me() { replicas } else { std::slice::from_ref(&leader) };
-        let with_patience =
-            |&node| Some((self.neighbours().get(node)?.patience_for_sample()?, node));
+        let with_patience = |&node| Some((self.liveness().get(node)?.patience_for_sample()?, node));
         let (patience, partner) = partners.iter().filter_map(with_patience).min()?;
 
         let confirm = async {

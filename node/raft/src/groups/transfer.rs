@@ -46,8 +46,7 @@ impl Groups {
         let group = self.get(id)?;
         let connection = Connection::new(self.inner.transport.clone(), id, to);
         let deadline = if self.is_slow() { self.lease() } else { TAKE_OVER_TIMEOUT };
-        let would =
-            connection.ask_take_over(needed, deadline + self.neighbours().round_trip()).await;
+        let would = connection.ask_take_over(needed, deadline + self.liveness().round_trip()).await;
         let refused = "it is drained, out of service or short of disk space, cannot read all of its \
                        log, or is missing committed entries";
         anyhow::ensure!(would.map_err(anyhow::Error::msg)?, refused);

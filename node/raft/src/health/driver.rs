@@ -222,7 +222,7 @@ pub(crate) async fn time_for_peer(
     request: &wire::ReplicateFrame,
 ) -> wire::AppendAnswer {
     let to = NodeId(request.test_link_to);
-    let monitor = &groups.neighbours().monitor;
+    let monitor = &groups.liveness().monitor;
     let round_trip = monitor.machine().contact(to).map(|it| it.round_trip).unwrap_or_default();
     let down = monitor.limits.down;
     let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;

@@ -18,7 +18,7 @@ pub(crate) async fn run(config: Config, tasks: Tasks, groups: impl Fn() -> Optio
         tasks.tick(config.heartbeat).await;
         let Some(groups) = groups() else { return };
         send_pending(&groups);
-        if groups.neighbours().iter().any(|(_, peer)| peer.needs_heartbeats()) {
+        if groups.liveness().iter().any(|(_, peer)| peer.needs_heartbeats()) {
             send_in_all_groups(&groups, &config);
         }
     }
@@ -37,7 +37,7 @@ fn send_in_all_groups(groups: &Groups, config: &Config) {
 }
 
 fn send_pending(groups: &Groups) {
-    let responding = groups.neighbours().iter().filter(|(_, peer)| peer.health().responds);
+    let responding = groups.liveness().iter().filter(|(_, peer)| peer.health().responds);
     for backlog in responding.filter_map(|(node, _)| groups.transport().backlog(node)) {
         for id in backlog.take_pending_heartbeats(PENDING_PER_ROUND) {
             let led_here = groups

@@ -21,7 +21,7 @@ use super::monitor::Monitor;
 use super::{Observation, Outage, Signal, Thresholds};
 
 /// The liveness and the leadership claims of the other nodes of the cluster.
-pub struct Neighbours {
+pub struct Liveness {
     roster: Roster,
     peers: PerPeer<PeerLiveness>,
     pub(crate) monitor: Arc<Monitor>,
@@ -61,8 +61,8 @@ pub(crate) struct Health {
     pub(crate) renews_claims: bool,
 }
 
-impl Neighbours {
-    pub(crate) fn new(roster: &Roster, limits: Thresholds) -> Neighbours {
+impl Liveness {
+    pub(crate) fn new(roster: &Roster, limits: Thresholds) -> Liveness {
         let monitor = Arc::new(Monitor::new(limits, roster.now()));
         let shared = monitor.clone();
         let peers = PerPeer::new(roster, move |member| {
@@ -72,7 +72,7 @@ impl Neighbours {
             let returns = watch::channel(()).0;
             Some(PeerLiveness { node, monitor, known_since, state: Mutex::default(), returns })
         });
-        Neighbours { roster: roster.clone(), peers, monitor }
+        Liveness { roster: roster.clone(), peers, monitor }
     }
 
     /// Why this node is out of service, if it is.
@@ -386,7 +386,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_renewing_pulse_of_the_known_version_renews_claims() {
-        let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
+        let all = Liveness::new(&Roster::of(2), Thresholds::usual());
         let peer = all.get(PEER).expect("is known");
         let first = Instant::now();
         assert_eq!(peer.record_pulse(pulse(5, Some(3), true), drop), 5);
@@ -409,7 +409,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_read_does_not_wait_for_a_peer_that_is_out_of_service() {
-        let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
+        let all = Liveness::new(&Roster::of(2), Thresholds::usual());
         let peer = all.get(PEER).expect("is known");
         peer.record_pulse(wire::Pulse { received_bytes: Some(0), ..Default::default() }, drop);
 
@@ -422,7 +422,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_is_quiet_until_it_responds_and_some_time_after() {
-        let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
+        let all = Liveness::new(&Roster::of(2), Thresholds::usual());
         assert!(all.is_one_quiet());
         all.get(PEER)
             .expect("is known")
@@ -435,7 +435,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_call_stalls_only_two_seconds_after_its_peer_stops_responding_or_renewing() {
         for (responses, renewals) in [(1, 1), (300, 900), (900, 300), (300, 0)] {
-            let all = Neighbours::new(&Roster::of(2), Thresholds::usual());
+            let all = Liveness::new(&Roster::of(2), Thresholds::usual());
             let begun = Instant::now();
             let peer = all.get(PEER).expect("is known");
             let pulses = async {

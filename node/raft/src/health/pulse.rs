@@ -98,7 +98,7 @@ fn may_renew_claims(transport: &Transport, log: &Log, config: &Config) -> bool {
 /// Checks whether the process of `node` has died, after one of its streams broke. If so, its port
 /// refuses connections, and failover need not wait for its pulses to time out.
 pub(crate) async fn check_for_death(groups: &Groups, node: NodeId) {
-    let Some(peer) = groups.neighbours().get(node) else { return };
+    let Some(peer) = groups.liveness().get(node) else { return };
     if !keeps_refusing(|| groups.peers().refuses_connections(node)).await {
         return;
     }

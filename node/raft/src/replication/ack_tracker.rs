@@ -1,4 +1,4 @@
-//! `Copies`: which nodes have the newest entries that this node created as a shard's leader, and
+//! `AckTracker`: which nodes have the newest entries that this node created as a shard's leader, and
 //! since when. Receipts are read from it, and puts wait on it at reduced durability
 //! (docs/guides/durability.md).
 //!
@@ -40,7 +40,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(60);
 type Reporter = Box<dyn Fn(GroupId, EntryId) + Send + Sync>;
 
 /// Tracks the copies of the entries of all shards that this node leads or used to lead.
-pub struct Copies {
+pub struct AckTracker {
     me: NodeId,
     /// The zone of each slot. This node's zone is the first.
     zones: Vec<String>,
@@ -62,9 +62,9 @@ pub struct Levels {
     pub in_force: Durability,
 }
 
-impl Copies {
+impl AckTracker {
     /// Begins at full durability.
-    pub(crate) fn start(roster: &Roster, tasks: &Tasks) -> Arc<Copies> {
+    pub(crate) fn start(roster: &Roster, tasks: &Tasks) -> Arc<AckTracker> {
         let members = roster.now();
         let own = members.get(members.me).map_or("", |me| me.az.as_str());
         let others = members.zones().into_iter().filter(|zone| *zone != own);
@@ -80,7 +80,7 @@ impl Copies {
                 .filter(|it| *it != Slot::LEADER)
         });
 
-        let copies = Arc::new(Copies {
+        let ack_tracker = Arc::new(AckTracker {
             me: members.me,
             zones,
             slots,
@@ -90,15 +90,15 @@ impl Copies {
             reporters: Mutex::default(),
         });
 
-        let swept = Arc::downgrade(&copies);
+        let swept = Arc::downgrade(&ack_tracker);
         tasks.spawn_loop("receipt sweep", swept, |swept| async move {
             loop {
                 sleep(SWEEP_EVERY).await;
-                let (Some(copies), now) = (swept.upgrade(), Instant::now()) else { return };
-                copies.recent.lock().retain(|_, recent| recent.sweep(now));
+                let (Some(ack_tracker), now) = (swept.upgrade(), Instant::now()) else { return };
+                ack_tracker.recent.lock().retain(|_, recent| recent.sweep(now));
             }
         });
-        copies
+        ack_tracker
     }
 
     /// The durability of this node.

@@ -23,7 +23,7 @@ use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_proto::wire::raft_client::RaftClient;
 
-use super::ack_tracker::Copies;
+use super::ack_tracker::AckTracker;
 use crate::convert;
 use crate::runtime::queue;
 
@@ -56,7 +56,7 @@ pub(crate) struct PeerStream {
     channel: Channel,
     hello: wire::Hello,
     room: FreeSpace,
-    copies: Arc<Copies>,
+    ack_tracker: Arc<AckTracker>,
     tasks: Tasks,
     sessions_made: AtomicU64,
     state: tokio::sync::Mutex<State>,
@@ -100,7 +100,7 @@ impl PeerStream {
         channel: Channel,
         hello: wire::Hello,
         room: FreeSpace,
-        copies: Arc<Copies>,
+        ack_tracker: Arc<AckTracker>,
         tasks: Tasks,
     ) -> Self {
         PeerStream {
@@ -109,7 +109,7 @@ impl PeerStream {
             channel,
             hello,
             room,
-            copies,
+            ack_tracker,
             tasks,
             sessions_made: AtomicU64::new(0),
             state: tokio::sync::Mutex::default(),
@@ -196,7 +196,7 @@ impl PeerStream {
         let reader = Arc::downgrade(&connection);
         let peer = self.peer;
         let room = self.room.clone();
-        let copies = self.copies.clone();
+        let ack_tracker = self.ack_tracker.clone();
         self.tasks.spawn(Kind::PeerStream, async move {
             while let Some(response) = incoming.next().await {
                 let Some(connection) = reader.upgrade() else { return };
@@ -207,9 +207,11 @@ impl PeerStream {
                             room.heard_short(peer);
                         }
                         match response.held.as_ref().map(convert::from_wire_id) {
-                            Some(id) => {
-                                copies.held(GroupId(response.group), peer, convert::entry_id(&id))
-                            }
+                            Some(id) => ack_tracker.held(
+                                GroupId(response.group),
+                                peer,
+                                convert::entry_id(&id),
+                            ),
                             None => connection.deliver(response),
                         }
                     }

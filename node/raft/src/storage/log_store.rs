@@ -22,7 +22,7 @@ use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 
 use crate::repair::repairing_log::RepairingLog;
-use crate::replication::ack_tracker::Copies;
+use crate::replication::ack_tracker::AckTracker;
 use crate::types::{RaftEntry, RaftLogId, RaftVote, Types};
 use crate::{convert, floor};
 
@@ -31,7 +31,7 @@ use crate::{convert, floor};
 pub(crate) struct LogStore {
     group: GroupId,
     log: GroupLog,
-    copies: Arc<Copies>,
+    ack_tracker: Arc<AckTracker>,
     repairing_log: RepairingLog,
     stamp_ms: fn(&Bytes) -> u64,
     /// While openraft starts, it uses only the id of single entries before this index. 0 once it
@@ -45,13 +45,13 @@ impl LogStore {
     pub(crate) fn new(
         group: GroupId,
         repairing_log: RepairingLog,
-        copies: Arc<Copies>,
+        ack_tracker: Arc<AckTracker>,
         stamp_ms: fn(&Bytes) -> u64,
         applied: Option<u64>,
     ) -> LogStore {
         let ids_before = Arc::new(AtomicU64::new(applied.map_or(0, |applied| applied + 1)));
         let log = repairing_log.log().clone();
-        LogStore { group, log, copies, repairing_log, stamp_ms, ids_before }
+        LogStore { group, log, ack_tracker, repairing_log, stamp_ms, ids_before }
     }
 
     /// A blank entry with the id of the entry asked for, while openraft starts.
@@ -193,10 +193,11 @@ impl RaftLogStorage<Types> for LogStore {
             return Ok(());
         }
         let group = self.group;
-        let own = self.copies.appended(group, &entries).map(|last| (last, self.copies.clone()));
+        let own =
+            self.ack_tracker.appended(group, &entries).map(|last| (last, self.ack_tracker.clone()));
         let flushed = Box::new(move |result: io::Result<()>| {
-            if let (Ok(()), Some((last, copies))) = (&result, own) {
-                copies.synced(group, last.node, last);
+            if let (Ok(()), Some((last, ack_tracker))) = (&result, own) {
+                ack_tracker.synced(group, last.node, last);
             }
             callback.io_completed(result);
         });

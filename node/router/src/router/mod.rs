@@ -291,7 +291,7 @@ impl Router {
     /// takes up to six, because it can wait for an earlier one both here and at the leader.
     #[doc(hidden)]
     pub fn with_round_trips(&self, time: Duration) -> Duration {
-        time + 6 * self.inner.groups.neighbours().round_trip()
+        time + 6 * self.inner.groups.liveness().round_trip()
     }
 
     /// The nodes.
@@ -325,7 +325,7 @@ impl Router {
             GroupId::TABLES => self.local_tables().and_then(|it| it.watch_leader().borrow().leader),
             _ => self.local_shard(group).and_then(|shard| shard.leadership().leader),
         };
-        known.or_else(|| self.inner.groups.neighbours().claimed_leader(group))
+        known.or_else(|| self.inner.groups.liveness().claimed_leader(group))
     }
 
     /// Whether a shard is closed and needs no leader, as far as this node knows.

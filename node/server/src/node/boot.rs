@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tristream_api::services::kinesis::Api;
 use tristream_base::clock::steps;
 use tristream_base::disk::{Disk, Reserve};
-use tristream_base::identity::Folder;
+use tristream_base::identity::LockedDirectory;
 use tristream_base::members::Members;
 use tristream_base::memory::Budgets;
 use tristream_base::metrics::Metrics;
@@ -23,7 +23,7 @@ use tristream_base::witness::Witness;
 use tristream_base::world::World;
 use tristream_control::archive;
 use tristream_control::durability;
-use tristream_control::founding::{Arrival, SelfPortrait};
+use tristream_control::founding::{Arrival, ProbeResponder};
 use tristream_control::moves;
 use tristream_control::replicas;
 use tristream_control::reshard;
@@ -60,8 +60,8 @@ pub(super) struct Boot {
     pub(super) config: Config,
     pub(super) world: World,
     pub(super) archive: Option<tristream_archive::Archive>,
-    pub(super) directory: Arc<Folder>,
-    pub(super) portrait: SelfPortrait,
+    pub(super) directory: Arc<LockedDirectory>,
+    pub(super) probe_responder: ProbeResponder,
     pub(super) arrival: Arrival,
     pub(super) tasks: Tasks,
     pub(super) metrics: Arc<Metrics>,
@@ -118,17 +118,17 @@ impl Boot {
     /// Runs the start in a task of its own. An error there makes the node fail.
     pub(super) fn spawn(self) {
         let tasks = self.tasks.clone();
-        let portrait = self.portrait.clone();
+        let probe_responder = self.probe_responder.clone();
         tasks.clone().spawn(Kind::Boot, async move {
             if let Err(error) = self.run().await {
-                portrait.fail(&tasks, &error);
+                probe_responder.fail(&tasks, &error);
             }
         });
     }
 
     /// Starts the layers from the bottom up, then watches readiness until the node stops.
     async fn run(self) -> anyhow::Result<()> {
-        let is_new = self.portrait.identity().founding.is_none();
+        let is_new = self.probe_responder.identity().founding.is_none();
         // Opening the log creates the watermark, so this check must come first.
         let predates_ages = self.predates_ages();
 
@@ -218,7 +218,7 @@ impl Boot {
 
     /// From this call on, a shutdown closes the groups and the log.
     fn close_at_shutdown(&self, groups: &Groups, log: Log) {
-        let witness = self.portrait.witness().clone();
+        let witness = self.probe_responder.witness().clone();
         let layers = Layers { groups: groups.clone(), log, witness, view: OnceLock::new() };
         let _ = self.layers.set(layers);
     }
@@ -266,7 +266,7 @@ impl Boot {
 
     /// The nodes that founded the cluster. The list is empty if the cluster was restored.
     fn founders(&self) -> Vec<NodeId> {
-        match self.portrait.identity().founding {
+        match self.probe_responder.identity().founding {
             Some(founding) if !founding.is_restored => {
                 founding.founders.iter().map(|founder| founder.node).collect()
             }
@@ -439,7 +439,7 @@ impl Boot {
         let members = router.members();
         let has_joined = is_new && members.is_successor(members.me);
         let has_founded = is_new && !has_joined;
-        let founding = self.portrait.identity().founding;
+        let founding = self.probe_responder.identity().founding;
         let is_restored = has_founded && founding.is_some_and(|founding| founding.is_restored);
 
         let agreement = upgrade::Agreement::new(

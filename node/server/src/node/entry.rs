@@ -7,14 +7,14 @@ use std::io;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use tristream_base::identity::{Folder, Identity, check_no_log};
+use tristream_base::identity::{Identity, LockedDirectory, check_no_log};
 use tristream_base::members::{Member, Members, Roster};
 use tristream_base::net::{self, PeerChannel, Peers};
 use tristream_base::planted;
 use tristream_base::tasks::Kind;
 use tristream_base::witness::Witness;
 use tristream_base::world::World;
-use tristream_control::founding::{self, Arrival, SelfPortrait, Stop, eligibility};
+use tristream_control::founding::{self, Arrival, ProbeResponder, Stop, eligibility};
 use tristream_control::recovery::Recovery;
 use tristream_log::{self as log, Log, Watermark};
 use tristream_proto::domain::GroupId;
@@ -35,9 +35,9 @@ pub(super) fn log_dir(config: &Config) -> PathBuf {
 pub(super) async fn arrive(
     config: &Config,
     world: &World,
-    directory: &Folder,
+    directory: &LockedDirectory,
     mut identity: Identity,
-) -> anyhow::Result<(SelfPortrait, Arrival)> {
+) -> anyhow::Result<(ProbeResponder, Arrival)> {
     let has_marks = config.cluster_version_max >= metadata::cluster_version::JOINS;
     let witness = Witness::new(if has_marks { world.entropy.u64() } else { 0 });
     let mut arrival = if config.join || config.rejoin { Arrival::Join } else { Arrival::Found };
@@ -54,9 +54,10 @@ pub(super) async fn arrive(
         check_log(config, world, &identity)?;
         witness.load(directory).await;
     }
-    let portrait = SelfPortrait::new(identity, config.cluster_version_max).set_to(&config.shared());
+    let probe_responder =
+        ProbeResponder::new(identity, config.cluster_version_max).set_to(&config.shared());
     let address = (config.name() != config.az).then(|| config.own().address());
-    Ok((portrait.with(config.durability, witness, is_rejoining).at(address), arrival))
+    Ok((probe_responder.with(config.durability, witness, is_rejoining).at(address), arrival))
 }
 
 /// Refuses a data directory whose log has disappeared. The node has forgotten its votes with it, so
@@ -92,7 +93,7 @@ impl Boot {
     /// Founds or joins the cluster, makes sure that this directory may take part in it, and opens
     /// the log.
     pub(super) async fn enter(&self) -> anyhow::Result<(Peers, Log)> {
-        let Boot { directory, portrait, world, .. } = self;
+        let Boot { directory, probe_responder, world, .. } = self;
         let others = self.others()?;
         let goal = if self.arrival == Arrival::Found { "found a cluster" } else { "join" };
         let waits = |why: &str| {
@@ -104,7 +105,7 @@ impl Boot {
         let zones: Vec<&str> = firsts.map(|node| node.az.as_str()).collect();
         founding::join_or_found(
             directory,
-            portrait,
+            probe_responder,
             &self.arrival,
             (&zones, &others),
             &*world.entropy,
@@ -123,17 +124,21 @@ impl Boot {
         }
         tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
 
-        let responses = eligibility::ask_peers(directory, portrait, &roster, &others).await?;
+        let responses =
+            eligibility::ask_peers(directory, probe_responder, &roster, &others).await?;
         let log = self.open_log().await?;
-        eligibility::check_log(directory, portrait, log.durable_block(), &responses).await?;
+        eligibility::check_log(directory, probe_responder, log.durable_block(), &responses).await?;
 
-        let peers = Peers::following(&world.net, roster.clone(), portrait.witness().clone())?;
+        let peers =
+            Peers::following(&world.net, roster.clone(), probe_responder.witness().clone())?;
         let directory = directory.clone();
-        let portrait = portrait.clone();
+        let probe_responder = probe_responder.clone();
         let tasks = self.tasks.clone();
         self.tasks.spawn_to_end(Kind::Boot, async move {
-            if let Err(reason) = eligibility::keep(&directory, &portrait, &roster, &tasks).await {
-                portrait.fail(&tasks, &reason);
+            if let Err(reason) =
+                eligibility::keep(&directory, &probe_responder, &roster, &tasks).await
+            {
+                probe_responder.fail(&tasks, &reason);
             }
         });
 
@@ -144,10 +149,10 @@ impl Boot {
     /// Offers recoveries, and finishes the one for which this node has restarted.
     async fn recover(&self, roster: Roster, log: Log) -> anyhow::Result<()> {
         let directory = self.directory.clone();
-        let portrait = self.portrait.clone();
+        let probe_responder = self.probe_responder.clone();
         let recovery = Recovery::open(
             directory,
-            portrait,
+            probe_responder,
             roster,
             log,
             self.archive.clone(),
@@ -184,7 +189,7 @@ impl Boot {
             })
         };
 
-        let identity = self.portrait.identity();
+        let identity = self.probe_responder.identity();
         let membership = identity.node().zip(identity.founding.as_ref());
         let (me, founding) =
             membership.context("this data directory is not in the cluster's founding document")?;
@@ -225,8 +230,10 @@ impl Boot {
             direct_writes: self.config.log.direct_writes,
         };
 
-        let watermark =
-            Watermark::new(self.config.data_dir.join(WATERMARK), &self.portrait.identity().nonce);
+        let watermark = Watermark::new(
+            self.config.data_dir.join(WATERMARK),
+            &self.probe_responder.identity().nonce,
+        );
         let is_ignored =
             planted!(ShortenedLogVotes) || planted!(ReturnsEmpty) || planted!(IgnoredFsyncError);
         let opened = Log::open_with(
@@ -241,16 +248,19 @@ impl Boot {
             Ok(log) => log,
             Err(error) => {
                 let error =
-                    eligibility::judge_unopened(&self.directory, &self.portrait, error).await;
+                    eligibility::judge_unopened(&self.directory, &self.probe_responder, error)
+                        .await;
                 return Err(error.context("opening the log"));
             }
         };
 
-        if !self.portrait.identity().log_created {
+        if !self.probe_responder.identity().log_created {
             // A successor writes nothing until a leader reaches it, and a log without a file would
             // pass for a lost one.
             log.group(GroupId::META).settle().await.context("creating the log")?;
-            self.portrait.change(&self.directory, |identity| identity.log_created = true).await?;
+            self.probe_responder
+                .change(&self.directory, |identity| identity.log_created = true)
+                .await?;
         }
         Ok(log)
     }

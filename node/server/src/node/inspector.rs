@@ -42,15 +42,13 @@ impl Window {
 
     /// Whether the node has exchanged a pulse with a peer.
     pub fn has_met_a_peer(&self) -> bool {
-        self.look(|layers| Some(layers.groups.neighbours().has_heard_any())) == Some(true)
+        self.look(|layers| Some(layers.groups.liveness().has_heard_any())) == Some(true)
     }
 
     /// The node's id, and whether it is in service.
     #[doc(hidden)]
     pub fn service(&self) -> Option<(NodeId, bool)> {
-        self.look(|Layers { groups, .. }| {
-            Some((groups.me(), groups.neighbours().outage().is_none()))
-        })
+        self.look(|Layers { groups, .. }| Some((groups.me(), groups.liveness().outage().is_none())))
     }
 
     /// The node's view of the metadata.

@@ -124,14 +124,14 @@ impl Watcher {
             let now = Instant::now();
             let view = self.metadata.view();
             let lags = lag.lasts(view.applied, self.metadata.leader_committed());
-            self.groups.neighbours().note_metadata_lag(lags);
+            self.groups.liveness().note_metadata_lag(lags);
             let lack =
                 lack(&self.groups, &view, *self.groups_open.borrow()).or(self.lack_of_node(lags));
             drop(view);
 
             // While something is wrong, ask the other nodes, so that the report can name the cause.
             let is_unled = matches!(lack, Some(Lack::Leaders { .. }));
-            let peers = self.groups.neighbours();
+            let peers = self.groups.liveness();
             let is_all_well = !is_unled && !peers.is_one_quiet() && !peers.is_one_unfit();
             if is_all_well {
                 looking = None;
@@ -193,7 +193,7 @@ impl Watcher {
     }
 
     fn is_cut_off(&self) -> bool {
-        self.groups.neighbours().outage() == Some(Outage::Isolated)
+        self.groups.liveness().outage() == Some(Outage::Isolated)
     }
 
     /// What `/readyz` says: which of the two the node can, and what it waits for.

@@ -40,7 +40,7 @@ impl Boot {
         self.guard.attach(Metadata { views, confirm });
         self.tasks.spawn_loop("current keys", self.guard.clone(), Guard::stay_current);
 
-        let is_restored = self.portrait.identity().founding.is_some_and(|it| it.is_restored);
+        let is_restored = self.probe_responder.identity().founding.is_some_and(|it| it.is_restored);
         let securing = self
             .keeper
             .clone()

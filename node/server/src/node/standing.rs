@@ -45,7 +45,7 @@ pub(super) fn watch(
             return Standing::Stopping;
         }
         let Some(layers) = started.get().and(layers.get()) else { return Standing::Starting };
-        match layers.groups.neighbours().outage() {
+        match layers.groups.liveness().outage() {
             None => Standing::Serving,
             Some(Outage::Isolated) => Standing::Isolated,
             Some(Outage::Stalled) => Standing::Stalled,
@@ -58,5 +58,5 @@ pub(super) fn watch(
 /// Returns the function that tells for how much longer a hold keeps the node out of service.
 pub(super) fn hold(boot: &Boot) -> impl Fn() -> Option<Duration> + use<> {
     let layers = boot.layers.clone();
-    move || layers.get()?.groups.neighbours().hold_left()
+    move || layers.get()?.groups.liveness().hold_left()
 }

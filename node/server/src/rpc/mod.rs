@@ -44,7 +44,7 @@ use tristream_base::net::{
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Stage;
 use tristream_base::world::World;
-use tristream_control::founding::SelfPortrait;
+use tristream_control::founding::ProbeResponder;
 use tristream_control::recovery;
 use tristream_control::securing::Securing;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
@@ -137,7 +137,7 @@ impl Services {
 
 /// Makes the services, and the slots that they wait for.
 pub fn services(
-    portrait: SelfPortrait,
+    probe_responder: ProbeResponder,
     put_deadline: Duration,
     budget: Responses,
     world: &World,
@@ -163,7 +163,7 @@ pub fn services(
         groups: GroupService { groups: Locked::new(groups_rx), tasks: tasks.clone() },
         archive: ArchiveService(router_rx.clone()),
         backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
-        peer: PeerService::new(portrait, router_rx, securing_rx, client.clone()),
+        peer: PeerService::new(probe_responder, router_rx, securing_rx, client.clone()),
         client,
         guard: Guard::open(),
         entropy: world.entropy.clone(),

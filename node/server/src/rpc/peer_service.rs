@@ -13,7 +13,7 @@ use futures::{StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
-use tristream_control::founding::SelfPortrait;
+use tristream_control::founding::ProbeResponder;
 use tristream_control::securing::Securing;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::domain::{GroupId, NodeId};
@@ -38,7 +38,7 @@ const NOT_YET: &str = "this node is not serving requests yet";
 /// The service.
 #[derive(Clone)]
 pub struct PeerService {
-    portrait: SelfPortrait,
+    probe_responder: ProbeResponder,
     router: watch::Receiver<Option<Router>>,
     pub(super) securing: watch::Receiver<Option<Securing>>,
     puts: ClientService,
@@ -47,12 +47,12 @@ pub struct PeerService {
 impl PeerService {
     /// A service that answers only the calls of founding until `router` has a value.
     pub fn new(
-        portrait: SelfPortrait,
+        probe_responder: ProbeResponder,
         router: watch::Receiver<Option<Router>>,
         securing: watch::Receiver<Option<Securing>>,
         puts: ClientService,
     ) -> PeerService {
-        PeerService { portrait, router, securing, puts }
+        PeerService { probe_responder, router, securing, puts }
     }
 
     /// The service as tonic wants it, with our message limits.
@@ -189,7 +189,7 @@ impl Peer for PeerService {
             Some(bytes) => vec![0; bytes.min(1 << 20) as usize].into(),
             None => request.padding.clone(),
         };
-        let response = self.portrait.respond(request).await;
+        let response = self.probe_responder.respond(request).await;
         let impairment = self.router().map_or(Some("is still starting"), |it| it.impairment());
         let impairment = impairment.unwrap_or_default().to_owned();
         Ok(Response::new(wire::ProbeResponse { impairment, padding, ..response }))
@@ -381,7 +381,7 @@ mod tests {
     use tristream_base::tasks::Tasks;
     use tristream_base::world::World;
 
-    fn empty() -> SelfPortrait {
+    fn empty() -> ProbeResponder {
         let identity = Identity {
             format: 1,
             az: "az-a".to_owned(),
@@ -390,7 +390,7 @@ mod tests {
             founding: None,
             ..Identity::default()
         };
-        SelfPortrait::new(identity, 2)
+        ProbeResponder::new(identity, 2)
     }
 
     #[tokio::test]

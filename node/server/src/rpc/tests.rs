@@ -37,7 +37,7 @@ fn open(descriptors: usize, tasks: &Tasks) -> (MemoryPort, Arc<Metrics>) {
     let acceptor = acceptor.beside(Ports { kinesis: 4567, tls: Some(6567), peer: 5567 });
     let budget = tristream_base::memory::Budgets::default().responses;
     let (services, _) =
-        services(SelfPortrait::new(identity, 1), HOUR, budget, &World::real(), tasks);
+        services(ProbeResponder::new(identity, 1), HOUR, budget, &World::real(), tasks);
     serve(acceptor, services, &["node-b:5567", "127.0.0.1:5568"].map(str::to_owned), None, tasks);
     (port, metrics)
 }

@@ -85,7 +85,7 @@ impl Handle {
         }
         self.wait_for_pulses(end).await;
         let turn = timeout_at(end, self.placing.lock()).await.map_err(|_| late())?;
-        let responds = |node| node == self.groups.me() || self.groups.neighbours().is_useful(node);
+        let responds = |node| node == self.groups.me() || self.groups.liveness().is_useful(node);
         let Some([correct, restore]) = enclosure(&self.view().layout, responds) else {
             let outcome = self.submit(command, end).await?;
             drop(turn);
@@ -104,7 +104,7 @@ impl Handle {
     /// Waits briefly while a node has missed pulses but does not count as down yet, or is heard but
     /// has not responded yet.
     async fn wait_for_pulses(&self, end: Instant) {
-        let peers = self.groups.neighbours();
+        let peers = self.groups.liveness();
         let lease = self.groups.lease();
         let now = Instant::now();
         let until = now + lease.min(end.saturating_duration_since(now)) / 2;

@@ -167,7 +167,7 @@ impl Target for Group<ShardMachine> {
     }
 
     fn early(&self, command: &Bytes, arrival: Timestamp) -> Option<Early> {
-        let reached = self.copies().early(self.id(), command)?;
+        let reached = self.ack_tracker().early(self.id(), command)?;
         let group = self.clone();
         Some(Box::pin(async move {
             let id = reached.await.ok()?;
@@ -176,7 +176,7 @@ impl Target for Group<ShardMachine> {
     }
 
     fn committed(&self, id: EntryId) {
-        self.copies().committed(self.id(), id);
+        self.ack_tracker().committed(self.id(), id);
     }
 }
 

@@ -175,7 +175,11 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, S> 
             // This happens before openraft sees the response, so that a receipt names the disks
             // that committed its entry.
             if let Some(upto) = matched {
-                self.to.transport.copies.synced(self.to.group, self.to.to, convert::entry_id(upto));
+                self.to.transport.ack_tracker.synced(
+                    self.to.group,
+                    self.to.to,
+                    convert::entry_id(upto),
+                );
             }
             link.backlog.settled(self.to.group);
             if matched.map(|id| id.index()) >= self.goal && self.permit.take().is_some() {

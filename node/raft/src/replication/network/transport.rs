@@ -22,8 +22,8 @@ use super::pipeline::Lag;
 use super::retry_backlog::RetryBacklog;
 use crate::health::Thresholds;
 use crate::health::claims::Claims;
-use crate::health::peer_liveness::Neighbours;
-use crate::replication::ack_tracker::Copies;
+use crate::health::peer_liveness::Liveness;
+use crate::replication::ack_tracker::AckTracker;
 use crate::replication::ballots::Ballots;
 use crate::replication::divergence::Diverged;
 use crate::replication::intake::Intake;
@@ -44,10 +44,10 @@ pub(crate) struct Transport {
     pub(crate) ballots: Ballots,
     pub(crate) transfers: Transfers,
     pub(crate) diverged: Diverged,
-    pub(crate) liveness: Neighbours,
+    pub(crate) liveness: Liveness,
     pub(crate) channels: Peers,
     pub(crate) claims: Claims,
-    pub(crate) copies: Arc<Copies>,
+    pub(crate) ack_tracker: Arc<AckTracker>,
     pub(crate) room: FreeSpace,
     /// See [`crate::Groups::allow_declining`].
     pub(crate) may_decline: AtomicBool,
@@ -93,7 +93,7 @@ struct StreamParts {
     peers: Peers,
     hello: wire::Hello,
     room: FreeSpace,
-    copies: Arc<Copies>,
+    ack_tracker: Arc<AckTracker>,
     tasks: Tasks,
 }
 
@@ -126,7 +126,7 @@ impl StreamParts {
             channel,
             hello,
             self.room.clone(),
-            self.copies.clone(),
+            self.ack_tracker.clone(),
             self.tasks.clone(),
         )
     }
@@ -160,7 +160,7 @@ impl Transport {
         let witness = peers.witness().clone();
         let cluster = roster.now().cluster.clone();
         let me = roster.now().me;
-        let copies = Copies::start(&roster, tasks);
+        let ack_tracker = AckTracker::start(&roster, tasks);
         let hello = wire::Hello {
             cluster: cluster.clone(),
             node: me.0,
@@ -172,7 +172,7 @@ impl Transport {
             peers: peers.clone(),
             hello,
             room: room.clone(),
-            copies: copies.clone(),
+            ack_tracker: ack_tracker.clone(),
             tasks: tasks.clone(),
         };
 
@@ -184,13 +184,13 @@ impl Transport {
             ballots: Ballots::default(),
             transfers: Transfers::default(),
             diverged: Diverged::default(),
-            liveness: Neighbours::new(&roster, limits),
+            liveness: Liveness::new(&roster, limits),
             channels: peers.clone(),
             roster,
             witness,
             intake: Intake::default(),
             claims: Claims::new(incarnation),
-            copies,
+            ack_tracker,
             room: room.clone(),
             may_decline: AtomicBool::new(false),
         }
@@ -243,7 +243,7 @@ impl Transport {
 
     pub(crate) fn forget_closed(&self, is_open: impl Fn(GroupId) -> bool) {
         self.peers.iter().for_each(|(_, link)| link.backlog.retain(&is_open));
-        self.copies.retain(&is_open);
+        self.ack_tracker.retain(&is_open);
     }
 
     /// How many peers have lost acknowledged entries in the groups that this node leads. Warns

@@ -73,9 +73,8 @@ impl Router {
         let view = self.view();
         let members = self.members();
         let replicas = view.replicas(group)?;
-        let is_silent = |node: &&NodeId| {
-            **node != members.me && !self.inner.groups.neighbours().responds(**node)
-        };
+        let is_silent =
+            |node: &&NodeId| **node != members.me && !self.inner.groups.liveness().responds(**node);
         let name =
             |node: &NodeId| members.get(*node).map_or(format!("node {node}"), |it| it.name.clone());
         let mut silent: Vec<String> = replicas.iter().filter(is_silent).map(name).collect();

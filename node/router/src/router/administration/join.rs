@@ -150,7 +150,7 @@ impl Router {
 
         let needed = groups.lease() * SILENT_LEASES;
         if let Some(lost) = new.replaces
-            && (lost == members.me || groups.neighbours().silence(lost) < needed)
+            && (lost == members.me || groups.liveness().silence(lost) < needed)
         {
             return Err(format!(
                 "node {lost} in {az} must be silent for {} s before it is replaced; stop it if it is still running",
@@ -165,7 +165,7 @@ impl Router {
         } else {
             new.replaces.map(|lost| view.partners(lost))
         };
-        let is_absent = |node: &NodeId| *node != members.me && !groups.neighbours().responds(*node);
+        let is_absent = |node: &NodeId| *node != members.me && !groups.liveness().responds(*node);
         if let Some(absent) = partners.into_iter().flatten().find(is_absent) {
             return Err(format!(
                 "{name} shares shards with {}, which does not respond, so they would lose their majority: start one \

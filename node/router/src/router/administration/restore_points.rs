@@ -137,9 +137,7 @@ impl Router {
     async fn fetch_tables(&self, archive: &Archive) -> anyhow::Result<bytes::Bytes> {
         let mut rows = self.export_tables().await.map_err(anyhow::Error::from);
         for node in self.tables_replicas() {
-            if rows.is_err()
-                && node != self.inner.me
-                && self.inner.groups.neighbours().responds(node)
+            if rows.is_err() && node != self.inner.me && self.inner.groups.liveness().responds(node)
             {
                 rows = self.inner.forward.export_tables(node, archive.settings().deadline).await;
             }
@@ -270,7 +268,7 @@ impl Router {
             return self.cut_shards(request).await;
         }
         ensure!(
-            self.inner.groups.neighbours().responds(node),
+            self.inner.groups.liveness().responds(node),
             "{} does not respond",
             self.members().name_of(node)
         );

@@ -33,7 +33,7 @@ impl Router {
         let (answers, mut groups) = self.all_groups().await;
         let after = self.inner.clock.now().0;
 
-        let set = self.inner.groups.copies().levels().set;
+        let set = self.inner.groups.ack_tracker().levels().set;
         let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
         let durability = if agree { set } else { Durability::QuorumFsync }.to_string();
         thin_all(&mut groups, CLIENT_KEYS_MAX);
@@ -117,7 +117,7 @@ impl Router {
 
         let archive = self.archive_status().await;
         let is_planning = self.is_planning() || answers.values().any(|answer| answer.is_planning);
-        let mut health_changes = self.inner.groups.neighbours().changes();
+        let mut health_changes = self.inner.groups.liveness().changes();
         health_changes.extend(answers.values().flat_map(|it| it.health_changes.clone()));
         health_changes.sort_by_cached_key(|change| change.age_ms);
         health_changes.reverse();
@@ -234,12 +234,12 @@ impl Router {
             cluster_version_max,
             warnings,
             warning_kinds,
-            durability: self.inner.groups.copies().levels().set.to_string(),
+            durability: self.inner.groups.ack_tracker().levels().set.to_string(),
             moves: self.inner.moves.lock().clone(),
             is_planning: self.is_planning(),
             drained_seconds: self.drained_seconds(),
             log_bytes: self.inner.groups.stored_bytes(),
-            health_changes: self.inner.groups.neighbours().changes(),
+            health_changes: self.inner.groups.liveness().changes(),
         }
     }
 

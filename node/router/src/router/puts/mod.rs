@@ -124,11 +124,9 @@ impl Router {
 
         // Without a local replica, a change of leader shows only in the other nodes' leadership
         // claims.
-        let neighbours = self.inner.groups.neighbours();
-        let before = neighbours.claimed_leader(group);
-        while neighbours
-            .claimed_leader(group)
-            .is_none_or(|now| now == silent || Some(now) == before)
+        let liveness = self.inner.groups.liveness();
+        let before = liveness.claimed_leader(group);
+        while liveness.claimed_leader(group).is_none_or(|now| now == silent || Some(now) == before)
         {
             tokio::time::sleep(ANSWER_GRACE).await;
         }
@@ -177,7 +175,7 @@ impl Router {
                         let why = "no response, and the leader has changed".to_owned();
                         Err(AttemptError::Final(Error::Unknown(why)))
                     }
-                    () = self.inner.groups.neighbours().stalled(node, true) => {
+                    () = self.inner.groups.liveness().stalled(node, true) => {
                         Err(AttemptError::Final(Error::Unknown(self.timed_out(node))))
                     }
                 }

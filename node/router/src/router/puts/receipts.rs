@@ -86,7 +86,9 @@ impl Router {
     /// How this node acknowledged an entry that it made.
     pub fn ack_here(&self, asked: wire::RecallAckRequest) -> wire::RecallAckResponse {
         let id = EntryId { term: asked.term, node: self.inner.me, index: asked.index };
-        wire::RecallAckResponse { ack: self.inner.groups.copies().ack(GroupId(asked.group), id) }
+        wire::RecallAckResponse {
+            ack: self.inner.groups.ack_tracker().ack(GroupId(asked.group), id),
+        }
     }
 
     /// Asks how an entry was acknowledged. An error explains why that is unknown.

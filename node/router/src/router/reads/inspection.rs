@@ -115,7 +115,7 @@ impl Router {
         let candidates = |shard: &&Shard| {
             let mut nodes = self.other_replicas(shard);
             let leader = self.leader_of(shard.group);
-            nodes.retain(|node| self.inner.groups.neighbours().responds(*node));
+            nodes.retain(|node| self.inner.groups.liveness().responds(*node));
             let room = self.inner.groups.room();
             nodes.sort_by_key(|node| (Some(*node) == leader, !room.is_low_at(*node)));
             (shard.group, nodes)

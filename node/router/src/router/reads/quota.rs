@@ -100,8 +100,8 @@ impl Router {
             return shard.leadership().leader;
         }
         let me = self.inner.me;
-        let neighbours = self.inner.groups.neighbours();
-        let lives = |node: &NodeId| *node == me || neighbours.has_called(*node, 2 * ASK_TIME);
+        let liveness = self.inner.groups.liveness();
+        let lives = |node: &NodeId| *node == me || liveness.has_called(*node, 2 * ASK_TIME);
         let view = self.view();
         view.replicas(group)?.iter().map(|node| view.in_place_of(*node)).find(lives)
     }

@@ -139,7 +139,7 @@ impl Router {
         }
 
         // The replica here is behind, and needs the same link to catch up.
-        if self.inner.groups.neighbours().has_narrow_link() {
+        if self.inner.groups.liveness().has_narrow_link() {
             NARROW_BYTES_MAX
         } else {
             self.inner.page_limit.bytes().min(BEHIND_BYTES_MAX)
@@ -157,7 +157,7 @@ impl Router {
         let response = tokio::select! {
             biased;
             response = self.inner.forward.read_shard(node, request, left) => response,
-            () = self.inner.groups.neighbours().stalled(node, false) => {
+            () = self.inner.groups.liveness().stalled(node, false) => {
                 Err(AttemptError::retry(self.timed_out(node)))
             }
         };
@@ -219,10 +219,10 @@ impl Router {
     /// first.
     pub(crate) fn other_replicas(&self, shard: &Shard) -> Vec<NodeId> {
         let members = self.members();
-        let neighbours = self.inner.groups.neighbours();
+        let liveness = self.inner.groups.liveness();
         let replicas = shard.replicas.iter().map(|node| members.in_place_of(*node));
         let mut replicas: Vec<NodeId> = replicas.filter(|node| *node != members.me).collect();
-        replicas.sort_by_cached_key(|node| !neighbours.responds(*node));
+        replicas.sort_by_cached_key(|node| !liveness.responds(*node));
         replicas
     }
 

@@ -152,7 +152,7 @@ impl Router {
             let is_me = voter.node == self.inner.me;
             let is_low =
                 if is_me { groups.room().is_low() } else { groups.room().is_low_at(voter.node) };
-            if !is_me && !groups.neighbours().responds(voter.node) {
+            if !is_me && !groups.liveness().responds(voter.node) {
                 silent.push(voter.name.clone());
             } else if is_low {
                 full.push(voter.name.clone());
@@ -196,7 +196,7 @@ impl Router {
 
     /// Whether a node responds to pulses, in which case a call that timed out was merely slow.
     pub(crate) fn is_running(&self, node: NodeId) -> bool {
-        self.inner.groups.neighbours().responds(node)
+        self.inner.groups.liveness().responds(node)
     }
 }
 

@@ -111,7 +111,7 @@ impl Router {
                 let known = before.iter().find(|absent| absent.name == member.name);
                 let since = known.map_or_else(Instant::now, |absent| absent.since);
                 let recently = self.inner.groups.lease().min(since.elapsed());
-                let reaches_us = self.inner.groups.neighbours().has_called(member.node, recently);
+                let reaches_us = self.inner.groups.liveness().has_called(member.node, recently);
                 let name = member.name.clone();
                 let peer = member.peer.clone();
                 Some(Absent { name, peer, why, since, reaches_us })
