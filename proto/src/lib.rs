@@ -7,12 +7,10 @@
 //! become domain values only in `convert` and in the `parse`/`decode` functions of `domain`. Must
 //! not know: any runtime, clock, socket or file.
 
-#[doc(hidden)]
 pub mod codec;
 pub mod convert;
 pub mod domain;
 pub mod load;
-#[doc(hidden)]
 pub mod planted;
 pub mod processes;
 pub mod recording;

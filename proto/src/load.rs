@@ -30,7 +30,6 @@ const SMALL_SAMPLE_AFTER: Duration = Duration::from_secs(10);
 
 /// The hash key that has most of the load of an overloaded shard.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct HotKey {
     /// The key.
     #[serde(rename = "hash_key")]
@@ -41,7 +40,6 @@ pub struct HotKey {
 
 /// Where to split an overloaded shard.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Cut {
     /// Nowhere: the shard is not overloaded, or the sample is too small to tell.
     None,

@@ -9,7 +9,6 @@
 
 /// Shows the parts of an event to the observer of this thread. They are evaluated only if there is
 /// one.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! observe {
     ($($part:expr),+) => {
@@ -31,7 +30,6 @@ pub fn observer() -> Option<Observer> {
 
 /// Whether this bug is switched on here. Without the feature: `false`.
 #[cfg(feature = "planted")]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! planted {
     ($plant:ident) => {
@@ -41,7 +39,6 @@ macro_rules! planted {
 
 /// Whether this bug is switched on here. Without the feature: `false`.
 #[cfg(not(feature = "planted"))]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! planted {
     ($plant:ident) => {

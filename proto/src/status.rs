@@ -17,7 +17,6 @@ pub use whole::shortfall;
 
 /// The status of a cluster, ready to be serialized.
 #[derive(Serialize)]
-#[non_exhaustive]
 pub struct Cluster {
     cluster: String,
     nodes: Vec<Node>,

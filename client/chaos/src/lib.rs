@@ -35,7 +35,6 @@ mod run;
 mod span;
 mod verdict;
 pub mod verify;
-#[doc(hidden)]
 pub mod workloads;
 
 use std::process::ExitCode;
@@ -55,7 +54,6 @@ pub use verdict::{Count, Promise, Report};
 
 /// A command that checks promises, with its arguments.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum Command {
     /// Kill, pause and partition the nodes of a cluster under load, and check every record.
     Chaos(Box<command::Arguments>),

@@ -5,7 +5,6 @@
 
 pub mod live;
 pub mod native;
-#[doc(hidden)]
 pub mod phases;
 pub mod producers;
 pub mod raw;
@@ -66,7 +65,6 @@ pub fn is_retryable(status: u16, code: &str) -> bool {
 
 /// Whether an error of the Kinesis API tells an application that no attempt of its call has stored
 /// anything. `text` includes the name of the exception, which a load balancer's own 503 lacks.
-#[doc(hidden)]
 pub fn says_nothing_stored(status: u16, text: &str) -> bool {
     (400..500).contains(&status) || status == 503 && text.contains("ServiceUnavailableException")
 }

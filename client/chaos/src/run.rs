@@ -43,7 +43,6 @@ use crate::run::leaders::Leaders;
 use crate::run::observations::Monitor;
 
 /// The stream of a run, its clients, and the files for what they saw.
-#[non_exhaustive]
 pub struct Load {
     /// A stream that does not exist yet.
     pub stream: StreamName,

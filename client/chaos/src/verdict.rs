@@ -83,7 +83,6 @@ pub(crate) struct Expectation {
 
 /// The result of a run.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// The seed.
     pub seed: u64,

@@ -402,7 +402,6 @@ impl History {
     /// A subscription has delivered an event with a lag of 0, at most `transit` after the node made
     /// it. The event covers the acknowledgments before `tip.asked`, when the subscription was
     /// requested, and all later ones but the most recent.
-    #[doc(hidden)]
     pub fn note_pushed_tip(&mut self, tip: Tip, transit: Duration) {
         let covered = self.age().saturating_sub(PUSHED_TIP_AGE_MAX + transit);
         let asked = self.events.partition_point(|noted| noted.at < covered).max(tip.asked);
@@ -415,7 +414,6 @@ impl History {
     }
 
     /// A reader asked to begin at `LATEST`, and the first record that it got is the one in `upto`.
-    #[doc(hidden)]
     pub fn note_first_after_latest(&mut self, first: Tip) {
         self.firsts_after_latest.push(first);
     }

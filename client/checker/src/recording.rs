@@ -21,7 +21,6 @@ mod parsing;
 mod story;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod trial;
 mod writing;
 

@@ -55,11 +55,8 @@ use tristream_client::recording::{Event, Note};
 use crate::recording::trial::Trial;
 use crate::recording::{Judgement, Recording};
 
-#[doc(hidden)]
 pub use comparison::Comparison;
-#[doc(hidden)]
 pub use costs::Costs;
-#[doc(hidden)]
 pub use fault_count::SLOW_PERIOD;
 pub use page::is_page;
 
@@ -71,10 +68,8 @@ pub struct Proof {
     /// Whether no promise is broken and nothing else failed.
     pub clean: bool,
     /// The verdict on the application, if one has written some of the lines.
-    #[doc(hidden)]
     pub application: Option<Trial>,
     /// What each fault cost the clients.
-    #[doc(hidden)]
     pub costs: Costs,
     cost_table: costs::Table,
     steps: Vec<costs::Step>,
@@ -101,7 +96,6 @@ impl Proof {
     }
 
     /// The same. With `all_processed`, a record that a consumer has not reached is a mistake.
-    #[doc(hidden)]
     pub fn demanding(recording: &Recording, judgement: &Judgement, all_processed: bool) -> Proof {
         let run = Timeline::new(recording);
         let nodes = nodes::Nodes::of(&run);

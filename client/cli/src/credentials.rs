@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 use tristream_client::Signer;
 use tristream_http::Web;
-#[doc(hidden)]
 pub use tristream_http::credentials::{Environment, Key, NoKey, Role, Source, Sts};
 use tristream_proto::sigv4::{Credentials, OWN_REGION};
 

@@ -118,7 +118,6 @@ pub(super) fn explain_status(error: Error, endpoints: &Endpoints) -> anyhow::Err
 }
 
 /// Whether the cluster of `tristream up` in this directory reports groups without a majority.
-#[doc(hidden)]
 pub async fn up_has_outage(dir: &Path) -> bool {
     let defaults = Vec::from_iter(DEFAULT.split(',').map(str::to_owned));
     let endpoints = Endpoints { endpoints: defaults, flags: Default::default() };

@@ -29,7 +29,6 @@ pub mod remove;
 pub mod screen;
 pub mod secrets;
 mod secure;
-#[doc(hidden)]
 pub mod shell;
 mod status;
 pub mod stop_signals;
@@ -47,10 +46,8 @@ use std::process::ExitCode;
 
 pub use bench::reported_cpu_seconds;
 pub use fault::{FaultToken, Halt, Siblings, end_halt, halt_of, own_halt};
-#[doc(hidden)]
 pub use fault::{are_faults_disabled, heal_command, record_removed};
 pub use stream::InitialStreams;
-#[doc(hidden)]
 pub use stream::{resolve_and_say, say_meant};
 pub use tail::CONFIRM_TIME;
 pub use tail::StartArg;
@@ -62,7 +59,6 @@ pub const NAME: &str = "tristream";
 
 /// A client command with its arguments.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum Command {
     /// Create, list, describe, change and delete streams.
     Stream(stream::Args),

@@ -1,6 +1,5 @@
 //! Writes to standard output and standard error, with colours if they go to a terminal.
 
-#[doc(hidden)]
 pub mod log;
 
 use std::io::{self, IsTerminal, Write};

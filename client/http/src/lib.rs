@@ -4,13 +4,10 @@
 //! Invariant: every wait and every buffered response has a limit. Must not know what a response
 //! means.
 
-#[doc(hidden)]
 pub mod credentials;
 pub mod pem;
-#[doc(hidden)]
 pub mod s3;
 pub mod text;
-#[doc(hidden)]
 pub mod transfer;
 mod trust;
 mod web;
@@ -60,7 +57,6 @@ impl Limits {
 
     /// Like [`Limits::new`], but a request through [`Web`] only times out after `time` without
     /// progress.
-    #[doc(hidden)]
     pub const fn while_moving(time: Duration, body_bytes: usize) -> Limits {
         Limits { time, body_bytes, is_total: false }
     }
@@ -155,7 +151,6 @@ impl Connection {
     }
 
     /// Like [`Connection::open`], with TLS that trusts what [`tls`] trusts.
-    #[doc(hidden)]
     #[boxed]
     pub async fn open_tls(address: &str, limits: Limits) -> anyhow::Result<Connection> {
         let opening = async {
@@ -168,7 +163,6 @@ impl Connection {
     }
 
     /// Like [`Connection::open`], within what `secure` makes of the TCP connection.
-    #[doc(hidden)]
     pub async fn open_through<S, F>(
         address: &str,
         limits: Limits,
@@ -197,7 +191,6 @@ impl Connection {
     }
 
     /// Whether the other side has closed it.
-    #[doc(hidden)]
     pub fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }

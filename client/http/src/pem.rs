@@ -16,7 +16,6 @@ const DER_SEQUENCE: u8 = 0x30;
 
 /// One section of a file.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Section {
     /// Such as `CERTIFICATE`. A key with OpenSSL's encryption header is an `ENCRYPTED PRIVATE KEY`.
     pub label: String,

@@ -82,7 +82,6 @@ impl Web {
 
     /// Like [`Web::fetch`], but after a timeout this value and its clones send fewer large requests
     /// at once.
-    #[doc(hidden)]
     #[boxed]
     pub async fn deliver(
         &self,

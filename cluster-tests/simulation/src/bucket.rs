@@ -24,7 +24,6 @@ const FOREIGN_POINT: &str = "0000000003600000-0000000000000000";
 /// A fault of the bucket. The first five hit every other call, except for an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Trouble {
     /// Every call fails.
     Outage,

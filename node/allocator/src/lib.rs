@@ -23,7 +23,6 @@ unsafe extern "C" {
 /// Returns the calling thread's unused pages to the system, unless it has just done so. mimalloc
 /// does that only every ten thousand allocations of its slow path, which an idle node rarely
 /// reaches.
-#[doc(hidden)]
 #[expect(clippy::disallowed_methods, reason = "the simulation does not use this allocator")]
 pub fn collect() {
     thread_local!(static LAST: Cell<Option<Instant>> = const { Cell::new(None) });

@@ -230,7 +230,6 @@ impl Cache {
 impl Archive {
     /// Notes that a reader has consumed these entries, so that their blocks can make room for
     /// others.
-    #[doc(hidden)]
     pub fn passed(&self, group: GroupId, entries: Range<u64>) {
         let mut blocks = self.0.cache.blocks.lock();
         let passed = blocks.items.range(ending_in(group, entries)).map(|(key, _)| key.clone());

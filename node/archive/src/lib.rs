@@ -55,7 +55,6 @@ const CHECK_RETRIES_MAX: u32 = 5;
 /// Why a call has failed. After `Unavailable`, a write may still take effect. Every call can be
 /// repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The store does not respond, or has failed.
     #[error("the archive is unavailable: {0}")]
@@ -91,7 +90,6 @@ pub trait Store: Send + Sync + 'static {
     async fn delete(&self, key: &str) -> Result<()>;
     /// The same store, whose calls fail by themselves after `time` without progress. `None` if it
     /// cannot observe progress, in which case the archive limits each whole call to that time.
-    #[doc(hidden)]
     fn with_stall_time(&self, _time: Duration) -> Option<Arc<dyn Store>> {
         None
     }
@@ -99,7 +97,6 @@ pub trait Store: Send + Sync + 'static {
 
 /// Where a node archives, and when.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Settings {
     /// The location, for people.
     pub url: String,
@@ -231,14 +228,12 @@ impl Archive {
 
     /// How much longer than usual a restore point may wait for slow uploads. It is zero if the
     /// store cannot tell them from stalled ones.
-    #[doc(hidden)]
     pub fn time_for_slow_uploads(&self) -> Duration {
         self.0.timed.as_ref().map_or(Duration::ZERO, |_| self.settings().deadline * 60)
     }
 
     /// Whether an upload has just succeeded, or one is under way and the one before it has not
     /// failed.
-    #[doc(hidden)]
     pub fn is_uploading(&self) -> bool {
         match *self.0.last_upload.lock() {
             Some((_, false)) => false,
@@ -259,13 +254,11 @@ impl Archive {
     }
 
     /// The key of an object that cannot be read because of its storage class.
-    #[doc(hidden)]
     pub fn offline(&self) -> Option<String> {
         self.0.offline.lock().clone()
     }
 
     /// Reads one byte of an object, to update [`Archive::offline`].
-    #[doc(hidden)]
     #[boxed]
     pub async fn sample(&self, key: &str) {
         let _ = self.read(key, Some(0..1)).await;
@@ -299,7 +292,6 @@ impl Archive {
 
     /// Runs a check of the settings, and repeats it a few times while the store is unavailable, or
     /// once if it hangs.
-    #[doc(hidden)]
     pub async fn check_again<T, F: Future<Output = Result<T>>>(
         &self,
         check: impl Fn() -> F,

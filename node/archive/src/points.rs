@@ -24,7 +24,6 @@ const PENDING_MAX: usize = 64;
 /// The archive in a cluster's metadata. A stored format: fields are only ever added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct State {
     /// A command takes effect only if it has the next revision.
     pub revision: u64,

@@ -112,7 +112,6 @@ impl Archive {
 
 impl Objects<'_> {
     /// Makes reads wait for as long as their fetches take, for work that no client repeats.
-    #[doc(hidden)]
     pub fn patient(self) -> Self {
         Objects { is_patient: true, ..self }
     }

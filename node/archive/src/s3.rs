@@ -26,14 +26,12 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 const LIST_TIME: Duration = Duration::from_secs(600);
 
 /// How requests are signed.
-#[non_exhaustive]
 pub enum Credentials {
     /// An access key's ID and secret, and a session token.
     Key(String, String, Option<String>),
     /// A role's ARN, the file with the token by which it is assumed, and the endpoint of STS.
     WebIdentity(String, String, Option<String>),
     /// A source that renews its key.
-    #[doc(hidden)]
     Renewing(Source),
 }
 

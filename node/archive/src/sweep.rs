@@ -52,7 +52,6 @@ impl Archive {
     /// The adopted prefixes under which nothing may be deleted, oldest first. The last one was left
     /// by a recovery, and lacks the object `released`. Its points may need the objects of all
     /// earlier ones.
-    #[doc(hidden)]
     #[boxed]
     pub async fn unreleased(&self, state: &State) -> Result<Vec<String>> {
         for (at, former) in state.adopted.iter().enumerate().rev() {

@@ -18,7 +18,6 @@ pub fn echo(text: &str) -> &str {
 
 /// An error as a client receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Exception {
     /// The name of its shape, which is sent as `__type`.
     pub name: &'static str,

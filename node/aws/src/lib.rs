@@ -21,7 +21,6 @@ pub mod partition;
 pub mod query;
 pub mod request;
 pub mod rest;
-#[doc(hidden)]
 pub mod sequence_number;
 pub mod shape;
 pub mod signature;

@@ -9,7 +9,6 @@ use crate::{Exception, Members, Protocol, request, xml};
 
 /// The traits of a service, as its Smithy model states them.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Model {
     /// Its name in messages.
     pub name: &'static str,

@@ -13,7 +13,6 @@ use crate::{Exception, Members, json, query, xml};
 
 /// How a request names its operation, and how inputs and outputs are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Protocol {
     /// JSON 1.0. The header `X-Amz-Target` names the operation.
     Json10,

@@ -56,7 +56,6 @@ pub fn session_token(parts: &Parts) -> Option<&str> {
 
 /// The credential of a signature: `ACCESS_KEY/DATE/REGION/SERVICE/aws4_request`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Credential<'a> {
     /// The access key ID, which is not empty and has no slash.
     pub access_key: &'a str,

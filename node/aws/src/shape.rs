@@ -12,7 +12,6 @@ use crate::{ConversionError, Members};
 pub type Member = (&'static str, bool, Shape);
 
 /// The type and the constraints of a member.
-#[non_exhaustive]
 pub enum Shape {
     /// A string.
     Text(Text),

@@ -18,7 +18,6 @@ use crate::{Direct, Exception, echo};
 
 /// A value, as it was sent or will be.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Value {
     /// Nothing: as if the member were absent.
     Null,

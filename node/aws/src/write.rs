@@ -40,7 +40,6 @@ pub trait Write: Sized {
     fn end_members(&mut self);
 
     /// Announces about so many further bytes, so that a long output is not copied while it grows.
-    #[doc(hidden)]
     fn reserve(&mut self, _bytes: usize) {}
 
     /// Writes a string that needs no escaping in any encoding, such as a number.

@@ -16,7 +16,6 @@ pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 
     /// Whether the node has recently been short of CPU time.
-    #[doc(hidden)]
     fn are_cores_busy(&self) -> bool {
         false
     }

@@ -26,7 +26,6 @@ pub const FORMAT_JOINED: u32 = 2;
 /// The name of the file.
 pub const FILE: &str = "identity.toml";
 /// The file in which a directory remembers that its cluster has refused it.
-#[doc(hidden)]
 pub const REFUSED_FILE: &str = "refused.toml";
 /// The subdirectory in which `--rejoin` keeps the old data.
 const SET_ASIDE: &str = "set-aside";

@@ -129,7 +129,6 @@ pub fn succession<'a>(
 }
 
 /// `successors` in the form in which histories are compared.
-#[doc(hidden)]
 pub fn admissions(successors: &[Successor]) -> Vec<Admission> {
     let admission = |it: &Successor| Admission {
         node: it.node,
@@ -273,7 +272,6 @@ impl Roster {
     }
 
     /// The nodes 1 to `count`, as node 1 sees them.
-    #[doc(hidden)]
     pub fn of(count: u64) -> Roster {
         let member = |id| Member {
             node: NodeId(id),

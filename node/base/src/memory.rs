@@ -11,7 +11,6 @@ mod responses;
 
 use tristream_proto::domain::limits::HTTP_BODIES_BYTES_MAX;
 
-#[doc(hidden)]
 pub use backlog_turns::Turn;
 pub use outlet::Outlet;
 pub use responses::{Responses, Share};

@@ -406,7 +406,6 @@ impl Metrics {
     }
 
     /// Peers that this node reaches only through another node.
-    #[doc(hidden)]
     pub fn set_relayed_peers(&self, count: usize) {
         self.relayed_peers.set(count as i64);
     }
@@ -447,7 +446,6 @@ impl Metrics {
     }
 
     /// How long this node delays each message to another zone.
-    #[doc(hidden)]
     pub fn zone_delay_ms(&self) -> u64 {
         (self.zone_delay_seconds.get() * 1e3).round() as u64
     }

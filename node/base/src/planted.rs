@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use prometheus_client::metrics::counter::Counter;
 
-#[doc(hidden)]
 pub use tristream_proto::planted as defined;
 #[cfg(feature = "planted")]
 pub use tristream_proto::planted::{Plant, is_on, reached, switch_on};
@@ -25,7 +24,6 @@ macro_rules! planted {
 }
 
 /// Whether any bug is switched on here. If one is, it counts as reached.
-#[doc(hidden)]
 pub fn is_any_on() -> bool {
     #[cfg(feature = "planted")]
     if Plant::ALL.iter().copied().any(is_on) {
@@ -38,7 +36,6 @@ pub fn is_any_on() -> bool {
 pub(crate) static VIOLATIONS: LazyLock<Counter> = LazyLock::new(Counter::default);
 
 /// Counts a violation, and logs the first one of each invariant.
-#[doc(hidden)]
 #[cold]
 pub fn violated(is_logged: &AtomicBool, message: fmt::Arguments<'_>) {
     VIOLATIONS.inc();
@@ -51,7 +48,6 @@ pub fn violated(is_logged: &AtomicBool, message: fmt::Arguments<'_>) {
 /// planted bug pass, because the checkers must find that. In production a violation is only logged
 /// and counted, so that a user's replicas do not all stop at the same entry, and a condition that
 /// is marked `costly:` is not evaluated.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! invariant {
     (costly: $($all:tt)+) => {

@@ -136,7 +136,6 @@ impl Tasks {
 
     /// An empty set that reports the panics of its loops to `metrics`. Each run of a loop begins at
     /// the failpoint that has the loop's name.
-    #[doc(hidden)]
     pub fn observed(metrics: &Arc<Metrics>, failpoints: Arc<dyn Failpoints>) -> Tasks {
         let observers = Observers { metrics: Arc::downgrade(metrics), failpoints };
         Tasks { observers: Some(Arc::new(observers)), ..Tasks::new() }
@@ -168,7 +167,6 @@ impl Tasks {
     }
 
     /// Spawns a permanent loop as a [`Kind::Helper`]: see [`Tasks::restarting`].
-    #[doc(hidden)]
     pub fn spawn_loop<Parts, Run>(
         &self,
         name: &'static str,
@@ -183,7 +181,6 @@ impl Tasks {
 
     /// Runs a loop until it returns. After a panic and a pause, `run` gets a new clone of `parts`,
     /// so whatever the loop kept in its own variables is fresh. Operators see the `name`.
-    #[doc(hidden)]
     pub fn restarting<Parts, Run>(
         &self,
         name: &'static str,

@@ -30,7 +30,6 @@ impl Warnings {
     }
 
     /// Like [`Warnings::set`], for a warning by which programs decide.
-    #[doc(hidden)]
     pub fn set_as(&self, subject: &str, kind: WarningKind, text: String) {
         self.by_subject.lock().insert(subject.to_owned(), (kind, text));
     }
@@ -56,7 +55,6 @@ impl Warnings {
     }
 
     /// The same, each with its kind.
-    #[doc(hidden)]
     pub fn with_kinds(&self) -> Vec<(WarningKind, String)> {
         let events = self.events.lock();
         let recent = events.iter().filter(|it| it.0.elapsed() < EVENT_LIFE);

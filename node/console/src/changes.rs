@@ -52,7 +52,6 @@ impl Change {
     }
 
     /// What the audit log says of it. That is never the key or the data of a record.
-    #[doc(hidden)]
     pub fn parameters(&self) -> Value {
         let mut parameters = match self.what {
             Action::Create { shards } => json!({ "shardCount": shards }),

@@ -75,7 +75,6 @@ fn with_parents(shard: &Shard) -> impl Iterator<Item = ShardId> {
 
 impl Console {
     /// The account of the named node, or of this one. It is `{"absent": REASON}` if there is none.
-    #[doc(hidden)]
     #[boxed]
     pub async fn family(&self, family: Family, node: Option<String>) -> Result<Value, Error> {
         let place = node.map(|name| self.place_of(&name)).transpose()?;

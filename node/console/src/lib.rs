@@ -54,10 +54,8 @@ use tristream_router::router::{self, Router};
 use tristream_state::metadata::Stream;
 
 pub use changes::Change;
-#[doc(hidden)]
 pub use family::Family;
 pub use faults::{FaultOrder, FaultRight};
-#[doc(hidden)]
 pub use probe::Probe;
 pub use records::Search;
 

@@ -61,7 +61,6 @@ impl From<Absence> for Value {
 impl Console {
     /// The account of the replica on the named node, or on this one. It is `{"absent": REASON}` if
     /// there is none.
-    #[doc(hidden)]
     #[boxed]
     pub async fn log_tail(&self, group: GroupId, node: Option<String>) -> Result<Value, Error> {
         let account = match node.map(|name| self.place_of(&name)).transpose()? {

@@ -89,7 +89,6 @@ impl Probe {
 impl Console {
     /// Begins a probe, whose outcome appears in [`Console::log_tail`]. `page_token` is the header
     /// with which the page has proved its origin.
-    #[doc(hidden)]
     #[boxed]
     pub async fn probe(
         self: &Arc<Self>,

@@ -27,7 +27,6 @@ use tristream_proto::wire::peer_client::PeerClient;
 use tristream_proto::wire::refusal::Kind;
 
 pub use probe::ProbeResponder;
-#[doc(hidden)]
 pub use refusal::Stop;
 use refusal::{Refusal, restore_advice};
 

@@ -49,7 +49,6 @@ use plan::Plan;
 /// A node that stops with this reason must be started again.
 pub const RESTART: &str = "restarting for a recovery";
 /// The name prefix of the file that marks a pending recovery in a data directory.
-#[doc(hidden)]
 pub const FILE_PREFIX: &str = "recovery-";
 /// The largest message between survivors. It holds the metadata.
 pub const MESSAGE_BYTES_MAX: usize = 512 << 20;

@@ -398,20 +398,17 @@ impl Log {
 
     /// Waits until a read of the disk has taken 2 s while `is_affected` holds. It returns at once
     /// if reads have not worked since such a read.
-    #[doc(hidden)]
     pub async fn reads_hang(&self, is_affected: impl Fn() -> bool) {
         self.shared.read_health.hangs(is_affected).await;
     }
 
     /// The numbers of at most `count` segments, from the number `first` on.
-    #[doc(hidden)]
     pub fn segments_from(&self, first: u64, count: usize) -> Vec<u64> {
         let state = self.shared.state.lock();
         state.segments.range(first..).map(|(sequence, _)| *sequence).take(count).collect()
     }
 
     /// The number of the newest segment without a footer, which receives the appends.
-    #[doc(hidden)]
     pub fn unsealed_segment(&self) -> Option<u64> {
         let state = self.shared.state.lock();
         let newest = state.segments.iter().rfind(|(_, segment)| segment.trailer().is_none());
@@ -419,7 +416,6 @@ impl Log {
     }
 
     /// The file of a segment, unless the log has dropped that segment or is dropping it.
-    #[doc(hidden)]
     pub fn path_if_live(&self, sequence: u64) -> Option<PathBuf> {
         let state = self.shared.state.lock();
         let is_live = state.segments.contains_key(&sequence) && !state.dropping.contains(&sequence);

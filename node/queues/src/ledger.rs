@@ -168,7 +168,6 @@ impl Queue {
     }
 
     /// Whether a due record becomes a dead letter unless its next delivery is acknowledged.
-    #[doc(hidden)]
     pub fn is_last_receive(&self, place: Place) -> bool {
         self.if_due(place, false)
             .zip(self.receives_max)

@@ -29,7 +29,6 @@ pub struct Extent {
 
 /// The number of records of a queue in each state.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
-#[non_exhaustive]
 pub struct Counts {
     /// Ready to be received. After the queue has skipped records, this is an estimate until it has
     /// caught up.

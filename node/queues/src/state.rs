@@ -29,7 +29,6 @@ impl From<SequenceNumber> for Place {
 
 /// A record that was delivered and is not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-#[non_exhaustive]
 pub struct Delivery {
     /// The receives since the first one, or since the record was restored.
     #[prost(uint32, tag = "1")]

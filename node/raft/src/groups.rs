@@ -311,13 +311,11 @@ impl Groups {
     }
 
     /// Whether this node's replica of a closed shard has stopped its consensus.
-    #[doc(hidden)]
     pub fn is_dormant(&self, id: GroupId) -> bool {
         self.replica(id).is_some_and(|group| group.is_dormant())
     }
 
     /// This node's part in the group's elections. It is recorded for a minute after each call.
-    #[doc(hidden)]
     pub fn watch_ballots(&self, id: GroupId) -> Vec<Ballot> {
         self.inner.transport.ballots.watch(id)
     }
@@ -510,7 +508,6 @@ impl Groups {
     }
 
     /// Whether this node's links to the other two zones are much worse than the link between those.
-    #[doc(hidden)]
     pub fn is_slow(&self) -> bool {
         self.liveness().monitor.machine().is_slow
     }

@@ -122,7 +122,6 @@ impl Thresholds {
 }
 
 /// Why this node is out of service.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
     /// It has no two-way contact with another zone.

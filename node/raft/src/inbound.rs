@@ -66,7 +66,6 @@ impl Inbound {
     }
 
     /// The channels to the other nodes.
-    #[doc(hidden)]
     pub fn peers(&self) -> &Peers {
         self.groups.peers()
     }

@@ -58,7 +58,6 @@ use bytes::Bytes;
 use tristream_log::EntryId;
 use tristream_proto::domain::NodeId;
 
-#[doc(hidden)]
 pub use alone::Alone;
 pub use backup::rebuild::{Piece, Pieces, Rebuild};
 pub use backup::salvage;
@@ -68,12 +67,10 @@ pub use group::readers::Reader;
 pub use group::{Group, Proposal};
 pub use groups::{Groups, Seed};
 pub use health::peer_liveness::Liveness;
-#[doc(hidden)]
 pub use health::{LOST_LEASES, Outage};
 pub use inbound::Inbound;
 pub use quorum::Voters;
 pub use replication::ack_tracker::{AckTracker, Levels, RECEIPTS_MAX};
-#[doc(hidden)]
 pub use replication::ballots::{Ballot, Decision};
 pub use replication::transfers::Transfer;
 

@@ -16,7 +16,6 @@ use crate::{Secret, Secrets};
 /// The claims of a session token. The verifier must check that they still hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Session {
     /// The temporary access key ID.
     pub id: String,

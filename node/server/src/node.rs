@@ -47,7 +47,6 @@ use crate::config::Config;
 use crate::rpc;
 
 pub use inspector::Window;
-#[doc(hidden)]
 pub use tristream_control::founding::Stop;
 
 /// How a program runs its node, apart from the operator's [`Config`].
@@ -88,19 +87,16 @@ impl Options {
     }
 
     /// Whether to deduplicate by the IDs of SDKs that can repeat them.
-    #[doc(hidden)]
     pub fn trusting_all_sdks(self, trusts_all_sdks: bool) -> Options {
         Options { trusts_all_sdks, ..self }
     }
 
     /// Whether CreateStream and DeleteStream respond only when they have finished.
-    #[doc(hidden)]
     pub fn waiting_for_streams(self, waits_for_streams: bool) -> Options {
         Options { waits_for_streams, ..self }
     }
 
     /// Delays every message to another zone, if faults are enabled.
-    #[doc(hidden)]
     pub fn with_zone_delay(self, zone_delay: Duration) -> Options {
         Options { zone_delay, ..self }
     }
@@ -357,7 +353,6 @@ impl Node {
     }
 
     /// The reason of [`Node::failure`] as a type, if it has one.
-    #[doc(hidden)]
     pub fn stop_reason(&self) -> Option<Stop> {
         self.probe_responder.stop_reason()
     }
@@ -482,7 +477,6 @@ fn http_limits(config: &Config, budgets: &Budgets) -> http::Limits {
 }
 
 /// The context of the error with which a node does not start because it cannot open a port.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct CannotListen(pub String);
 

@@ -115,7 +115,6 @@ pub struct Request {
 
 /// What identifies a transaction that has a `ClientRequestToken`.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Token {
     /// A hash of the token, the account and the region.
     pub id: [u8; 16],

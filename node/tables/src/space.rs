@@ -14,7 +14,6 @@ pub struct Sizes(BTreeMap<u64, u64>);
 
 /// The space that a table takes.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Usage {
     /// The table's name, account and region, for an operator.
     pub table: String,

@@ -19,7 +19,6 @@ type LocalKind = Kind;
 /// an older node refuses those that it does not know.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Fault {
     /// Which kind.
     pub fault: LocalKind,
@@ -74,7 +73,6 @@ pub enum Direction {
     From,
 }
 
-#[doc(hidden)]
 impl Fault {
     /// A fault without any parameters.
     pub fn new(kind: Kind) -> Fault {

@@ -15,7 +15,6 @@ use crate::parameter::{
 /// A kind of fault. `tristream fault --help` describes each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Kind {
     Kill,
     Stop,
@@ -48,7 +47,6 @@ pub enum Kind {
 }
 
 /// What a fault acts on.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
@@ -63,8 +61,6 @@ pub enum Scope {
 }
 
 /// The entry of a kind in the catalog.
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct Spec {
     name: &'static str,
     /// The text of the help and the manual.
@@ -77,7 +73,6 @@ pub struct Spec {
 
 impl Kind {
     /// All kinds, in the order of the help and the manual.
-    #[doc(hidden)]
     pub const ALL: &[Kind] = &[
         Kind::Partition,
         Kind::Delay,
@@ -125,19 +120,16 @@ impl Kind {
     }
 
     /// Whether it takes the writes that are not synced.
-    #[doc(hidden)]
     pub fn cuts_power(self) -> bool {
         matches!(self, Kind::PowerLoss | Kind::TornWrite)
     }
 
     /// Whether it names a stream.
-    #[doc(hidden)]
     pub fn needs_stream(self) -> bool {
         self.spec().scope == Scope::Calls || self == Kind::FlipBit
     }
 
     /// Whether it hits all nodes unless some are named.
-    #[doc(hidden)]
     pub fn hits_all_by_default(self) -> bool {
         matches!(self.spec().scope, Scope::Archive | Scope::Calls)
     }
@@ -145,7 +137,6 @@ impl Kind {
     /// How long before its beginning a halt is requested, so that several nodes halt together.
     /// Before a power loss, the disk completes no sync for this long. `None` if the kind cannot be
     /// postponed: a wipe, for example, must follow its guard at once.
-    #[doc(hidden)]
     pub fn notice(self) -> Option<Duration> {
         if self.cuts_power() {
             Some(Duration::from_millis(500))
@@ -157,7 +148,6 @@ impl Kind {
     }
 
     /// An effect that outlasts the fault, and of which the user must be told.
-    #[doc(hidden)]
     pub fn warning(self) -> Option<&'static str> {
         (self.spec().effect == Effect::Clock).then_some(
             "a shard's arrival times never go back, so after a clock was ahead, they stand still \
@@ -166,7 +156,6 @@ impl Kind {
     }
 
     /// Its entry in the catalog.
-    #[doc(hidden)]
     pub fn spec(self) -> Spec {
         match self {
             Kind::Partition => Spec {

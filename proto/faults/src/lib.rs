@@ -10,7 +10,6 @@
 mod fault;
 mod kind;
 mod parameter;
-#[doc(hidden)]
 pub mod script;
 
 pub use fault::{Direction, Fault};

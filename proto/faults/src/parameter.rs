@@ -10,13 +10,10 @@ pub const LAST_MAX: Duration = Duration::from_secs(600);
 /// The longest delay, random part included.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);
 /// How far all faults together may move a node's clock. Signatures allow for five minutes.
-#[doc(hidden)]
 pub const OFFSET_MS_MAX: i64 = 240_000;
 
 /// A number that says how severe a fault is.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Parameter {
     /// Its name in JSON.
     pub member: &'static str,
@@ -33,7 +30,6 @@ pub struct Parameter {
 }
 
 /// What the numbers of a parameter count.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     Milliseconds,

@@ -21,7 +21,6 @@ pub const GRACE: Duration = Duration::from_secs(15);
 
 /// The events of an experiment, and what it expects.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Script {
     /// What the experiment shows.
     pub shows: String,

@@ -4,7 +4,6 @@
 mod put;
 mod types;
 
-#[doc(hidden)]
 pub use put::Put;
 
 /// A message that breaks the protocol. The peer or client is broken, or of another version.

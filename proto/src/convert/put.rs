@@ -31,7 +31,6 @@ const fn bytes_field(number: u8) -> u8 {
 
 /// A `PutRequest` whose records are converted.
 #[derive(Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Put {
     /// All fields except the records.
     pub request: wire::PutRequest,

@@ -17,7 +17,6 @@ impl From<&Record> for wire::Record {
 
 impl wire::Record {
     /// Converts the records of a put. Those of one call share the memory of its ID.
-    #[doc(hidden)]
     pub fn all<'a>(records: impl IntoIterator<Item = &'a Record>) -> Vec<wire::Record> {
         let mut last_call = Bytes::new();
         records.into_iter().map(|record| wire::Record::sharing(record, &mut last_call)).collect()

@@ -12,7 +12,6 @@ use super::Shard;
 /// Something that a recorder knows of the run, besides its own calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "note", rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Note {
     /// Which program recorded, and how.
     Run(Run),
@@ -137,7 +136,6 @@ pub enum Note {
 
 /// Replicas that move from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Route {
     /// The name of the node that has them.
     pub from: String,
@@ -176,7 +174,6 @@ pub struct Run {
 /// What a fault does to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum FaultKind {
     /// Its process is gone.
     Down,

@@ -30,7 +30,6 @@ const BUFFER_BYTES: usize = 64 << 20;
 
 /// What a channel does beyond its [`Delivery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Channel {
     /// `JSON`, `STRING` or `BYTE_ARRAY`.
     pub format: &'static str,

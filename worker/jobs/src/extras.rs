@@ -18,7 +18,6 @@ const QUERY_BYTES_MAX: usize = 5120;
 
 /// Further settings of a delivery or a mapping. The default changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Extras {
     /// Whether records are decompressed with GZIP.
     pub decompresses: bool,
@@ -43,7 +42,6 @@ pub struct Extras {
 
 /// How a record is split.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Split {
     /// After each JSON object.
     Json,

@@ -125,7 +125,6 @@ impl Job {
 
     /// The roles that a delivery names for its bucket and for its backup, where they are not its
     /// main role.
-    #[doc(hidden)]
     pub fn bucket_roles(&self) -> [Option<String>; 2] {
         let (Kind::Delivery { destination, configuration, .. }, Ok(Plan::Delivery(plan))) =
             (&self.kind, self.plan())
@@ -142,7 +141,6 @@ impl Job {
 
     /// Records that its writer may pass the [roles of its buckets](Job::bucket_roles), which apply
     /// from then on.
-    #[doc(hidden)]
     pub fn pass_roles(&mut self) {
         if self.bucket_roles() != [None, None] {
             self.call = format!("{}{ROLES_PASSED}", self.last_call());
@@ -150,13 +148,11 @@ impl Job {
     }
 
     /// The ID of the call that last wrote it.
-    #[doc(hidden)]
     pub fn last_call(&self) -> &str {
         self.call.trim_end_matches(ROLES_PASSED)
     }
 
     /// Replaces that ID.
-    #[doc(hidden)]
     pub fn set_call(&mut self, id: String) {
         self.call = id + &self.call[self.last_call().len()..];
     }
@@ -272,7 +268,6 @@ impl Plan {
     }
 
     /// The same, each with the role of its bucket if that replaces the second role.
-    #[doc(hidden)]
     pub fn permissions_by_role(
         &self,
         job: &Job,

@@ -21,7 +21,6 @@ pub struct Json<'a>(&'a str);
 
 /// The kind of a JSON value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     /// `null`.
     Null,

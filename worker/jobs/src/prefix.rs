@@ -34,7 +34,6 @@ pub struct Prefix {
 
 /// Where the value of a partition key comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeySource {
     /// The query of the MetadataExtraction processor.
     Query,

@@ -21,7 +21,6 @@ use crate::json::{Json, Kind, quote};
 
 /// The type of a column, as far as it decides which values the column holds.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Type {
     /// Any text. Other values become their JSON.
     Text,
@@ -69,12 +68,10 @@ pub enum Type {
     Other,
     /// An interval with only these fields, such as `day to hour`, and this many digits after the
     /// second.
-    #[doc(hidden)]
     RestrictedInterval(&'static str, u8),
 }
 
 /// The settings that decide how times are read.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reading {
     /// Whether the digits after the second that a column does not keep are cut.
@@ -85,7 +82,6 @@ pub struct Reading {
 
 /// A value in a flat file.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Cell {
     /// No value.
     Null,
@@ -100,7 +96,6 @@ pub enum Cell {
 
 /// Why a type does not hold a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[non_exhaustive]
 pub enum Misfit {
     /// The value is of another kind.
     #[error("it is not in a form that this type accepts")]
@@ -169,7 +164,6 @@ impl Type {
         self.for_database_with(value, Reading::default())
     }
 
-    #[doc(hidden)]
     pub fn for_database_with(&self, value: Json<'_>, reading: Reading) -> Result<String, Misfit> {
         let mut parts = Vec::new();
         match (self, value.kind()) {

@@ -133,7 +133,6 @@ pub(crate) async fn shards(port: &Port, stream: &str) -> anyhow::Result<Vec<Shar
 }
 
 /// Parses a shard of a ListShards response.
-#[doc(hidden)]
 pub fn shard_seen(shard: &Value) -> anyhow::Result<ShardSeen> {
     let key = |name| anyhow::Ok(text(&shard["HashKeyRange"], name)?.parse()?);
     let parents = ["ParentShardId", "AdjacentParentShardId"];

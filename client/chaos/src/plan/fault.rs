@@ -11,7 +11,6 @@ use crate::cluster::Node;
 /// `tristream fault`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Kind {
     /// SIGKILL, then a restart.
     Kill,

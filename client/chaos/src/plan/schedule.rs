@@ -30,7 +30,6 @@ const MARGIN: Duration = Duration::from_secs(3);
 
 /// Where the faults of a run come from.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Plan {
     /// The seed draws faults that destroy nothing.
     Random,
@@ -39,10 +38,8 @@ pub enum Plan {
     /// A script lists them.
     Script(Script),
     /// The user causes them, and the run only observes.
-    #[doc(hidden)]
     LoadOnly,
     /// The seed draws faults of these kinds, one at a time.
-    #[doc(hidden)]
     Chosen(Vec<faults::Kind>),
 }
 

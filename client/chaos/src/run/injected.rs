@@ -8,7 +8,6 @@ use crate::span::{OPEN, Span};
 
 /// A fault that was injected. Times are from the start of the run.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Injected {
     /// When it began.
     pub at_ms: u64,

@@ -46,7 +46,6 @@ impl History {
 
     /// Notes when a copy arrived. Two leaders may store a retried put at the same place, but under
     /// different numbers.
-    #[doc(hidden)]
     pub fn note_copy_second(
         &mut self,
         zone: &'static str,

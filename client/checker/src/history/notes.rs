@@ -79,7 +79,6 @@ impl History {
     }
 
     /// Something happened at an earlier time, and has only now been noticed.
-    #[doc(hidden)]
     pub fn note_at(&mut self, at: Duration, note: Note) {
         let after = self.events.partition_point(|noted| noted.at <= at);
         self.notes.asides.push(Aside { after, at, by: LAB, note });

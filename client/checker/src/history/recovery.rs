@@ -12,7 +12,6 @@ const FIRST_SHARD: &str = "shardId-000001000000";
 
 /// A recovery.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Recovery {
     /// How many events had happened when it began.
     pub began: usize,

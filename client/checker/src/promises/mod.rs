@@ -166,7 +166,6 @@ impl Verdict {
 }
 
 /// How much of a promise is broken, beginning with the number of records if its breaches name any.
-#[doc(hidden)]
 pub fn extent(records: usize, broken: u64, checked: u64) -> String {
     let checks = format!("{broken} of {checked} checks failed");
     match records {

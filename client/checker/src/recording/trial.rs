@@ -23,7 +23,6 @@ pub(crate) use rows::{CELLS_MAX, Rows};
 
 /// The verdict on an application.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Trial {
     /// Records that were compared with an earlier one of their producer and key.
     pub ordered: usize,

@@ -83,7 +83,6 @@ impl Endpoints {
     }
 
     /// The `--endpoint-port` that this cluster's `tristream up` has saved.
-    #[doc(hidden)]
     pub fn saved_endpoint_port(&self) -> Option<u16> {
         let saved = text_file::read(&self.up_dir()?.join("endpoint.toml")).ok()?;
         saved.parse::<toml::Table>().ok()?.get("port")?.as_integer()?.try_into().ok()

@@ -140,7 +140,6 @@ impl Admin<'_> {
 }
 
 /// Whether this response of the fault API says that the node runs without faults.
-#[doc(hidden)]
 pub fn are_faults_disabled(body: &Value) -> bool {
     // Release 0.8.0 and older ones say so only in the text.
     let by_text = || body["error"].as_str().is_some_and(|why| why.contains("faults are disabled"));

@@ -39,9 +39,7 @@ static LIFE: LazyLock<Mutex<Life>> =
     LazyLock::new(|| Mutex::new(Life { lineage: rand::random(), halts: 0 }));
 
 /// What a process passes on to the next one if a fault ends it, and only then.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Life {
     /// Random.
     pub lineage: u32,
@@ -153,7 +151,6 @@ impl OwnProcess {
     }
 
     /// The same, and has that process delete the node's data first.
-    #[doc(hidden)]
     pub fn mark_wiped(&self, last: Duration) -> anyhow::Result<()> {
         Marker { wipe_at_ms: Some(when::now().0), ..self.marker(last, true) }.write(&self.dir)
     }

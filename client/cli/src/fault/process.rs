@@ -146,7 +146,6 @@ impl UpDirectory {
 }
 
 /// Tells `tristream fault heal` which nodes have left the cluster of `up` in `dir`.
-#[doc(hidden)]
 pub fn record_removed(dir: &Path, names: &[String]) {
     let file = dir.join(REMOVED);
     let lines = names.iter().map(|name| format!("{name}\n"));
@@ -157,7 +156,6 @@ pub fn record_removed(dir: &Path, names: &[String]) {
 }
 
 /// The command that restarts the dead nodes of the `up` in `dir`.
-#[doc(hidden)]
 pub fn heal_command(dir: &Path) -> String {
     if dir == Path::new("tristream-data") {
         "`tristream fault heal`".to_owned()

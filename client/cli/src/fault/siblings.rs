@@ -16,7 +16,6 @@ use super::process::{self, UpDirectory};
 
 /// How a process is kept from running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Halt {
     /// SIGSTOP.
     Pause,

@@ -26,7 +26,6 @@ const SETUP_LIMIT: Duration = Duration::from_secs(300);
 
 /// A load of puts, of reads, or of receives from a queue.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Load {
     /// The name of its row.
     pub name: &'static str,
@@ -93,7 +92,6 @@ const SMALL: Load = Load { name: "small", calls: 32, bytes: 100, http: false, ..
 const BUSY_MARGIN: u32 = 2;
 
 /// The rest of the table: a quiet writer, and small records.
-#[doc(hidden)]
 pub const QUIET_AND_SMALL: [Load; 5] = [
     QUIET,
     BESIDE,
@@ -112,7 +110,6 @@ const DRAIN: Load =
     Load { name: "drain", calls: 128, shards: 128, reads: Some("drain"), ..PUT_RECORD };
 
 /// GetRecords at every shard: of a backlog beside a live writer, and of idle shards.
-#[doc(hidden)]
 pub const READS: [Load; 3] = [
     DRAIN,
     Load { name: "drain-large", bytes: 10_240, ..DRAIN },
@@ -157,7 +154,6 @@ pub struct Figures {
 
 /// One load on one system.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Row {
     /// The load.
     pub load: Load,

@@ -40,5 +40,4 @@ pub use origins::Origins;
 pub use proxy::Proxies;
 pub use server::{Limits, Server};
 pub use standing::Standing;
-#[doc(hidden)]
 pub use user_agent::names_other_than_nodejs;

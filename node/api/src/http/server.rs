@@ -192,7 +192,6 @@ impl Server {
     }
 
     /// Takes from `hold` for how much longer the node stays out of service although it has healed.
-    #[doc(hidden)]
     pub fn with_hold(self, hold: impl Fn() -> Option<Duration> + Send + Sync + 'static) -> Server {
         Server { hold: Box::new(hold), ..self }
     }
@@ -206,13 +205,11 @@ impl Server {
     }
 
     /// Whether to deduplicate by the IDs of SDKs that can repeat them.
-    #[doc(hidden)]
     pub fn trusting_all_sdks(self, trusts_all_sdks: bool) -> Server {
         Server { trusts_all_sdks, ..self }
     }
 
     /// Whether CreateStream and DeleteStream respond only when they have finished.
-    #[doc(hidden)]
     pub fn waiting_for_streams(self, waits_for_streams: bool) -> Server {
         Server { waits_for_streams, ..self }
     }

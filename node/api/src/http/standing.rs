@@ -21,7 +21,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// The state of the node itself, whatever the state of its shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Standing {
     /// It does not serve yet.
     Starting,

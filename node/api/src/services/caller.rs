@@ -16,7 +16,6 @@ const TEMPORARY: &str = "/temporary";
 
 /// Who sends a request.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Caller<'a> {
     /// The access key if it has 12 digits, or else the cluster's account.
     pub account: &'a str,

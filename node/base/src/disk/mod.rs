@@ -128,7 +128,6 @@ pub trait File: Send + Sync + 'static {
     }
     /// Brings a range into the page cache with few disk operations, if there is such a cache.
     /// Errors are ignored.
-    #[doc(hidden)]
     fn read_ahead(&self, _range: Range<u64>) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }

@@ -96,7 +96,6 @@ impl SimulatedDisk {
     }
 
     /// Lets the next power loss keep nothing of the writes that are unsynced now.
-    #[doc(hidden)]
     pub fn doom_unsynced(&self) {
         self.state().doom_unsynced();
     }

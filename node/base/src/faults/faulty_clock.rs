@@ -19,7 +19,6 @@ struct FaultyClock {
 
 impl Faults {
     /// `clock` with these faults.
-    #[doc(hidden)]
     pub fn on_clock(&self, clock: Arc<dyn Clock>) -> Arc<dyn Clock> {
         Arc::new(FaultyClock { inner: clock, faults: self.clone() })
     }

@@ -41,7 +41,6 @@ pub trait Host: Send + Sync + 'static {
     fn end_halt<'a>(&'a self, peer: &'a str, is_entitled: bool) -> BoxFuture<'a, bool>;
 
     /// What the fault API says about this process, so that a test can tell a fault from a crash.
-    #[doc(hidden)]
     fn describe(&self) -> Value {
         Value::Null
     }
@@ -64,7 +63,6 @@ pub trait Data: Send + Sync + 'static {
 
 /// Why a fault was not injected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Declined {
     /// It is invalid, or too many are active.
     #[error(transparent)]
@@ -295,7 +293,6 @@ impl Faults {
     }
 
     /// How much longer the node must stay down, if a fault has failed one of its syncs.
-    #[doc(hidden)]
     pub fn downtime_after_failed_sync(&self) -> Option<Duration> {
         let until = self.inner.local.failed_sync_until.get()?;
         Some(until.saturating_duration_since(Instant::now()))

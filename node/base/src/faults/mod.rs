@@ -255,7 +255,6 @@ impl Faults {
     }
 
     /// Waits until the peer port is open to `zone`.
-    #[doc(hidden)]
     pub async fn wait_port_open(&self, zone: &str) {
         let is_other_zone = self.inner.others.iter().any(|other| other == zone);
         while let Some(block) = self.meet(LocalKind::BlockedPort, |_| is_other_zone) {

@@ -16,7 +16,6 @@ const TIMER_ERROR: Duration = Duration::from_millis(2);
 
 impl Faults {
     /// Delays every message to another zone. Earlier clones are not affected.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_zone_delay(self, zone_delay: Duration) -> Faults {
         self.inner.metrics.set_zone_delay(zone_delay);

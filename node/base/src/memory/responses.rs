@@ -152,7 +152,6 @@ impl Responses {
     }
 
     /// Waits for the turn of a reader that is far behind.
-    #[doc(hidden)]
     pub async fn backlog_turn(&self) -> Turn<'_> {
         self.0.backlog_turns.turn().await
     }

@@ -105,7 +105,6 @@ impl Metrics {
     }
 
     /// The bytes of all payloads that were appended.
-    #[doc(hidden)]
     pub fn log_user_bytes(&self) -> u64 {
         self.log_user_bytes.get()
     }

@@ -18,7 +18,6 @@ macro_rules! metrics {
     ($($variant:ident = $name:literal,)*) => {
         /// A stream-level metric. Latencies are counted in microseconds.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[non_exhaustive]
         pub enum Metric {
             $(#[doc = $name] $variant,)*
         }
@@ -75,7 +74,6 @@ impl Metric {
 
 /// What a sample is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Source {
     /// A stream.
     Stream(Incarnation),
@@ -87,7 +85,6 @@ pub enum Source {
 
 /// A summary of samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Samples {
     /// Their number.
     pub count: u64,

@@ -45,7 +45,6 @@ pub(super) struct Addressee {
 }
 
 /// Why the node at a peer's address was not accepted as that peer.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mismatch {
     /// It is another node, which the text describes.
@@ -248,7 +247,6 @@ fn client(stream: Stream, endpoint: &Endpoint) -> PeerClient<Channel> {
 }
 
 /// A connection that only measures its route. Dropping it discards what it has yet to write.
-#[doc(hidden)]
 pub struct Probe {
     client: PeerClient<Channel>,
     _end: DropGuard,

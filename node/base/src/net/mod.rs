@@ -42,17 +42,13 @@ use crate::trust::Trust;
 pub use acceptor::Acceptor;
 pub use caller::{Caller, Transport, zone_of_agent};
 pub use connection_limit::{Admission, Port};
-#[doc(hidden)]
 pub use dialer::{Mismatch, Probe};
-#[doc(hidden)]
 pub use memory::{MemoryNet, MemoryPort};
 pub use name::KnownNames;
 pub use peers::{
     BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PeerChannel, Peers, channel, peer_channel,
 };
-#[doc(hidden)]
 pub use proxy_name::ProxyName;
-#[doc(hidden)]
 pub use relay::{Chunks, Relayed, accept_tunnel};
 pub use repeated::Repeated;
 pub use secure::{Greeter, SecuredNet, accept_as_node};
@@ -121,7 +117,6 @@ pub struct Stream {
 }
 
 /// See [`Stream::resettable`].
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Reset(Arc<ResetFlags>);
 
@@ -197,7 +192,6 @@ impl Stream {
     /// Makes a connection that [`TcpNet`] has accepted end with a reset if this process dies, or if
     /// the returned handle asks for one. Some SDKs retry a call after a reset, but not after an
     /// orderly close.
-    #[doc(hidden)]
     pub fn resettable(&mut self) -> Reset {
         self.arm_reset(true);
         self.reset.get_or_insert_default().clone()

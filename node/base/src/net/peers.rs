@@ -138,7 +138,6 @@ impl Peers {
 
     /// Why the node at this peer's address was not accepted at the last attempt to connect, if it
     /// was not.
-    #[doc(hidden)]
     pub fn mismatch(&self, node: NodeId) -> Option<super::Mismatch> {
         self.channels.get(node)?.direct.mismatch()
     }
@@ -154,13 +153,11 @@ impl Peers {
     }
 
     /// For committed entries that the node has missed.
-    #[doc(hidden)]
     pub fn backlog(&self, node: NodeId) -> Option<Channel> {
         self.lane(node, BACKLOG)
     }
 
     /// The longest time since the last call for which data to `node` has waited for progress.
-    #[doc(hidden)]
     pub fn take_longest_wait(&self, node: NodeId) -> Duration {
         let lanes = self.channels.get(node);
         let now = Instant::now();
@@ -170,7 +167,6 @@ impl Peers {
 
     /// Whether live entries or forwarded requests to `node` have queued behind a full socket since
     /// the last call. The entries of replicas that catch up or move do not count.
-    #[doc(hidden)]
     pub fn take_was_queued(&self, node: NodeId) -> bool {
         let Some(lanes) = self.channels.get(node) else { return false };
         let has_entries = lanes.waits[BULK].lock().take_was_blocked();
@@ -179,13 +175,11 @@ impl Peers {
     }
 
     /// The bytes that have arrived on the direct link from `node`.
-    #[doc(hidden)]
     pub fn received_bytes(&self, node: NodeId) -> u64 {
         self.channels.get(node).map_or(0, |lanes| lanes.direct.received.load(Ordering::Relaxed))
     }
 
     /// Counts the bytes of an accepted connection for the node that has this user `agent`.
-    #[doc(hidden)]
     pub fn count_bytes_of(&self, caller: &Caller, agent: &str) {
         let total =
             || Some(self.channels.get(caller::node_of_agent(agent)?)?.direct.received.clone());
@@ -202,13 +196,11 @@ impl Peers {
     }
 
     /// The node that relays the connections to `node`. `None` while they are direct.
-    #[doc(hidden)]
     pub fn relay_to(&self, node: NodeId) -> Option<NodeId> {
         self.channels.get(node)?.route.borrow().via
     }
 
     /// Tests whether a new connection reaches `node`, either directly or `via` a relay.
-    #[doc(hidden)]
     #[boxed]
     pub async fn test_route(&self, node: NodeId, via: Option<NodeId>) -> io::Result<()> {
         let found = self.channels.get(node).zip(self.route(node, via));
@@ -217,7 +209,6 @@ impl Peers {
     }
 
     /// Like [`Peers::test_route`], for a connection that then carries large messages.
-    #[doc(hidden)]
     #[boxed]
     pub async fn open_probe(&self, node: NodeId, via: Option<NodeId>) -> io::Result<Probe> {
         let found = self.channels.get(node).zip(self.route(node, via));
@@ -227,7 +218,6 @@ impl Peers {
 
     /// Makes the connections to `node` direct, or lets them go `via` a relay. Calls that are under
     /// way on another route fail.
-    #[doc(hidden)]
     pub fn set_route(&self, node: NodeId, via: Option<NodeId>) {
         if self.relay_to(node) != via
             && let Some((lanes, route)) = self.channels.get(node).zip(self.route(node, via))

@@ -32,7 +32,6 @@ const CHUNK_BYTES_MAX: usize = 64 << 10;
 pub type Chunks = BoxStream<'static, Result<TunnelChunk, Status>>;
 
 /// What a node has done with the call of a tunnel.
-#[non_exhaustive]
 pub struct Relayed {
     /// The response.
     pub chunks: Chunks,

@@ -22,7 +22,6 @@ const UNKNOWN: &str = "OutcomeUnknown";
 
 impl Console {
     /// Audits the `call` that began `probe`, once its puts have ended.
-    #[doc(hidden)]
     pub fn audit_probe(self: &Arc<Self>, probe: Probe, call: Call) {
         if !call.is_audited() {
             return;

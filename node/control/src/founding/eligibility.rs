@@ -23,7 +23,6 @@ use super::{Others, ProbeResponder, Stop, probe_all};
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
 /// Refuses a directory that was refused before, for any reason.
-#[doc(hidden)]
 #[boxed]
 pub async fn check_not_refused(
     directory: &LockedDirectory,

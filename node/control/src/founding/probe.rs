@@ -78,14 +78,12 @@ impl ProbeResponder {
     }
 
     /// Stops the node with `error`, and remembers the reason in the first such error.
-    #[doc(hidden)]
     pub fn fail(&self, tasks: &Tasks, error: &anyhow::Error) {
         self.stop.get_or_init(|| Stop::of(error));
         tasks.failed(Kind::Boot, format!("{error:#}"));
     }
 
     /// The reason that [`ProbeResponder::fail`] has remembered.
-    #[doc(hidden)]
     pub fn stop_reason(&self) -> Option<Stop> {
         self.stop.get().copied().flatten()
     }

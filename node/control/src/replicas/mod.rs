@@ -30,7 +30,6 @@ mod retries;
 mod stopped_tests;
 mod stream_keeper;
 mod tables;
-#[doc(hidden)]
 pub mod testing;
 #[cfg(test)]
 mod tests;

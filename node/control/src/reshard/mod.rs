@@ -21,7 +21,6 @@
 pub mod autoscale;
 pub mod autoscale_rule;
 mod calls;
-#[doc(hidden)]
 pub mod checked;
 mod driver;
 mod expire;

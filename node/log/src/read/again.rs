@@ -14,7 +14,6 @@ use crate::segment::footer::offset_of;
 
 impl GroupLog {
     /// Returns whether the faulty entry has turned out to be intact, and is now readable.
-    #[doc(hidden)]
     #[boxed]
     pub async fn read_again(&self, index: u64) -> bool {
         self.clear_if_intact(index).await.is_some()

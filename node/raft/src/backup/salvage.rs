@@ -31,7 +31,6 @@ type Id = (u64, NodeId, u64);
 
 /// What one survivor has of a group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Remains {
     /// Its last entry, committed or not.
     pub last: Option<Id>,

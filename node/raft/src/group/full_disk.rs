@@ -83,7 +83,6 @@ impl<M: Machine> Group<M> {
 
     /// Whether this replica's disk is nearly full, while the others can store the records and will
     /// take over.
-    #[doc(hidden)]
     pub fn is_exempt(&self) -> bool {
         self.inner.transport.is_exempt(&self.inner.voters())
     }

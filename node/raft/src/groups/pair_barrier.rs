@@ -15,7 +15,6 @@ impl Groups {
     /// Like [`Group::read_barrier`](crate::Group::read_barrier), at any voter among `replicas`, by
     /// one message to one other. `None` if that does not promptly settle it, and the leader must
     /// then ask a quorum.
-    #[doc(hidden)]
     #[boxed]
     pub async fn pair_barrier(&self, id: GroupId, replicas: &[NodeId]) -> Option<u64> {
         let group = self.replica(id)?;

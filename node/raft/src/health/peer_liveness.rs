@@ -76,26 +76,22 @@ impl Liveness {
     }
 
     /// Why this node is out of service, if it is.
-    #[doc(hidden)]
     pub fn outage(&self) -> Option<Outage> {
         self.monitor.machine().outage
     }
 
     /// For how much longer this node stays out of service although its links are good again.
-    #[doc(hidden)]
     pub fn hold_left(&self) -> Option<Duration> {
         self.monitor.machine().hold_left(Instant::now())
     }
 
     /// This node's recent changes of health, newest first.
-    #[doc(hidden)]
     pub fn changes(&self) -> Vec<wire::HealthChange> {
         let members = self.roster.now();
         self.monitor.changes(&members.name_of(members.me))
     }
 
     /// Records whether this node lacks a commit of the metadata that it knows of.
-    #[doc(hidden)]
     pub fn note_metadata_lag(&self, lags: bool) {
         self.monitor.observe(Observation::MetadataLags(lags));
     }
@@ -120,7 +116,6 @@ impl Liveness {
     }
 
     /// Whether a peer responds, and is not out of service because of its links.
-    #[doc(hidden)]
     pub fn is_useful(&self, node: NodeId) -> bool {
         self.responds(node)
             && self.get(node).is_some_and(|peer| !peer.contact(|it| it.is_peer_slow))
@@ -128,7 +123,6 @@ impl Liveness {
 
     /// The average round trip to the farthest peer that responds, up to the time after which a peer
     /// counts as down. Deadlines grow with it.
-    #[doc(hidden)]
     pub fn round_trip(&self) -> Duration {
         let Thresholds { down, stalled, .. } = self.monitor.limits;
         let responding = self.iter().filter(|(_, peer)| peer.has_responded(stalled));
@@ -139,7 +133,6 @@ impl Liveness {
     }
 
     /// Whether data has just waited on a link that delivers little.
-    #[doc(hidden)]
     pub fn has_narrow_link(&self) -> bool {
         let within = self.monitor.limits.stalled;
         let now = Instant::now();
@@ -148,7 +141,6 @@ impl Liveness {
 
     /// Whether a peer's state is about to change: it is late but not down yet, or is heard but has
     /// not responded yet.
-    #[doc(hidden)]
     pub fn is_changing(&self, node: NodeId) -> bool {
         let is_late = self.silence(node) > self.monitor.limits.late;
         if self.responds(node) { is_late } else { !is_late }
@@ -157,7 +149,6 @@ impl Liveness {
     /// Resolves when a call that begins now should be abandoned, because the peer has stopped
     /// responding, or `must_lead` and cannot. A transfer that advances and a wait for a commit are
     /// no stalls.
-    #[doc(hidden)]
     pub async fn stalled(&self, node: NodeId, must_lead: bool) {
         let Thresholds { stalled, pulse, .. } = self.monitor.limits;
         sleep(stalled).await;

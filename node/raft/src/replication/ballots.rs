@@ -22,7 +22,6 @@ const BALLOTS_PER_GROUP_MAX: usize = 16;
 
 /// This replica's part in one candidacy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ballot {
     /// The term that the candidate wants to lead.
     pub term: u64,
@@ -41,7 +40,6 @@ pub struct Ballot {
 /// What a replica did about a candidacy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Decision {
     /// It is the candidate.
     Stood,

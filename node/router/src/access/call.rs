@@ -93,7 +93,6 @@ impl<F: Fn() -> Value> Running<'_, F> {
     }
 
     /// Leaves the audit to whoever gets the result, for a call whose work outlives its response.
-    #[doc(hidden)]
     #[must_use]
     pub fn postpone(mut self) -> Call {
         self.is_postponed = true;
@@ -284,14 +283,12 @@ impl Call {
     }
 
     /// Whether [`Call::permit`] would pass with this node's present view. It audits nothing.
-    #[doc(hidden)]
     pub fn allows(&self, need: &Need) -> bool {
         let is_met = |principal| self.first_denial(principal, std::slice::from_ref(need)).is_none();
         !self.is_enforced() || self.principal.as_ref().is_some_and(is_met)
     }
 
     /// Adds a parameter to the call's line in the audit log.
-    #[doc(hidden)]
     pub fn note(&self, name: &'static str, value: Value) {
         if let Some(trail) = &self.trail {
             trail.notes.lock().push((name, value));

@@ -60,7 +60,6 @@ pub use routing::subscription_claim::{Claim, Lost};
 pub use routing::unreachable_peers::Absent;
 pub use streams::Fresh;
 pub use streams::data_keys::Keys;
-#[doc(hidden)]
 pub use streams::judge;
 pub use tristream_queues::{Action, Counts};
 
@@ -289,7 +288,6 @@ impl Router {
 
     /// Extends a deadline that assumes nearby zones by the measured round trips. A read barrier
     /// takes up to six, because it can wait for an earlier one both here and at the leader.
-    #[doc(hidden)]
     pub fn with_round_trips(&self, time: Duration) -> Duration {
         time + 6 * self.inner.groups.liveness().round_trip()
     }

@@ -7,7 +7,6 @@ use super::{Request, Shape};
 
 /// A condition key that depends on the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fact {
     /// `aws:RequestedRegion`. The region in the resource's ARN takes precedence.
     Region,

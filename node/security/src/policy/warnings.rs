@@ -51,7 +51,6 @@ const ACTIONS: [(&str, &str); 8] = [
 
 impl Policy {
     /// One sentence for each unknown action, and for each condition that cannot be evaluated.
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for statement in self.statements.iter().flatten() {

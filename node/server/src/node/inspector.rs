@@ -46,7 +46,6 @@ impl Window {
     }
 
     /// The node's id, and whether it is in service.
-    #[doc(hidden)]
     pub fn service(&self) -> Option<(NodeId, bool)> {
         self.look(|Layers { groups, .. }| Some((groups.me(), groups.liveness().outage().is_none())))
     }

@@ -108,7 +108,6 @@ pub enum Change {
 impl Change {
     /// Refuses, in AWS's words, a retention period that is on the wrong side of the stream's
     /// current one.
-    #[doc(hidden)]
     pub fn check_direction(&self, stream: &Stream) -> Result<(), String> {
         let current = stream.retention_hours;
         let (hours, side, other) = match *self {

@@ -31,7 +31,6 @@ pub const PAUSED_JOBS: u32 = 10;
 
 /// The first version whose commands carry the direction of a change of retention, and the condition
 /// that a stream is unused.
-#[doc(hidden)]
 pub const CONDITIONS: u32 = 9;
 
 /// The first version that stores the settings on which nodes must agree, and marks the streams of

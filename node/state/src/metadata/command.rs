@@ -371,7 +371,6 @@ impl Command {
 
     /// The command for a cluster of this version. An older one gets the same change without its
     /// condition.
-    #[doc(hidden)]
     pub fn for_version(mut self, version: u32) -> Command {
         match self {
             _ if version >= cluster_version::CONDITIONS => self,

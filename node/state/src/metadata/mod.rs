@@ -48,7 +48,6 @@ use tristream_raft::{Group, Groups, Leadership, ProposeError, Seed};
 
 use machine::Machine;
 
-#[doc(hidden)]
 pub use apply::apply;
 pub use change::Change;
 pub use command::{Attempt, Command, Outcome};

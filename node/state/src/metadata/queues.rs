@@ -13,7 +13,6 @@ use super::{Stream, View};
 
 /// A queue on a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Queue {
     /// Random, so that not even a restored cluster uses it again.
     pub id: u64,

@@ -61,7 +61,6 @@ fn enclosure(layout: &Layout, responds: impl Fn(NodeId) -> bool) -> Option<[Comm
 impl Handle {
     /// The leader's view at a moment when no health is corrected for a placement. Moves are planned
     /// from it, so that a short silence starts none.
-    #[doc(hidden)]
     pub async fn view_for_moves(&self) -> Arc<View> {
         let _turn = self.placing.lock().await;
         self.view()

@@ -15,7 +15,6 @@ const DAY_SECONDS: u64 = 24 * 3600;
 /// The values of one node, or those of the cluster. The fields are named after the keys of
 /// `node.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SharedSettings {
     /// The account that owns the streams whose names have none.
     pub account: String,

@@ -150,7 +150,6 @@ impl Handle {
     }
 
     /// Throttles a put, unless an earlier attempt is stored or pending. Leader only.
-    #[doc(hidden)]
     pub fn throttle_if_new(&self, records: &[Record]) -> Result<(), AppendError> {
         if self.inner.appender.is_new(records)? { Err(AppendError::OverQuota) } else { Ok(()) }
     }
@@ -441,7 +440,6 @@ impl Handle {
 
     /// Proposes arbitrary bytes, for tests. A command that is too large for the log stops the
     /// group, but is not stored. An unknown command is stored, and so stops the group permanently.
-    #[doc(hidden)]
     pub async fn propose_raw(&self, command: bytes::Bytes) {
         let proposal = self.inner.group.propose(command, None).await.expect("taken");
         assert!(proposal.await.is_err());

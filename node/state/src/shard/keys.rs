@@ -28,12 +28,10 @@ pub trait Keys: Send + Sync + 'static {
     /// Returns a random salt for encrypting one batch.
     fn salt(&self) -> [u8; SALT_BYTES];
     /// The stream that owns the group, if this node knows it.
-    #[doc(hidden)]
     fn stream_of(&self, _group: GroupId) -> Option<Incarnation> {
         None
     }
     /// Whether the cluster has only one stream.
-    #[doc(hidden)]
     fn has_one_stream(&self) -> bool {
         false
     }

@@ -22,7 +22,6 @@
 //! | write and read quotas, traffic counters | `appender/quota`, `tally` |
 
 mod appender;
-#[doc(hidden)]
 pub mod checked;
 mod coalesce;
 mod command;
@@ -50,7 +49,6 @@ pub use coalesce::Coalesce;
 pub use handle::pages::Size as PageSize;
 pub use handle::{Handle, Retained, Summary};
 pub use handover::{Inheritance, Inherited, Opening, Sealed, WindowPart};
-#[doc(hidden)]
 pub use keys::FakeKeys;
 pub use keys::Keys;
 pub use load::{Load, Observed};

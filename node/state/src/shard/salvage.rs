@@ -20,7 +20,6 @@ use super::rebuild::opening;
 
 /// The state of a shard after all usable entries of one replica.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct End {
     /// `None` while it waits for its parents.
     pub creation_second: Option<u64>,
@@ -62,7 +61,6 @@ impl End {
 
     /// Adds commands that release the archived objects which a `later` state of the shard has
     /// released, because they may have been deleted. Returns whether it added any commands.
-    #[doc(hidden)]
     pub fn release(&self, later: &ArchivedShard, log: &mut Refounding) -> io::Result<bool> {
         let Some(released) = released(ArchivedShard::decode(&*self.archived)?, later) else {
             return Ok(false);

@@ -4,7 +4,6 @@ use serde::Serialize;
 
 /// All occurrences of one mistake.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Mistake {
     /// Its name in the manual.
     pub name: &'static str,

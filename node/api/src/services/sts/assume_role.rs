@@ -73,11 +73,7 @@ pub(super) async fn run(context: &Context<'_>, caller: Caller<'_>, mut input: Me
     let mut key = (account.to_owned(), arn.clone(), "unchecked".to_owned());
     if let Some(call) = caller.call.filter(|it| it.is_checked()) {
         let id = format!("ASIA{:016X}", api.entropy.u64());
-        let mut session = Session::default();
-        session.id = id.clone();
-        session.name = name;
-        session.role = role;
-        session.expires = expires;
+        let session = Session { id: id.clone(), name, role, expires, ..Session::default() };
         let opened = if has_policy {
             Err(Exception::validation().with_message("Tristream does not support session policies (Policy, PolicyArns). Use a role with fewer permissions."))
         } else {

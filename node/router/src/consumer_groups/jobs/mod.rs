@@ -39,7 +39,6 @@ const REVISION: &str = "revision";
 /// How long a write is retried while it conflicts with others.
 const WRITE_TIME: Duration = Duration::from_secs(10);
 /// The most channels, deliveries and mappings of a cluster.
-#[doc(hidden)]
 pub const JOBS_MAX: usize = 1_000;
 const JOB_BYTES_MAX: usize = 64 << 10;
 const JOBS_BYTES_MAX: usize = 4 << 20;
@@ -166,7 +165,6 @@ impl Jobs {
 
     /// Completes the creation of a channel or a DirectPut delivery. If its stream was deleted or
     /// changed meanwhile, this deletes the job again and fails. Repeating it is safe.
-    #[doc(hidden)]
     #[boxed]
     pub async fn confirm(&self, job: &Job) -> Result<(), Error> {
         if job.incarnation().is_none() && !job.is_direct_put() {
@@ -268,7 +266,6 @@ impl Jobs {
     }
 
     /// What to say if the job's stream has been deleted, which its workers may not have noticed.
-    #[doc(hidden)]
     pub fn missing_stream(&self, job: &Job) -> Option<String> {
         let lives = self.router().view().stream(&job.stream).is_some_and(|it| {
             it.status != StreamStatus::Deleting
@@ -303,7 +300,6 @@ impl ConsumerGroups {
 }
 
 /// The number of jobs whose ARNs begin with `prefix`.
-#[doc(hidden)]
 #[boxed]
 pub async fn count(router: &Router, prefix: &str) -> Result<usize, Error> {
     Ok(list(router).await?.iter().filter(|job| job.arn.starts_with(prefix)).count())

@@ -24,7 +24,6 @@ pub type Ends = BTreeMap<GroupId, Option<SequenceNumber>>;
 
 /// The changes to one table.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Clamp {
     /// The writes, to be run in order.
     pub calls: Vec<Call>,

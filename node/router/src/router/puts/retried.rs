@@ -25,7 +25,6 @@ struct Retried<'a> {
 impl Router {
     /// Like [`Router::put`], for a client's retry. With `throttles_new`, a shard that has seen no
     /// earlier attempt throttles the records.
-    #[doc(hidden)]
     #[boxed]
     pub async fn put_again(
         &self,

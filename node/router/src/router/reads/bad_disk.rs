@@ -12,7 +12,6 @@ use crate::router::{Error, Router};
 
 impl Router {
     /// From now on, reads avoid the disk of `log` while it hangs.
-    #[doc(hidden)]
     pub fn watch_disk_of(&self, log: Log) {
         self.inner.log.get_or_init(|| log);
     }

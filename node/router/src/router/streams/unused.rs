@@ -33,7 +33,6 @@ impl Router {
     }
 
     /// Like `delete_stream`, but fails with `NotActive` if the stream has a registered consumer.
-    #[doc(hidden)]
     #[boxed]
     pub async fn delete_stream_without_consumers(
         &self,
@@ -44,7 +43,6 @@ impl Router {
     }
 
     /// Deletes the hidden stream of a DirectPut delivery. It does nothing if that delivery exists.
-    #[doc(hidden)]
     #[boxed]
     pub async fn delete_abandoned_stream(
         &self,

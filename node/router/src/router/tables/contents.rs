@@ -13,7 +13,6 @@ const OWN_TABLES: &str = "tristream.";
 
 impl Router {
     /// Names one stream, user, policy, table or job, unless the cluster has none.
-    #[doc(hidden)]
     #[boxed]
     pub async fn any_content(&self) -> Result<Option<String>, Error> {
         if let Some(found) = self.content_of_view() {

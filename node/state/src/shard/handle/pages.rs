@@ -87,7 +87,6 @@ impl Handle {
 
     /// Like [`Handle::read`], in place of a `shorter` page from the same position, which the
     /// metrics have counted.
-    #[doc(hidden)]
     #[boxed]
     pub async fn read_instead(
         &self,
@@ -132,7 +131,6 @@ impl Handle {
     }
 
     /// Whether a read from `from` begins on this node's disk, and not in memory or in the archive.
-    #[doc(hidden)]
     pub fn needs_disk(&self, from: RecordPosition) -> bool {
         let extent = self.extent();
         let first = from.index.max(extent.kept_from);

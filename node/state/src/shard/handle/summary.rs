@@ -15,7 +15,6 @@ pub struct Summary(pub wire::ReplicaSummary);
 
 impl Handle {
     /// Whether this is a child that accepts no records yet, as far as this replica knows.
-    #[doc(hidden)]
     pub fn awaits_parents(&self) -> bool {
         self.inner.group.inspect(|machine| matches!(machine.closed(), Some(Closed::Waiting)))
     }

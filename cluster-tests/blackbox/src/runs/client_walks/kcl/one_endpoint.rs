@@ -34,7 +34,6 @@ const REST: Duration = Duration::from_secs(7);
 
 /// What provides the endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Deployment {
     /// The nodes of `tristream up`.
     Up,

@@ -74,7 +74,6 @@ impl Router {
 
     /// Like [`Router::feed`], for a client that changes nodes by itself. It ends at the first error
     /// of `replica`, and goes on with stale portions while the shard has no leader.
-    #[doc(hidden)]
     pub fn feed_of(
         &self,
         replica: shard::Handle,
