@@ -1,5 +1,5 @@
-//! `AckTracker`: which nodes have the newest entries that this node created as a shard's leader, and
-//! since when. Receipts are read from it, and puts wait on it at reduced durability
+//! `AckTracker`: which nodes have the newest entries that this node created as a shard's leader,
+//! and since when. Receipts are read from it, and puts wait on it at reduced durability
 //! (docs/guides/durability.md).
 //!
 //! ```text

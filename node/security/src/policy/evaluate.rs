@@ -43,7 +43,8 @@ impl Facts {
         is_denied.then_some(Decision::ExplicitDeny(Kind::Resource))
     }
 
-    /// Explains [`Facts::decide`] to a person, a sentence each. The first sentence states the decision.
+    /// Explains [`Facts::decide`] to a person, a sentence each. The first sentence states the
+    /// decision.
     pub fn explain(
         &self,
         request: &Request<'_>,

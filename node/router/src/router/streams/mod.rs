@@ -500,8 +500,8 @@ impl Router {
             |Turn { route, left, .. }| -> BoxFuture<'_, Result<(u64, Outcome), AttemptError>> {
                 let json = json.clone();
                 Box::pin(async move {
-                    // Check here, because a metadata leader on an older release cannot distinguish an
-                    // unknown command from an invalid one.
+                    // Check here, because a metadata leader on an older release cannot distinguish
+                    // an unknown command from an invalid one.
                     self.inner.metadata.check_known(command)?;
                     match route {
                         Route::Here => {
