@@ -69,7 +69,7 @@ fn every_commit_has_the_same_steps() {
     for name in ["tests", "check", "release", "up", "chaos"].into_iter().chain(SAMPLES) {
         assert!(plan.contains(name), "{name}");
     }
-    repository.commit("mkdir -p node/raft; touch node/raft/file");
+    repository.commit("mkdir -p node/core/raft; touch node/core/raft/file");
     assert_eq!(repository.plan(""), plan);
 }
 

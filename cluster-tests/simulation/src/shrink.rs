@@ -129,7 +129,7 @@ mod tests {
         let told = [
             "acked_records_survive    BROKEN: 9 checked, 1 broken\n    az-a has no s/1",
             "az-b stopped itself: no disk",
-            "panic: panicked at node/log/src/lib.rs:1:1",
+            "panic: panicked at node/core/log/src/lib.rs:1:1",
             "heals_when_calm          BROKEN: 1 checked, 1 broken\n    puts flow: not within 9 ms",
         ];
         let words = broken(&told.map(str::to_owned));

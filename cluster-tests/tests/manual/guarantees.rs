@@ -62,13 +62,13 @@ fn the_code_and_the_tests_of_the_promises_exist() {
 
 #[test]
 fn a_wrong_line_of_the_index_is_a_fault() {
-    let good = "A promise.\n  code node/log/\n  \
+    let good = "A promise.\n  code node/core/log/\n  \
                 test cluster-tests/tests/manual.rs links_lead_somewhere\n  \
                 test cluster-tests/pipeline/test_sql.py\n";
     assert_eq!(index_faults(good), [""; 0]);
     for (old, new) in [
-        ("node/log/", "log/"),
-        ("  code node/log/\n", ""),
+        ("node/core/log/", "log/"),
+        ("  code node/core/log/\n", ""),
         ("links_lead_somewhere", "links_lead"),
         // This function exists, but is not a test.
         ("links_lead_somewhere", "check"),

@@ -172,14 +172,14 @@ fn the_modules_of_chaos_depend_in_one_direction() {
 
 #[test]
 fn the_modules_of_raft_depend_in_one_direction() {
-    let raft = Crate::read("node/raft/src/");
+    let raft = Crate::read("node/core/raft/src/");
     raft.assert_layers(ROOT, 0);
     assert_eq!(circles(raft.imports_across()), [""; 0], "these import each other in a circle");
 }
 
 #[test]
 fn the_modules_of_router_depend_in_one_direction() {
-    let router = Crate::read("node/router/src/");
+    let router = Crate::read("node/core/router/src/");
     router.assert_layers(ROOT, 0);
     router.assert_layers("router", 0);
     assert_eq!(circles(router.imports_across()), [""; 0], "these import each other in a circle");

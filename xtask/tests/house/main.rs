@@ -55,11 +55,11 @@ fn only_raft_says_openraft() {
     let mut wrong = Vec::new();
     for file in sources("rs").iter().filter(|file| file.path != "xtask/tests/house/main.rs") {
         let code = code(&file.text);
-        if !file.path.starts_with("node/raft/") && code.contains("openraft") {
+        if !file.path.starts_with("node/core/raft/") && code.contains("openraft") {
             wrong.push(format!("{} says openraft", file.path));
         }
     }
-    for file in sources("toml").iter().filter(|file| file.path != "node/raft/Cargo.toml") {
+    for file in sources("toml").iter().filter(|file| file.path != "node/core/raft/Cargo.toml") {
         if file.text.lines().any(|line| line.starts_with("openraft")) {
             wrong.push(format!("{} depends on openraft", file.path));
         }
