@@ -15,7 +15,7 @@ use tristream_base::planted;
 use tristream_control::reshard::checked::{self, Call, Calls, Response};
 use tristream_proto::domain::{GroupId, Shard, ShardId, Timestamp};
 use tristream_raft::ProposeError;
-use tristream_router::router::Error;
+use tristream_router::Error;
 use tristream_state::metadata::{Command, Outcome, Stream};
 use tristream_state::shard::{Inheritance, Inherited, Sealed, WindowPart};
 

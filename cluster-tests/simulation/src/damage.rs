@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 use tristream_base::disk::{Disk, Open, SimulatedDisk};
 use tristream_base::{identity, witness};
-use tristream_control::securing;
+use tristream_operations::securing;
 
 use super::blocks;
 use super::fault::{Event, Fault, Milestone, back_after};

@@ -12,7 +12,7 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use tristream_base::disk::SimulatedDisk;
 use tristream_checker::history;
 use tristream_client::domain::{GroupId, NodeId, Shard};
-use tristream_control::recovery::RESTART;
+use tristream_operations::recovery::RESTART;
 use tristream_state::metadata::View;
 
 use super::board::Board;

@@ -17,7 +17,7 @@ use tristream_base::disk::SimulatedDisk;
 use tristream_base::entropy::Entropy;
 use tristream_base::net::{Listener, Net, Stream};
 use tristream_client::domain::Timestamp;
-use tristream_control::securing;
+use tristream_operations::securing;
 use turmoil::net::TcpListener;
 
 use super::cluster::CLIENTS;

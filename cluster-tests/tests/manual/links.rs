@@ -65,7 +65,7 @@ pub(super) fn missing_files(page: &Page) -> Vec<String> {
             && !span.split(['/', '.']).any(placeholder)
     };
     let exists = |span: &str| {
-        let roots = ["", "node"];
+        let roots = ["", "node", "node/core"];
         roots.iter().any(|root| workspace_root().join(root).join(span).exists())
     };
     let named = page.code_spans().into_iter().filter(|(_, span)| is_path(span));

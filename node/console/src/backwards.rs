@@ -4,7 +4,7 @@
 //! know what is looked for.
 
 use tristream_proto::domain::{RecordPosition, StoredRecord};
-use tristream_router::router::{Error, Replica};
+use tristream_router::{Error, Replica};
 
 /// Bounds of a step of several entries.
 const STEP_BYTES_MAX: usize = 1 << 20;

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use tristream_boxed::boxed;
 use tristream_proto::domain::limits::{PARTITION_KEY_CHARS_MAX, RECORD_BYTES_DEFAULT};
 use tristream_proto::domain::{PartitionKey, Record, SequenceNumber, ShardId, StreamName};
-use tristream_router::router::{Error, NewStream};
+use tristream_router::Error;
+use tristream_services::stream_admin::NewStream;
 use tristream_state::metadata::{Stream, StreamMode};
 
 use super::Console;
@@ -75,7 +76,7 @@ impl Console {
     /// Makes a change, or begins it. A put gives the number of its record.
     #[boxed]
     pub async fn change(&self, change: Change) -> Result<Option<SequenceNumber>, Error> {
-        let router = &self.parts.router;
+        let admin = &self.parts.handles.admin;
         let Change { stream: name, what } = change;
         match what {
             Action::Put { key, data } => return self.put(&name, &key, data).await,
@@ -86,29 +87,29 @@ impl Console {
                     mode: StreamMode::Provisioned,
                     record_bytes_max: RECORD_BYTES_DEFAULT,
                     tags: BTreeMap::new(),
-                    settings: router.settings_at_first(),
+                    settings: admin.settings_at_first(),
                 };
-                router.create_stream(stream, DEADLINE).await?;
+                admin.create_stream(stream, DEADLINE).await?;
             }
             Action::Split { shard } => {
                 let stream = self.confirmed(name).await?;
                 let at = stream.map.get(shard).ok_or(Error::NoShard(shard))?.range.middle();
-                router.split_shard(&stream, shard, at, DEADLINE).await?;
+                admin.split_shard(&stream, shard, at, DEADLINE).await?;
             }
             Action::Merge { shard, adjacent } => {
                 let stream = self.confirmed(name).await?;
-                router.merge_shards(&stream, shard, adjacent, DEADLINE).await?;
+                admin.merge_shards(&stream, shard, adjacent, DEADLINE).await?;
             }
             Action::Scale { shards } => {
                 let stream = self.confirmed(name).await?;
-                router.update_shard_count(&stream, shards.get(), DEADLINE).await?;
+                admin.update_shard_count(&stream, shards.get(), DEADLINE).await?;
             }
         }
         Ok(None)
     }
 
     async fn confirmed(&self, name: StreamName) -> Result<Arc<Stream>, Error> {
-        let view = self.parts.router.confirmed_view().await?;
+        let view = self.parts.handles.router.confirmed_view().await?;
         view.streams.get(&name).cloned().ok_or(Error::StreamNotFound(name))
     }
 
@@ -125,7 +126,7 @@ impl Console {
             Record { partition_key, explicit_hash_key: None, data: data.into(), origin: None };
         let stream = self.known_stream(name)?;
         let number =
-            self.parts.router.put(&stream, vec![record], DEADLINE).await.pop().transpose()?;
+            self.parts.handles.puts.put(&stream, vec![record], DEADLINE).await.pop().transpose()?;
         if let Some(number) = number
             && let Ok(replica) = self.replica(&stream, number.shard).await
         {

@@ -79,7 +79,7 @@ impl Console {
             tokio::join!(self.reports_of_peers(), self.report(), self.halts(), self.archive());
         let members = self.members();
         let me = self.me();
-        let view = self.parts.router.view();
+        let view = self.parts.handles.router.view();
         let report =
             |at| if at == me { Some(&own) } else { peers.get(at).and_then(Option::as_deref) };
         let reports: Vec<Option<&Report>> = (0..members.len()).map(report).collect();
@@ -99,7 +99,7 @@ impl Console {
         let led = leaders(&reports);
         let group = |id| led.get(&id).copied().unwrap_or_else(|| self.group_here(id));
         let now = self.parts.clock.now();
-        let is_retired = |it: &&Shard| self.parts.router.is_retired(it);
+        let is_retired = |it: &&Shard| self.parts.handles.router.is_retired(it);
         let place =
             |node: &NodeId| members.iter().position(|it| it.node == view.in_place_of(*node));
         let placed = view.groups().take_while(|_| !view.layout.is_empty());
@@ -130,15 +130,15 @@ impl Console {
                 .map(|(group, nodes)| (group, nodes.iter().filter_map(place).collect()))
                 .collect(),
             moves: (reports.iter().flatten().find_map(|report| report.moves.clone()))
-                .or_else(|| self.parts.router.unreported_moves().map(|moves| json!(moves))),
+                .or_else(|| self.parts.handles.moves.unreported_moves().map(|moves| json!(moves))),
             archive,
         }
     }
 
     async fn archive(&self) -> Option<ArchiveStatus> {
-        let router = self.parts.router.clone();
-        router.archive()?;
-        let ask = async move { router.archive_status().await };
+        self.parts.handles.router.archive()?;
+        let monitoring = self.parts.handles.monitoring.clone();
+        let ask = async move { monitoring.archive_status().await };
         self.archive.get(&self.parts.tasks, PATIENCE, ask).await?
     }
 

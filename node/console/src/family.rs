@@ -91,7 +91,7 @@ impl Console {
 
     /// An older release reports one log at a time, and no map, labels or votes.
     async fn family_at_old_node(&self, place: usize, family: &Family) -> Value {
-        let view = self.parts.router.view();
+        let view = self.parts.handles.router.view();
         let mut requests = vec![];
         for shard in family.shards_in(&view) {
             requests.push(async move {
@@ -101,11 +101,11 @@ impl Console {
         }
 
         let logs = BTreeMap::from_iter(join_all(requests).await);
-        json!({ "cluster": self.parts.router.members().cluster, "logs": logs })
+        json!({ "cluster": self.parts.handles.router.members().cluster, "logs": logs })
     }
 
     fn family_here(&self, family: &Family) -> Value {
-        let view = self.parts.router.view();
+        let view = self.parts.handles.router.view();
         let stream = view.streams.get(&family.stream).map(|stream| {
             let relatives = family.relatives(stream).into_iter();
             json!({
@@ -122,7 +122,7 @@ impl Console {
             logs.insert(shard.id.index(), log.unwrap_or_else(|| Absence::NotOpen.into()));
         }
 
-        let members = self.parts.router.members();
+        let members = self.parts.handles.router.members();
         json!({
             "cluster": members.cluster,
             "node": self.name_of(members.me),
@@ -153,7 +153,7 @@ impl Console {
     fn shard_log(&self, shard: &Shard, indexes: &[u64]) -> Option<Value> {
         let groups = &self.parts.groups;
         // These come first, so that the log has the entries that they stand for.
-        let replica = self.parts.router.local_shard(shard.group)?;
+        let replica = self.parts.handles.router.local_shard(shard.group)?;
         let sealed = replica.retained().sealed;
         let awaits_parents = replica.awaits_parents();
         let confirmed = self.confirmations(shard.group);
@@ -204,6 +204,6 @@ impl Console {
     }
 
     fn name_of(&self, node: NodeId) -> Option<String> {
-        self.parts.router.members().get(node).map(|member| member.name.clone())
+        self.parts.handles.router.members().get(node).map(|member| member.name.clone())
     }
 }

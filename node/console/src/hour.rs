@@ -121,7 +121,7 @@ impl Console {
         let now = self.parts.clock.now();
         let since = if edition == hour.edition { seen.min(now.0) } else { 0 };
         let since = since.saturating_sub(OPEN_MS).max(now.0.saturating_sub(HOUR_MS));
-        let reshards = reshards(&self.parts.router.view(), since);
+        let reshards = reshards(&self.parts.handles.router.view(), since);
         Update { edition: hour.edition, since, now, points: hour.points(since, now), reshards }
     }
 }

@@ -46,11 +46,12 @@ use tristream_base::metrics::Metrics;
 use tristream_base::net::Net;
 use tristream_base::tasks::Tasks;
 use tristream_log::Log;
+use tristream_operations::Handles;
 use tristream_proto::domain::{GroupId, NodeId, StreamName};
 use tristream_proto::wire::ArchiveStatus;
 use tristream_raft::Groups;
-use tristream_router::access::Guard;
-use tristream_router::router::{self, Router};
+use tristream_router::{self as router};
+use tristream_services::access::Guard;
 use tristream_state::metadata::Stream;
 
 pub use changes::Change;
@@ -62,7 +63,7 @@ pub use records::Search;
 /// What the console looks at.
 pub struct Parts {
     /// Streams, shards and the other nodes.
-    pub router: Router,
+    pub handles: Arc<Handles>,
     /// The Raft groups of this node.
     pub groups: Groups,
     /// Knows what is damaged.
@@ -133,12 +134,12 @@ impl Console {
     }
 
     fn members(&self) -> Vec<Member> {
-        self.parts.router.members().members.clone()
+        self.parts.handles.router.members().members.clone()
     }
 
     /// The node at this place. It has no name or address if a node was removed a moment ago.
     fn member(&self, place: usize) -> Member {
-        self.parts.router.members().members.get(place).cloned().unwrap_or_default()
+        self.parts.handles.router.members().members.get(place).cloned().unwrap_or_default()
     }
 
     fn names(&self) -> Vec<String> {
@@ -152,11 +153,11 @@ impl Console {
 
     /// The index of a node among the members.
     fn index_of(&self, node: NodeId) -> Option<usize> {
-        self.zone_named(&self.parts.router.members().get(node)?.name)
+        self.zone_named(&self.parts.handles.router.members().get(node)?.name)
     }
 
     fn zone_named(&self, name: &str) -> Option<usize> {
-        self.parts.router.members().members.iter().position(|member| member.name == name)
+        self.parts.handles.router.members().members.iter().position(|member| member.name == name)
     }
 
     /// The last hour, with a place for each current node.
@@ -168,7 +169,7 @@ impl Console {
 
     /// The stream as this node knows it.
     fn known_stream(&self, name: &StreamName) -> Result<Arc<Stream>, router::Error> {
-        let stream = self.parts.router.view().streams.get(name).cloned();
+        let stream = self.parts.handles.router.view().streams.get(name).cloned();
         stream.ok_or_else(|| router::Error::StreamNotFound(name.clone()))
     }
 }

@@ -87,7 +87,7 @@ impl Console {
         };
         // A container may have taken over the address of another one.
         let is_meant = account["node"] == self.member(place).name
-            && account["cluster"] == self.parts.router.members().cluster;
+            && account["cluster"] == self.parts.handles.router.members().cluster;
         (is_meant || account["absent"].is_string()).then_some(account).ok_or(Absence::Silent)
     }
 
@@ -95,7 +95,7 @@ impl Console {
         let groups = &self.parts.groups;
         let log = self.parts.log.group(group);
         let status = groups.status(group)?;
-        let members = self.parts.router.members();
+        let members = self.parts.handles.router.members();
 
         // The puts first, so that the log is at least as new as their outcomes.
         let puts = self.probes.lock().of(group);

@@ -38,7 +38,7 @@ impl Console {
         let request = self.signed(zone, request, b"").ok()?;
         let (_, body) = self.ask(zone, request, Bytes::new(), REPORT_TIME).await.ok()?;
         let mut report: Report = serde_json::from_slice(&body).ok()?;
-        if report.cluster != self.parts.router.members().cluster
+        if report.cluster != self.parts.handles.router.members().cluster
             || report.zone != zone
             || !self.agrees_with(&report)
         {

@@ -23,7 +23,7 @@ use tristream_log::{EntryId, GroupLog};
 use tristream_proto::domain::{
     Batch, CallId, GroupId, HashKey, Origin, Record, ShardId, StreamName,
 };
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::shard::AppendError;
 
 use super::{Console, Error, FaultRight};
@@ -115,7 +115,7 @@ impl Console {
         }
 
         if let Some(for_ms) = probe.cut_off_ms {
-            let members = self.parts.router.members();
+            let members = self.parts.handles.router.members();
             let own = self.member(place).az;
             let others: Vec<_> = members.zones().into_iter().filter(|az| *az != own).collect();
             let order = json!({ "fault": "partition", "az": others, "for_ms": for_ms });
@@ -174,7 +174,7 @@ impl Console {
 
     async fn put_sample(&self, sample: Sample) -> Result<(), AppendError> {
         let Sample { group, hash_key, call, number } = sample;
-        let replica = self.parts.router.local_shard(group);
+        let replica = self.parts.handles.router.local_shard(group);
         let replica = replica.ok_or(AppendError::NotLeader { leader: None })?;
         let record = Record {
             explicit_hash_key: Some(hash_key),

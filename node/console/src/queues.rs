@@ -18,7 +18,7 @@ impl Console {
     /// The queues that this node knows, by name. `error` says why their counts are null.
     #[boxed]
     pub async fn queues(&self) -> Value {
-        let view = self.parts.router.view();
+        let view = self.parts.handles.router.view();
         let counts = self.counts(&view).await;
         let describe = |queue: &Queue| {
             let counts = counts.as_ref().ok().and_then(|all| all.get(&queue.id));
@@ -46,11 +46,11 @@ impl Console {
     async fn counts(
         &self,
         view: &View,
-    ) -> Result<BTreeMap<u64, tristream_router::router::Counts>, String> {
+    ) -> Result<BTreeMap<u64, tristream_services::queues::Counts>, String> {
         if view.queues.is_empty() {
             return Ok(BTreeMap::new());
         }
-        match tokio::time::timeout(COUNT_TIME_MAX, self.parts.router.queue_counts()).await {
+        match tokio::time::timeout(COUNT_TIME_MAX, self.parts.handles.queues.queue_counts()).await {
             Ok(counts) => counts.map_err(|error| error.to_string()),
             Err(_) => Err("the leader of the queues does not respond".to_owned()),
         }

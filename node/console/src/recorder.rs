@@ -55,7 +55,7 @@ impl Recorder {
         let acks = now.acks.iter().zip(&before.acks).map(|(now, before)| (now - before) as u32);
         let faults = parts.faults.iter().flat_map(|faults| faults.list_all());
         let name = console.member(console.me()).name;
-        let absent = parts.router.absent();
+        let absent = parts.handles.router.absent();
         let busy = busiest(&loads);
         *console.loads.lock() = loads;
         Sample {
@@ -75,7 +75,7 @@ impl Recorder {
     }
 
     fn loads(&mut self, console: &Console, seconds: f32) -> BTreeMap<GroupId, Load> {
-        let told = |group| Some((group, console.parts.router.local_shard(group)?.told()));
+        let told = |group| Some((group, console.parts.handles.router.local_shard(group)?.told()));
         let told = console.parts.groups.ids().into_iter().filter_map(told);
         let told = told.filter(|(_, told)| told.incoming_records + told.refused_records > 0);
         let earlier = std::mem::replace(&mut self.told, told.collect());
@@ -91,8 +91,8 @@ impl Recorder {
     /// How many groups this node has taken over, and got back. The first leader of a group is
     /// neither.
     fn elections(&mut self, console: &Console) -> (u32, u32) {
-        let view = console.parts.router.view();
-        let me = console.parts.router.members().me;
+        let view = console.parts.handles.router.view();
+        let me = console.parts.handles.router.members().me;
         let shards = view.streams.values().flat_map(|stream| stream.all_shards());
         let shards = shards.filter(|shard| shard.is_open());
         // The first election of a new group may take several terms.

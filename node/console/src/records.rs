@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{HashKey, SequenceNumber, Shard, ShardId, StreamName, Timestamp};
 use tristream_proto::wire::RecordReceipt;
-use tristream_router::router::{Error, Replica};
+use tristream_router::{Error, Replica};
 use tristream_state::metadata::{Distribution, Stream};
 
 use super::Console;
@@ -92,11 +92,11 @@ impl Console {
         if self.of_number(&stream, number).await?.records.is_empty() {
             return Ok(None);
         }
-        self.parts.router.receipt(&stream, number).await
+        self.parts.handles.puts.receipt(&stream, number).await
     }
 
     pub(super) async fn replica(&self, stream: &Stream, id: ShardId) -> Result<Replica, Error> {
-        self.parts.router.replica_of(stream.map.get(id).ok_or(Error::NoShard(id))?).await
+        self.parts.handles.reads.replica_of(stream.map.get(id).ok_or(Error::NoShard(id))?).await
     }
 
     async fn of_shards(
@@ -110,7 +110,7 @@ impl Console {
         let second = from.map_or(0, Timestamp::seconds);
         let shards = stream.map.open().chain(closed).filter(|it| only.is_none_or(|id| id == it.id));
         let shards: Vec<&Shard> = shards.collect();
-        let mut all = self.parts.router.replicas(&shards).await;
+        let mut all = self.parts.handles.reads.replicas(&shards).await;
         let mut replicas: Vec<Replica> = (shards
             .iter()
             .filter_map(|shard| all.remove(&shard.group)))

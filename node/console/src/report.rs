@@ -113,12 +113,12 @@ impl Console {
             durability: parts.groups.ack_tracker().levels().set.to_string(),
             drained_ms: parts.groups.drained_for().as_millis() as u64,
             zone_delay_ms: parts.metrics.zone_delay_ms(),
-            local_bytes: parts.router.archive().map(|_| parts.groups.stored_bytes()),
+            local_bytes: parts.handles.router.archive().map(|_| parts.groups.stored_bytes()),
         };
 
         let (led, lags, missing) = self.led_here();
-        let moves = parts.router.driven_moves().map(|moves| json!(moves));
-        let cluster = parts.router.members().cluster.clone();
+        let moves = parts.handles.moves.driven_moves().map(|moves| json!(moves));
+        let cluster = parts.handles.router.members().cluster.clone();
         let newest = self.samples().newest(self.me()).cloned();
         Report {
             cluster,
@@ -136,14 +136,14 @@ impl Console {
 
     fn led_here(&self) -> (Vec<Led>, Vec<Lag>, Vec<Missing>) {
         let groups = &self.parts.groups;
-        let members = self.parts.router.members();
+        let members = self.parts.handles.router.members();
         let me = members.me;
         let loads = self.loads.lock();
         let mut led = vec![];
         let mut lags = vec![];
         let mut missing = vec![];
         let destinations: BTreeMap<_, _> =
-            self.parts.router.view().moves().map(|it| (it.group, it.to)).collect();
+            self.parts.handles.router.view().moves().map(|it| (it.group, it.to)).collect();
         for group in groups.ids().into_iter().filter(|group| groups.led_by(*group) == Some(me)) {
             let Some(status) = groups.status(group) else { continue };
             let load = loads.get(&group).copied().unwrap_or_default();
@@ -171,7 +171,7 @@ impl Console {
         if zone == self.me() {
             return None;
         }
-        let router = self.parts.router.clone();
+        let router = self.parts.handles.router.clone();
         let member = self.member(zone);
         // The router has noticed it also if nobody was looking.
         let absent = router.absent().into_iter().find(|absent| absent.name == member.name);

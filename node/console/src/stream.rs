@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tristream_boxed::boxed;
 use tristream_proto::domain::{HashKey, Shard, ShardId, StreamName};
-use tristream_router::router::Error;
+use tristream_router::Error;
 use tristream_state::metadata::Stream;
 
 use super::Console;

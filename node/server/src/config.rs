@@ -13,7 +13,7 @@ use tristream_base::members::{Address, check_name};
 use tristream_base::memory::LIMIT_BYTES_MIN;
 use tristream_base::quotas::{Figures, Quotas};
 use tristream_proto::domain::{Durability, StreamName};
-use tristream_router::access::parse_networks;
+use tristream_services::access::parse_networks;
 use tristream_state::metadata::{SharedSettings, cluster_version};
 
 /// Settings of one node. Only `az`, `data_dir` and `nodes` are required.

@@ -38,9 +38,9 @@ use tristream_base::trust::Trust;
 use tristream_base::world::World;
 use tristream_boxed::boxed;
 use tristream_control::founding::{Arrival, ProbeResponder};
-use tristream_control::securing::{self, Keeper};
-use tristream_router::access::PlainHttp;
+use tristream_operations::securing::{self, Keeper};
 use tristream_security::Secrets;
+use tristream_services::access::PlainHttp;
 
 use self::listeners::{Acceptors, Addresses, OptionalListeners};
 use crate::config::Config;
@@ -214,7 +214,7 @@ impl Node {
         let peer_acceptor = acceptors.on(peer_listener, Port::Peer, rpc::CLIENTS_MAX);
         let services = services.guarded(guard.clone(), acceptors.ports.tls);
         if let Some(copier) = audit_copier {
-            copier.spawn(slots.router.subscribe(), world.entropy.clone(), &tasks);
+            copier.spawn(slots.handles.subscribe(), world.entropy.clone(), &tasks);
         }
         let recovery = services.recovery.clone();
         let others: Vec<String> = config.others().map(|node| node.peer.clone()).collect();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::FalseyValueParser;
 use tristream_cli::{secrets, storage_key};
-use tristream_control::securing;
+use tristream_operations::securing;
 use tristream_proto::domain::StreamName;
 use tristream_security::Secrets;
 use tristream_server::config::Config;

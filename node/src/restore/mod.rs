@@ -42,12 +42,12 @@ use tristream_log::ages::{Aged, Ages};
 use tristream_log::{self as log, Log};
 use tristream_proto::domain::{GroupId, NodeId, SequenceNumber, Shard, StreamName, Timestamp};
 use tristream_raft::Piece;
-use tristream_router::consumer_groups::jobs;
-use tristream_router::consumer_groups::lag::clamp::{self, Ends};
 use tristream_security::Secrets;
+use tristream_services::consumer_groups::jobs;
+use tristream_services::consumer_groups::lag::clamp::{self, Ends};
+use tristream_services::table_group;
 use tristream_state::metadata::{Stream, StreamStatus, Tables, View, offline};
 use tristream_state::shard::rebuild::{self, Copied};
-use tristream_state::table_group;
 
 use source::Source;
 

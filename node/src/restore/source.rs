@@ -21,8 +21,8 @@ use tristream_log::{Faulty, GroupLog, Log, Unreadable};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, Shard, Timestamp};
 use tristream_raft::{Piece, Pieces};
+use tristream_services::table_group;
 use tristream_state::metadata::{View, offline};
-use tristream_state::table_group;
 
 use super::archived::Point;
 use super::overlay::Overlay;

@@ -2,8 +2,8 @@
 //! simulation and the manual all take their names, parameters, bounds and descriptions from here.
 //!
 //! To add a fault, give it a [`Kind`] with its [`Spec`] and its [`Fault::words`], and carry it out
-//! in `node/core/base/src/faults`. A fault that ends the process also needs an arm in each of the two
-//! hosts: `node/src/cli/halts.rs`, and `scenario/host.rs` of the simulation.
+//! in `node/core/base/src/faults`. A fault that ends the process also needs an arm in each of the
+//! two hosts: `node/src/cli/halts.rs`, and `scenario/host.rs` of the simulation.
 //!
 //! Pure. Must not know how a fault is carried out.
 

@@ -178,11 +178,21 @@ fn the_modules_of_raft_depend_in_one_direction() {
 }
 
 #[test]
-fn the_modules_of_router_depend_in_one_direction() {
-    let router = Crate::read("node/core/router/src/");
-    router.assert_layers(ROOT, 0);
-    router.assert_layers("router", 0);
-    assert_eq!(circles(router.imports_across()), [""; 0], "these import each other in a circle");
+fn the_modules_of_router_and_services_depend_in_one_direction() {
+    for directory in ["node/core/router/src/", "node/services/src/"] {
+        let modules = Crate::read(directory);
+        modules.assert_layers(ROOT, 0);
+        assert_eq!(
+            circles(modules.imports_across()),
+            [""; 0],
+            "these import each other in a circle"
+        );
+    }
+}
+
+#[test]
+fn the_modules_of_operations_form_layers() {
+    Crate::read("node/operations/src/").assert_layers(ROOT, 0);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Checks those coding conventions that can be checked automatically.
 
+mod core;
 mod layers;
 mod plain_code;
 

@@ -9,8 +9,8 @@ use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use tristream_aws::Exception;
 use tristream_proto::sigv4::NATIVE_SERVICE;
-use tristream_router::access::{Attempt, Call, Class, Need, OBSERVE, Proof, Remote};
 use tristream_security::token::Purpose;
+use tristream_services::access::{Attempt, Call, Class, Need, OBSERVE, Proof, Remote};
 
 use super::Server;
 use super::faults::error;

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tristream_base::faults::{Declined, Faults, LocalOrder, Refused};
 use tristream_base::trust::Stage;
-use tristream_router::access::{Attempt, Call, Class, FAULTS};
+use tristream_services::access::{Attempt, Call, Class, FAULTS};
 
 use super::access::{Head, TOKENS};
 use super::body::{self, Refusal};

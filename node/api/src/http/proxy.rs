@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::Instant;
 use tristream_base::net::{Net, ProxyName, Repeated, Stream};
-use tristream_router::access::{Remote, parse_networks};
+use tristream_services::access::{Remote, parse_networks};
 
 /// Precedes the key. No HTTP or TLS connection begins with it.
 const KEY_MARK: u8 = 0;

@@ -32,7 +32,7 @@ use tristream_base::net::{
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_boxed::boxed;
 use tristream_proto::domain::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_MAX};
-use tristream_router::access::{Guard, Remote};
+use tristream_services::access::{Guard, Remote};
 
 use super::event_streams::EventStreams;
 use super::faults::FaultControl;

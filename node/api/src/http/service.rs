@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 use tristream_aws::Exception;
 use tristream_base::trust::Stage;
-use tristream_router::access::Remote;
+use tristream_services::access::Remote;
 
 use super::access::Head;
 use super::body::{self, Refusal};

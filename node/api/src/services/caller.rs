@@ -6,7 +6,7 @@
 use http::request::Parts;
 use tristream_aws::request::{self, Credential};
 use tristream_proto::domain::{FirstAttempt, is_account, is_region};
-use tristream_router::access;
+use tristream_services::access;
 
 use super::kinesis::Api;
 use super::retry;

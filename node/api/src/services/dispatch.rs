@@ -13,7 +13,7 @@ use tristream_aws::request::{self, Credential};
 use tristream_aws::rest::Route;
 use tristream_aws::{Exception, Members, Model, Protocol, echo, query};
 use tristream_proto::sigv4::NATIVE_SERVICE;
-use tristream_router::access::{Call, Need, Resource};
+use tristream_services::access::{Call, Need, Resource};
 
 use super::{
     Attempts, Caller, Context, Done, Handler, NO_OPERATION, Operation, Permission, Request,

@@ -5,8 +5,8 @@
 
 use tristream_aws::{Exception, Members};
 use tristream_jobs::Kind;
-use tristream_router::access::{Call, Need, Resource};
 use tristream_security::policy::Fact;
+use tristream_services::access::{Call, Need, Resource};
 
 use super::{Caller, Context, jobs};
 

@@ -10,9 +10,9 @@ use serde_json::Value as Json;
 use tristream_aws::{Exception, Members, Value, partition};
 use tristream_jobs::{Fields, Invalid, Job, Kind, Plan};
 use tristream_proto::domain::{CallId, Incarnation, StreamName, Timestamp};
-use tristream_router::access::{Call, Need, Resource};
-use tristream_router::consumer_groups::jobs::Jobs;
-use tristream_router::router;
+use tristream_router as router;
+use tristream_services::access::{Call, Need, Resource};
+use tristream_services::consumer_groups::jobs::Jobs;
 use tristream_state::metadata::{Stream, StreamStatus};
 
 use super::kinesis::{self, Api};
@@ -62,7 +62,7 @@ impl Context<'_> {
         if !call.is_checked() {
             return Ok(());
         }
-        call.permit_tagged(self.jobs().as_deref().map(Jobs::router), needs).await
+        call.permit_tagged(self.jobs().as_deref().map(Jobs::tables), needs).await
     }
 
     fn jobs(&self) -> Option<Arc<Jobs>> {

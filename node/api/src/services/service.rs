@@ -10,8 +10,8 @@ use http::request::Parts;
 use tristream_aws::rest::Route;
 use tristream_aws::{Exception, Members, Model};
 use tristream_base::metrics::Metrics;
-use tristream_router::access::{Attempt, Call, Class, Guard, Proof, Remote};
-use tristream_router::router::AWAITS_VERSION;
+use tristream_router::AWAITS_VERSION;
+use tristream_services::access::{Attempt, Call, Class, Guard, Proof, Remote};
 
 use super::Caller;
 use super::kinesis::Api;
@@ -98,7 +98,9 @@ pub struct Context<'a> {
     pub remote: Remote,
     /// The way to deliveries and mappings, once the node has joined its cluster.
     pub lag: Option<
-        &'a tokio::sync::watch::Receiver<Option<Arc<tristream_router::consumer_groups::lag::Lag>>>,
+        &'a tokio::sync::watch::Receiver<
+            Option<Arc<tristream_services::consumer_groups::lag::Lag>>,
+        >,
     >,
 }
 

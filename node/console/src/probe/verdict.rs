@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tristream_base::tasks::Kind;
-use tristream_router::access::Call;
+use tristream_services::access::Call;
 
 use super::{DEADLINE, Probe};
 use crate::Console;

@@ -13,8 +13,9 @@ use tokio::time::sleep;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::Tasks;
 use tristream_proto::domain::Durability;
+use tristream_proto::wire;
 use tristream_raft::{Groups, Levels};
-use tristream_router::router::Router;
+use tristream_router::Router;
 
 /// The pause between two polls of the other nodes.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -50,7 +51,7 @@ pub fn start(
                 let level = answer.or(others.get(&name).copied().flatten());
                 (name, level)
             };
-            others = router.durabilities().await.into_iter().map(newest).collect();
+            others = durabilities(&router).await.into_iter().map(newest).collect();
             let objection = objection(set, &others);
             let news = objection.as_ref().unwrap_or(&turned_down);
             if *news != told {
@@ -78,6 +79,13 @@ fn objection(set: Durability, others: &Others) -> Option<String> {
             objections.join(" and ")
         )
     })
+}
+
+/// The name of each other node, and the durability that it is set to if it answers.
+async fn durabilities(router: &Router) -> Vec<(String, Option<Durability>)> {
+    let answers = router.probe_others().await.into_iter();
+    let level = |answer: wire::ProbeResponse| Durability::from_wire(&answer.durability);
+    answers.map(|(member, answer)| (member.name, answer.map(level))).collect()
 }
 
 #[cfg(test)]

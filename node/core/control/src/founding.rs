@@ -278,7 +278,7 @@ async fn apply(
 }
 
 /// The name of the node that has responded.
-pub(crate) fn name_in(response: &wire::ProbeResponse) -> &str {
+pub fn name_in(response: &wire::ProbeResponse) -> &str {
     if response.name.is_empty() { &response.az } else { &response.name }
 }
 

@@ -3,13 +3,13 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | [`founding`] | Founds or joins a cluster. |
+//! | [`admission`] | Admits a node that applies to join. |
 //! | [`replicas`] | Opens and closes the groups of this node, and balances their leaders. |
 //! | [`moves`] | Moves replicas between nodes. |
-//! | [`recovery`] | Rebuilds groups that have lost their majority. |
 //! | [`reshard`] | Splits and merges shards, and scales on-demand streams. |
 //! | [`retention`] | Expires records, and purges their log entries. |
-//! | [`archive`] | Uploads old records to the archive. |
-//! | [`durability`], [`upgrade`], [`securing`] | Agree on the durability level, the cluster version and the secret. |
+//! | [`durability`] | Agrees on the durability level. |
+//! | [`group_status`], [`shard_load`] | Collect the state and the load of groups from their leaders. |
 //!
 //! Expiry frees disk space in three steps. In `retention/mod.rs`, the leader trims a shard, and
 //! each replica then purges the trimmed entries. `log/src/compaction/` finally removes or rewrites
@@ -17,13 +17,12 @@
 //!
 //! No record passes through this crate.
 
-pub mod archive;
+pub mod admission;
 pub mod durability;
 pub mod founding;
+pub mod group_status;
 pub mod moves;
-pub mod recovery;
 pub mod replicas;
 pub mod reshard;
 pub mod retention;
-pub mod securing;
-pub mod upgrade;
+pub mod shard_load;

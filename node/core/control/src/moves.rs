@@ -14,6 +14,7 @@
 //! names a node as a replica only after it votes in that group. Must not know how a step is taken.
 
 mod driver;
+mod handle;
 mod plan;
 mod progress;
 mod steward;
@@ -24,8 +25,11 @@ use std::time::Duration;
 use tristream_base::failpoint::Failpoints;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_raft::Groups;
-use tristream_router::router::Router;
+use tristream_router::Reads;
+use tristream_router::Router;
 use tristream_state::metadata::{self, Reason};
+
+pub use handle::Moves;
 
 /// The rate at which a node receives replicas that move only for balance, unless an operator has
 /// set one.
@@ -40,8 +44,12 @@ const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// Everything that moves use.
 #[derive(Clone)]
 pub struct Parts {
-    /// Reaches the leaders of groups.
+    /// Knows the nodes.
     pub router: Router,
+    /// Takes the steps of moves, and publishes their progress.
+    pub moves: Moves,
+    /// Surveys the replicas of each node.
+    pub reads: Reads,
     /// The metadata group, open.
     pub metadata: metadata::Handle,
     /// The groups of this node.
@@ -93,8 +101,8 @@ async fn lead(parts: Parts) {
             changed = leader.changed() => changed.is_ok(),
             is_open = Box::pin(work) => is_open,
         };
-        parts.router.show_moves(None);
-        parts.router.show_settled(None);
+        parts.moves.show_moves(None);
+        parts.moves.show_settled(None);
         parts.groups.warnings().clear(steward::WARNING);
         if !is_open {
             return;

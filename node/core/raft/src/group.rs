@@ -169,52 +169,7 @@ impl<M: Machine> Group<M> {
     /// acknowledged before this call. The leader confirms with a quorum that it still leads. Leader
     /// only.
     pub async fn read_barrier(&self, deadline: Duration) -> Result<u64, ProposeError> {
-        if planted!(StaleLeaderRead) && self.status().leader == Some(self.inner.me) {
-            return Ok(self.status().applied.unwrap_or_default());
-        }
-        let leads_here = self.inner.leadership.borrow().leader == Some(self.inner.me);
-        if leads_here && self.inner.is_resigning.load(Ordering::Relaxed) {
-            // It sends no heartbeats, so another replica is about to lead.
-            let why = "the leader cannot read its log and is waiting to be replaced".to_owned();
-            return Err(ProposeError::Unavailable(why));
-        }
-        match tokio::time::timeout(deadline, self.confirmed_index()).await {
-            Ok(Ok(index)) => Ok(index),
-            Ok(Err(why)) => {
-                self.want_leader();
-                let leader = self.inner.leadership.borrow().leader;
-                match leader {
-                    Some(leader) if leader != self.inner.me => {
-                        Err(ProposeError::NotLeader { leader: Some(leader) })
-                    }
-                    _ => Err(ProposeError::Unavailable(why)),
-                }
-            }
-            Err(_) => Err(ProposeError::Unavailable("no quorum responded in time".to_owned())),
-        }
-    }
-
-    /// Returns a committed index that is at least the commit index at the time of the call. A
-    /// quorum confirms that this node was still the leader after the call began.
-    ///
-    /// A new leader gets the index of its own first entry, and waits until an entry at that index
-    /// is committed (Ongaro, Consensus: Bridging Theory and Practice, 2014, section 6.4). Without
-    /// the wait, the next leader's log could end before that index, and a reader that started after
-    /// it would miss the entries that the next leader puts there.
-    async fn confirmed_index(&self) -> Result<u64, String> {
-        let read = self.inner.confirm_leadership().await?;
-        let index = read.index();
-        let leader = *read.committed_leader_id();
-        let is_committed = |now: &RaftDataMetrics<Types>| {
-            now.local_committed.as_ref().is_some_and(|id| id.index() >= index)
-        };
-        let mut leadership = self.watch_leader();
-        tokio::select! {
-            biased;
-            committed = self.inner.wait_until(is_committed) => committed.map_err(|error| error.to_string())?,
-            _ = leadership.wait_for(|now| now.term > leader.term) => return Err("another node is the leader".to_owned()),
-        }
-        Ok(index)
+        self.inner.barrier(deadline).await
     }
 
     /// The applied entries from `from` on, up to about `bytes_max` bytes, but at least one if there
@@ -282,8 +237,7 @@ impl<M: Machine> Group<M> {
     /// Reports that a request has found no leader here. If the group has none, its election takes
     /// priority over those that no request is waiting for. Wakes a dormant replica.
     pub fn want_leader(&self) {
-        self.inner.wake(WakeReason::Request);
-        self.inner.events.want(self.inner.id);
+        self.inner.want_leader();
     }
 
     /// Runs `read` on the machine's current state. `read` must be quick: it blocks the group.
@@ -361,6 +315,61 @@ fn forward_error(forward: &ForwardToLeader<Types>) -> ProposeError {
 }
 
 impl Inner {
+    /// See [`Group::read_barrier`].
+    pub(super) async fn barrier(&self, deadline: Duration) -> Result<u64, ProposeError> {
+        if planted!(StaleLeaderRead) && self.status().leader == Some(self.me) {
+            return Ok(self.status().applied.unwrap_or_default());
+        }
+        let leads_here = self.leadership.borrow().leader == Some(self.me);
+        if leads_here && self.is_resigning.load(Ordering::Relaxed) {
+            // It sends no heartbeats, so another replica is about to lead.
+            let why = "the leader cannot read its log and is waiting to be replaced".to_owned();
+            return Err(ProposeError::Unavailable(why));
+        }
+        match tokio::time::timeout(deadline, self.confirmed_index()).await {
+            Ok(Ok(index)) => Ok(index),
+            Ok(Err(why)) => {
+                self.want_leader();
+                let leader = self.leadership.borrow().leader;
+                match leader {
+                    Some(leader) if leader != self.me => {
+                        Err(ProposeError::NotLeader { leader: Some(leader) })
+                    }
+                    _ => Err(ProposeError::Unavailable(why)),
+                }
+            }
+            Err(_) => Err(ProposeError::Unavailable("no quorum responded in time".to_owned())),
+        }
+    }
+
+    /// Returns a committed index that is at least the commit index at the time of the call. A
+    /// quorum confirms that this node was still the leader after the call began.
+    ///
+    /// A new leader gets the index of its own first entry, and waits until an entry at that index
+    /// is committed (Ongaro, Consensus: Bridging Theory and Practice, 2014, section 6.4). Without
+    /// the wait, the next leader's log could end before that index, and a reader that started after
+    /// it would miss the entries that the next leader puts there.
+    async fn confirmed_index(&self) -> Result<u64, String> {
+        let read = self.confirm_leadership().await?;
+        let index = read.index();
+        let leader = *read.committed_leader_id();
+        let is_committed = |now: &RaftDataMetrics<Types>| {
+            now.local_committed.as_ref().is_some_and(|id| id.index() >= index)
+        };
+        let mut leadership = self.leadership.subscribe();
+        tokio::select! {
+            biased;
+            committed = self.wait_until(is_committed) => committed.map_err(|error| error.to_string())?,
+            _ = leadership.wait_for(|now| now.term > leader.term) => return Err("another node is the leader".to_owned()),
+        }
+        Ok(index)
+    }
+
+    fn want_leader(&self) {
+        self.wake(WakeReason::Request);
+        self.events.want(self.id);
+    }
+
     /// Confirms by a round of heartbeats that this node still leads after the call (ReadIndex).
     /// Returns the entry that a read must wait for.
     pub(super) async fn confirm_leadership(&self) -> Result<ReadLogId<Types>, String> {

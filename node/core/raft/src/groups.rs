@@ -41,6 +41,7 @@ use tristream_log::{GroupLog, Log};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 
+use crate::ProposeError;
 use crate::config::Config;
 use crate::group::dormancy::Retired;
 use crate::group::events::Events;
@@ -332,6 +333,15 @@ impl Groups {
     /// The leader of an open group.
     pub fn leadership(&self, id: GroupId) -> Option<watch::Receiver<Leadership>> {
         self.replica(id).map(|group| group.leadership())
+    }
+
+    /// Like [`Group::read_barrier`], for a caller that has only the group's ID.
+    #[boxed]
+    pub async fn read_barrier(&self, id: GroupId, deadline: Duration) -> Result<u64, ProposeError> {
+        match self.replica(id) {
+            Some(group) => group.read_barrier(deadline).await,
+            None => Err(ProposeError::Unavailable(format!("group {id} is not open here"))),
+        }
     }
 
     /// How many groups are open.

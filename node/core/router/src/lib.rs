@@ -1,18 +1,31 @@
-//! Authorizes and executes requests, whichever protocol they arrived in.
+//! Carries puts, reads and changes of the metadata to the Raft groups that serve them.
 //!
-//! A request is admitted by [`access`], recorded by [`audit`], and executed by the [`router`],
-//! whose header has a map of its directories. Must not know the AWS operations or the controllers.
+//! Each type is a cheap handle. Must not know HTTP, the AWS operations or the controllers.
 //!
 //! A module imports only from its own row and from earlier rows.
 //!
-//! | modules | job |
+//! | module | job |
 //! |---|---|
-//! | `audit` | the audit log of control calls and refusals |
-//! | `router` | puts, reads, streams, tables and queues, each at the leader of its Raft group |
-//! | `consumer_groups` | sharing shards among members and workers; jobs; consumer lag |
-//! | `access` | who the caller is, and what the caller may do |
+//! | `error` | [`Error`]: why a request failed, and whether it took effect |
+//! | `router` | [`Router`]: leaders, retries, forwarding, read barriers and the metadata |
+//! | `reads` | [`Reads`]: pages, seeks, feeds, subscriptions and inspection |
+//! | `puts` | [`Puts`]: puts, retried puts and receipts |
 
-pub mod access;
-pub mod audit;
-pub mod consumer_groups;
-pub mod router;
+mod error;
+mod puts;
+mod reads;
+mod router;
+
+pub use error::Error;
+pub use puts::Puts;
+pub use reads::Reads;
+pub use reads::feed::{Feed, Portion, Portions};
+pub use reads::inspection::Replica;
+pub use reads::subscription_claim::{Claim, Lost};
+pub use reads::subscription_leases::{Held, Holds};
+pub use router::leader_search::Route;
+pub use router::proposals::judge;
+pub use router::retry::{AttemptError, Attempts, Repeat, Turn};
+pub use router::unreachable_peers::Absent;
+pub use router::views::Fresh;
+pub use router::{AWAITS_VERSION, Parts, Router, forward};

@@ -1,5 +1,4 @@
-//! The replicated state machines, one for each kind of Raft group: the [`metadata`], a [`shard`],
-//! and the lease tables ([`table_group`]).
+//! The replicated state machines of the stream: the [`metadata`], and a [`shard`].
 //!
 //! Invariant: applying a command is deterministic. Must not know how a request finds a group's
 //! leader.
@@ -16,8 +15,6 @@
 //! | Changes to streams and shard maps | `metadata/command.rs`, `metadata/apply/` |
 //! | The metadata as other crates read it | `metadata/view.rs` |
 //! | Which nodes get a new shard | `metadata/placement.rs` |
-//! | The lease tables | `table_group/` |
 
 pub mod metadata;
 pub mod shard;
-pub mod table_group;

@@ -9,10 +9,11 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tristream_base::entropy::Entropy;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
+use tristream_operations::Handles;
 use tristream_proto::domain::{CallId, Origin, PartitionKey, Record, StreamName};
-use tristream_router::audit::Audit;
-use tristream_router::audit::file::Writer;
-use tristream_router::router::{Error, Router};
+use tristream_router::Error;
+use tristream_services::audit::Audit;
+use tristream_services::audit::file::Writer;
 
 use crate::config::Config;
 
@@ -58,23 +59,23 @@ pub(super) fn start(
 impl Copier {
     pub(super) fn spawn(
         self,
-        routers: watch::Receiver<Option<Router>>,
+        slot: watch::Receiver<Option<Arc<Handles>>>,
         entropy: Arc<dyn Entropy>,
         tasks: &Tasks,
     ) {
-        let parts = (Arc::new(Mutex::new(self)), routers, entropy);
-        tasks.spawn_loop("audit copy", parts, |(copier, routers, entropy)| async move {
-            copier.lock().await.run(routers, entropy).await;
+        let parts = (Arc::new(Mutex::new(self)), slot, entropy);
+        tasks.spawn_loop("audit copy", parts, |(copier, slot, entropy)| async move {
+            copier.lock().await.run(slot, entropy).await;
         });
     }
 
     async fn run(
         &mut self,
-        mut routers: watch::Receiver<Option<Router>>,
+        mut slot: watch::Receiver<Option<Arc<Handles>>>,
         entropy: Arc<dyn Entropy>,
     ) {
-        let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        let Some(router) = router else { return };
+        let handles = slot.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let Some(handles) = handles else { return };
         let partition_key = PartitionKey::new(&self.zone).unwrap_or_else(PartitionKey::absent);
         let mut lines = Vec::new();
         while self.lines.recv_many(&mut lines, PUT_LINES).await > 0 {
@@ -87,7 +88,7 @@ impl Copier {
                 origin: Some(Origin::new(call, ordinal)),
             };
             let records: Vec<Record> = lines.drain(..).zip(0..).map(record).collect();
-            while let Err(error) = self.put(&router, records.clone()).await {
+            while let Err(error) = self.put(&handles, records.clone()).await {
                 let text =
                     format!("cannot copy the audit log into the stream {}: {error}", self.stream);
                 self.metrics.warnings().set(SUBJECT, text);
@@ -97,9 +98,14 @@ impl Copier {
         }
     }
 
-    async fn put(&self, router: &Router, records: Vec<Record>) -> Result<(), Error> {
-        let stream = router.view().streams.get(&self.stream).cloned();
+    async fn put(&self, handles: &Handles, records: Vec<Record>) -> Result<(), Error> {
+        let stream = handles.router.view().streams.get(&self.stream).cloned();
         let stream = stream.ok_or_else(|| Error::StreamNotFound(self.stream.clone()))?;
-        router.put(&stream, records, DEADLINE).await.into_iter().try_for_each(|it| it.map(drop))
+        handles
+            .puts
+            .put(&stream, records, DEADLINE)
+            .await
+            .into_iter()
+            .try_for_each(|it| it.map(drop))
     }
 }

@@ -21,22 +21,26 @@ use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Trust;
 use tristream_base::witness::Witness;
 use tristream_base::world::World;
-use tristream_control::archive;
 use tristream_control::durability;
 use tristream_control::founding::{Arrival, ProbeResponder};
 use tristream_control::moves;
 use tristream_control::replicas;
 use tristream_control::reshard;
 use tristream_control::retention;
-use tristream_control::securing::Keeper;
-use tristream_control::upgrade;
 use tristream_log::Log;
 use tristream_log::ages::Ages;
+use tristream_operations::Handles;
+use tristream_operations::archive;
+use tristream_operations::securing::Keeper;
+use tristream_operations::upgrade;
 use tristream_proto::domain::{GroupId, NodeId, TokenKey};
 use tristream_raft::{self as raft, Groups, Inbound, Seed};
-use tristream_router::access::Guard;
-use tristream_router::consumer_groups::ConsumerGroups;
-use tristream_router::router::{Keys, MoveMetrics, Router, ShardMetrics};
+use tristream_router::{self as router, Reads, Router};
+use tristream_services::access::Guard;
+use tristream_services::consumer_groups::ConsumerGroups;
+use tristream_services::stream_admin::{Keys, StreamAdmin};
+use tristream_services::table_group;
+use tristream_services::tables::Tables;
 use tristream_state::metadata;
 use tristream_state::shard::Shards;
 
@@ -152,32 +156,22 @@ impl Boot {
         let placement =
             self.start_placement(members.me, &metadata, &shards, &groups, groups_in_log.clone());
 
-        // Start the lease tables and the router.
+        // Start the lease tables, the router, and the handles above it.
         let tables = self.tables(&metadata, &groups);
         let filled_without_ages = if predates_ages { groups_in_log } else { vec![] };
         let (ages, without_ages) = self.ages(filled_without_ages).await;
-        let router = Router::new(
-            metadata.clone(),
-            shards,
-            tables.start(),
-            groups.clone(),
-            peers,
-            self.world.clock.clone(),
-            ages,
-            self.world.entropy.clone(),
-            self.config.quotas.limits_changes(),
-            keys,
-            self.tasks.clone(),
-        );
-        router.watch_disk_of(log);
-        self.start_archive(&router, &metadata, &groups)?;
+        let replica_of_tables = tables.start();
+        let router = self.router(&metadata, shards, &groups, peers, ages);
+        let handles = self.handles(router.clone(), log, replica_of_tables, keys);
+        handles.monitoring.start_traffic(self.world.clock.clone(), &self.tasks);
+        self.start_archive(&handles, &metadata, &groups)?;
         self.start_durability(&router, &groups);
 
         // The guard must know the permissions before the node serves its first client.
-        self.secure(&router).await?;
-        self.serve_native_clients(&router);
-        self.start_controllers(&router, &metadata, &groups, without_ages);
-        self.serve_aws_clients(is_new, &router, &metadata);
+        self.secure(&handles).await?;
+        self.serve_native_clients(&handles);
+        self.start_controllers(&handles, &metadata, &groups, without_ages);
+        self.serve_aws_clients(is_new, &handles, &metadata);
 
         let groups_open = placement.groups_open;
         let watcher = readiness::Watcher { groups, metadata, groups_open, router };
@@ -323,10 +317,10 @@ impl Boot {
     }
 
     /// The controller of this node's replica of the lease tables, not started yet.
-    fn tables(&self, metadata: &metadata::Handle, groups: &Groups) -> replicas::Tables {
+    fn tables(&self, metadata: &metadata::Handle, groups: &Groups) -> table_group::Keeper {
         let disk = self.world.disk.clone();
         let rows_dir = self.config.data_dir.join(ROWS_DIR);
-        replicas::Tables {
+        table_group::Keeper {
             metadata: metadata.clone(),
             groups: groups.clone(),
             open_store: Arc::new(move || disk.open_rows(&rows_dir)),
@@ -337,14 +331,49 @@ impl Boot {
         }
     }
 
+    fn router(
+        &self,
+        metadata: &metadata::Handle,
+        shards: Shards,
+        groups: &Groups,
+        peers: Peers,
+        ages: Ages,
+    ) -> Router {
+        let parts = router::Parts {
+            metadata: metadata.clone(),
+            shards,
+            groups: groups.clone(),
+            peers,
+            clock: self.world.clock.clone(),
+            ages,
+            entropy: self.world.entropy.clone(),
+        };
+        Router::new(parts, &self.tasks)
+    }
+
+    fn handles(
+        &self,
+        router: Router,
+        log: Log,
+        replica_of_tables: watch::Receiver<Option<table_group::Handle>>,
+        keys: Arc<Keys>,
+    ) -> Arc<Handles> {
+        let reads = Reads::new(router.clone(), log, &self.tasks);
+        let tables = Tables::new(router.clone(), replica_of_tables);
+        let is_limited = self.config.quotas.limits_changes();
+        let admin = StreamAdmin::new(reads.clone(), tables.clone(), keys, is_limited);
+        Handles::new(router, reads, tables, admin)
+    }
+
     fn start_archive(
         &self,
-        router: &Router,
+        handles: &Handles,
         metadata: &metadata::Handle,
         groups: &Groups,
     ) -> anyhow::Result<()> {
         archive::start(
-            router.clone(),
+            handles.router.clone(),
+            handles.backups.clone(),
             metadata.clone(),
             groups.room().clone(),
             self.metrics.clone(),
@@ -359,35 +388,37 @@ impl Boot {
         durability::start(level, router.clone(), groups.clone(), self.metrics.clone(), &self.tasks);
     }
 
-    /// Gives the router to the peer port, and starts the consumer groups and the queues.
-    fn serve_native_clients(&self, router: &Router) {
-        self.rpc.router.send_replace(Some(router.clone()));
+    /// Gives the handles to the peer port, and starts the consumer groups and the queues.
+    fn serve_native_clients(&self, handles: &Arc<Handles>) {
+        self.rpc.handles.send_replace(Some(handles.clone()));
 
+        let Handles { reads, tables, admin, .. } = Handles::clone(handles);
         let home = (self.config.account.clone(), self.config.region.clone());
-        let consumer_groups =
-            ConsumerGroups::start(router.clone(), self.world.entropy.clone(), home, &self.tasks);
+        let consumer_groups = ConsumerGroups::start(reads, tables, admin, home, &self.tasks);
         self.rpc.groups.send_replace(Some(consumer_groups));
-        router.start_queues(&self.metrics, &self.tasks);
 
-        self.metrics.register_collector(ShardMetrics::of(router));
-        self.metrics.register_collector(MoveMetrics::of(router));
+        handles.queues.start(&self.metrics, &self.tasks);
+        handles.monitoring.export_metrics(&self.metrics);
     }
 
     /// Starts the background work: moves, reshards, consumer lag, the detection of clock steps,
     /// encryption and retention. `without_ages` is the second result of [`Boot::ages`].
     fn start_controllers(
         &self,
-        router: &Router,
+        handles: &Handles,
         metadata: &metadata::Handle,
         groups: &Groups,
         without_ages: Vec<GroupId>,
     ) {
+        let Handles { router, reads, .. } = handles;
         let repair_after = match self.config.placement.repair_after_seconds {
             0 => None,
             seconds => Some(Duration::from_secs(seconds)),
         };
         let moves = moves::Parts {
             router: router.clone(),
+            moves: handles.moves.clone(),
+            reads: reads.clone(),
             metadata: metadata.clone(),
             groups: groups.clone(),
             failpoints: self.world.failpoints.clone(),
@@ -400,6 +431,7 @@ impl Boot {
         let reshard = reshard::Parts {
             metadata: metadata.clone(),
             router: router.clone(),
+            reads: reads.clone(),
             groups: groups.clone(),
             clock: self.world.clock.clone(),
             failpoints: self.world.failpoints.clone(),
@@ -410,13 +442,14 @@ impl Boot {
         reshard::start(reshard, &self.tasks);
 
         if !self.core_only {
-            self.start_lag(router.clone(), retention_day);
+            self.start_lag(handles, retention_day);
         }
         steps::watch(self.world.clock.clone(), self.metrics.clone(), &self.tasks);
-        self.tasks.spawn_loop("encryption", router.clone(), Router::keep_encrypted);
+        self.tasks.spawn_loop("encryption", handles.admin.clone(), StreamAdmin::keep_encrypted);
 
         let retention = retention::Parts {
             router: router.clone(),
+            reads: reads.clone(),
             metadata: metadata.clone(),
             metrics: self.metrics.clone(),
             day: retention_day,
@@ -427,8 +460,8 @@ impl Boot {
 
     /// Opens the API, with the cluster's account and region in place of the node's. `is_new` tells
     /// whether the node has entered its cluster at this start.
-    fn serve_aws_clients(&self, is_new: bool, router: &Router, metadata: &metadata::Handle) {
-        let api = self.kinesis_api(router);
+    fn serve_aws_clients(&self, is_new: bool, handles: &Arc<Handles>, metadata: &metadata::Handle) {
+        let api = self.kinesis_api(handles);
         let slot = self.api.clone();
         let adopt = move |shared: &metadata::SharedSettings| {
             let account = shared.account.clone();
@@ -436,7 +469,7 @@ impl Boot {
             slot.send_replace(Some(Arc::new(Api { account, region, ..api.clone() })));
         };
 
-        let members = router.members();
+        let members = handles.router.members();
         let has_joined = is_new && members.is_successor(members.me);
         let has_founded = is_new && !has_joined;
         let founding = self.probe_responder.identity().founding;
@@ -448,15 +481,18 @@ impl Boot {
             is_restored,
             self.metrics.clone(),
         );
-        agreement.start(router.clone(), metadata.clone(), adopt, &self.tasks);
+        agreement.start(handles.clone(), metadata.clone(), adopt, &self.tasks);
     }
 
     /// The Kinesis API according to this node's settings.
-    fn kinesis_api(&self, router: &Router) -> Api {
+    fn kinesis_api(&self, handles: &Arc<Handles>) -> Api {
         let quotas = &self.config.quotas;
         Api {
-            token_key: TokenKey::derived_from(&router.members().cluster),
-            streams: Arc::new(router.clone()),
+            token_key: TokenKey::derived_from(&handles.router.members().cluster),
+            streams: handles.clone(),
+            tables: Arc::new(handles.tables.clone()),
+            queues: Arc::new(handles.queues.clone()),
+            cloud_watch: handles.monitoring.clone(),
             clock: self.world.clock.clone(),
             entropy: self.world.entropy.clone(),
             account: self.config.account.clone(),
@@ -474,13 +510,15 @@ impl Boot {
     }
 
     /// Starts measuring how far consumers are behind.
-    fn start_lag(&self, router: Router, day: Option<Duration>) {
-        use tristream_router::consumer_groups::lag::{Lag, Parts};
+    fn start_lag(&self, handles: &Handles, day: Option<Duration>) {
+        use tristream_services::consumer_groups::lag::{Lag, Parts};
 
         let Some(groups) = self.rpc.groups.borrow().clone() else { return };
         let parts = Parts {
-            router,
-            jobs: tristream_router::consumer_groups::jobs::Jobs::new(groups),
+            router: handles.router.clone(),
+            reads: handles.reads.clone(),
+            tables: handles.tables.clone(),
+            jobs: tristream_services::consumer_groups::jobs::Jobs::new(groups),
             clock: self.world.clock.clone(),
             entropy: self.world.entropy.clone(),
             home: (self.config.account.clone(), self.config.region.clone()),
@@ -492,9 +530,9 @@ impl Boot {
     /// A function that fetches a confirmed view. It looks up the router at each call, because
     /// placement starts before the router exists.
     fn confirm(&self) -> replicas::Confirm {
-        let routers = self.rpc.router.subscribe();
+        let slot = self.rpc.handles.subscribe();
         Arc::new(move || {
-            let router = routers.borrow().clone();
+            let router = slot.borrow().as_ref().map(|handles| handles.router.clone());
             Box::pin(async move { router?.confirmed_view().await.ok() })
         })
     }

@@ -23,19 +23,19 @@ pub(super) fn attach(
     // The settings were validated. If they were not, only local pages pass.
     let origins = config.origins().unwrap_or_default();
     let server = server.with_console(slot.clone(), boot.rpc.lag.subscribe(), origins);
-    let mut routers = boot.rpc.router.subscribe();
+    let mut running = boot.rpc.handles.subscribe();
     let layers = boot.layers.clone();
     let metrics = boot.metrics.clone();
     let clock = boot.world.clock.clone();
     let tasks = boot.tasks.clone();
     let guard = boot.guard.clone();
     boot.tasks.spawn(Kind::Helper, async move {
-        let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        let (Some(router), Some(layers)) = (router, layers.get()) else { return };
+        let handles = running.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let (Some(handles), Some(layers)) = (handles, layers.get()) else { return };
         let groups = layers.groups.clone();
         let log = layers.log.clone();
         let parts =
-            Parts { router, groups, log, metrics, clock, net, faults, processes, guard, tasks };
+            Parts { handles, groups, log, metrics, clock, net, faults, processes, guard, tasks };
         slot.get_or_init(|| Console::start(parts));
     });
     server

@@ -13,10 +13,10 @@ use tristream_base::faults::{Claim, Data, Declined, Faults, LocalKind};
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::Kind;
 use tristream_log::Log;
+use tristream_operations::Handles;
 use tristream_proto::domain::{Shard, StreamName};
 use tristream_proto::status::shortfall;
 use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus, WarningKind};
-use tristream_router::router::Router;
 use tristream_state::metadata::{Stream, cluster_version};
 
 use super::boot::Boot;
@@ -28,7 +28,7 @@ const CATCH_UP: Duration = Duration::from_millis(400);
 
 struct Damage {
     faults: Faults,
-    router: Router,
+    handles: Arc<Handles>,
     log: Log,
     metrics: Arc<Metrics>,
     turn: Arc<Mutex<()>>,
@@ -48,15 +48,15 @@ impl Drop for Announced {
 /// Lends the node's data to its faults, if it has any, once the router runs.
 pub(super) fn attach(boot: &Boot, faults: Option<Faults>) {
     let Some(faults) = faults else { return };
-    let mut routers = boot.rpc.router.subscribe();
+    let mut slot = boot.rpc.handles.subscribe();
     let layers = boot.layers.clone();
     let metrics = boot.metrics.clone();
     boot.tasks.spawn(Kind::Helper, async move {
-        let router = routers.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        let (Some(router), Some(layers)) = (router, layers.get()) else { return };
+        let handles = slot.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let (Some(handles), Some(layers)) = (handles, layers.get()) else { return };
         let log = layers.log.clone();
         let turn = Arc::default();
-        let data = Arc::new(Damage { faults, router, log, metrics, turn });
+        let data = Arc::new(Damage { faults, handles, log, metrics, turn });
         data.faults.lend_data(Arc::<Damage>::downgrade(&data));
         std::future::pending().await
     });
@@ -64,14 +64,14 @@ pub(super) fn attach(boot: &Boot, faults: Option<Faults>) {
 
 impl Damage {
     async fn stream(&self, name: &StreamName) -> Result<Arc<Stream>, Declined> {
-        let found = self.router.stream(name).await.map_err(not_now)?;
+        let found = self.handles.router.stream(name).await.map_err(not_now)?;
         found.filter(|it| it.name == *name).ok_or_else(|| {
             Declined::invalid(format!("there is no stream {name}: see `tristream stream list`"))
         })
     }
 
     async fn claim_for(&self, kind: LocalKind) -> Result<Claim, Declined> {
-        if self.router.view().cluster_version < cluster_version::JOINS {
+        if self.handles.router.view().cluster_version < cluster_version::JOINS {
             return Err(not_now("not all nodes run a version that can replace a lost node"));
         }
         let _turn = self.turn.clone().try_lock_owned().map_err(|_| not_now(ANNOUNCEMENT))?;
@@ -82,9 +82,9 @@ impl Damage {
         );
         let announced = Announced { metrics: self.metrics.clone(), _turn };
         self.faults.host().map(|host| host.check(kind)).transpose()?;
-        let earlier = self.router.cluster_status().await;
+        let earlier = self.handles.monitoring.cluster_status().await;
         tokio::time::sleep(CATCH_UP).await;
-        match obstacle(&earlier, &self.router.cluster_status().await) {
+        match obstacle(&earlier, &self.handles.monitoring.cluster_status().await) {
             Some(why) => {
                 Err(not_now(format!("the other two zones must have everything, but {why}")))
             }
@@ -105,7 +105,7 @@ impl Data for Damage {
     fn flip_bit<'a>(&'a self, name: &'a StreamName) -> BoxFuture<'a, Result<(), Declined>> {
         Box::pin(async move {
             let newest = |shard: &Shard| {
-                let last = self.router.local_shard(shard.group)?.last_sequence_number()?;
+                let last = self.handles.router.local_shard(shard.group)?.last_sequence_number()?;
                 Some((shard.group, last.position().index))
             };
             let entries = Vec::from_iter(self.stream(name).await?.map.open().filter_map(newest));

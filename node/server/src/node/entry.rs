@@ -15,8 +15,8 @@ use tristream_base::tasks::Kind;
 use tristream_base::witness::Witness;
 use tristream_base::world::World;
 use tristream_control::founding::{self, Arrival, ProbeResponder, Stop, eligibility};
-use tristream_control::recovery::Recovery;
 use tristream_log::{self as log, Log, Watermark};
+use tristream_operations::recovery::Recovery;
 use tristream_proto::domain::GroupId;
 use tristream_state::metadata;
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tristream_base::tasks::Tasks;
 use tristream_proto::domain::GroupId;
 use tristream_raft::{Groups, Outage};
-use tristream_router::router::{self, Absent, Router};
+use tristream_router::{self as router, Absent, Router};
 use tristream_state::metadata::{self, View};
 
 /// How often readiness is checked.

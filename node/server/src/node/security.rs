@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tristream_base::trust::Trust;
 use tristream_base::world::World;
-use tristream_router::access::{self, Guard, Metadata, PlainHttp};
-use tristream_router::audit::Audit;
-use tristream_router::router::Router;
+use tristream_operations::Handles;
+use tristream_services::access::{self, Guard, Metadata, PlainHttp};
+use tristream_services::audit::Audit;
 
 use super::boot::Boot;
 use crate::config::Config;
@@ -29,14 +29,14 @@ pub(super) fn guard(
 
 impl Boot {
     /// Puts the stage of the metadata in force, before the node serves its first client.
-    pub(super) async fn secure(&self, router: &Router) -> anyhow::Result<()> {
-        let views = router.watch_view();
-        let asked = router.clone();
+    pub(super) async fn secure(&self, handles: &Handles) -> anyhow::Result<()> {
+        let views = handles.router.watch_view();
+        let asked = handles.router.clone();
         let confirm = Box::new(move || -> futures::future::BoxFuture<'static, bool> {
             let router = asked.clone();
             Box::pin(async move { router.fresh_view().await.is_confirmed })
         });
-        self.guard.attach_router(router.clone());
+        self.guard.attach_tables(handles.tables.clone());
         self.guard.attach(Metadata { views, confirm });
         self.tasks.spawn_loop("current keys", self.guard.clone(), Guard::stay_current);
 
@@ -44,7 +44,7 @@ impl Boot {
         let securing = self
             .keeper
             .clone()
-            .start(router.clone(), self.guard.clone(), is_restored, &self.tasks)
+            .start(handles, self.guard.clone(), is_restored, &self.tasks)
             .await?;
         self.rpc.securing.send_replace(Some(securing));
         Ok(())

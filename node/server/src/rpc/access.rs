@@ -24,8 +24,10 @@ use tristream_base::net::{Caller, Transport, zone_of_agent};
 use tristream_base::trust::Stage;
 use tristream_proto::sigv4::NATIVE_SERVICE;
 use tristream_proto::wire::{self, refusal::Kind};
-use tristream_router::access::Class::{Change, Data, Read};
-use tristream_router::access::{ADMIN, Attempt, Call, Class, Guard, Need, OBSERVE, Proof, Remote};
+use tristream_services::access::Class::{Change, Data, Read};
+use tristream_services::access::{
+    ADMIN, Attempt, Call, Class, Guard, Need, OBSERVE, Proof, Remote,
+};
 
 use self::Rule::{Action, AnyKey, ByMessage};
 pub(super) use self::grant::{Grant, Locked, Permit};

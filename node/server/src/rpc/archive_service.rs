@@ -1,16 +1,18 @@
 //! The gRPC services of the archive.
 
+use std::sync::Arc;
+
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+use tristream_operations::Handles;
 use tristream_proto::wire;
-use tristream_router::router::Router;
 
 /// Both services. They refuse calls until the router runs.
 #[derive(Clone)]
-pub(super) struct ArchiveService(pub(super) watch::Receiver<Option<Router>>);
+pub(super) struct ArchiveService(pub(super) watch::Receiver<Option<Arc<Handles>>>);
 
 impl ArchiveService {
-    fn router(&self) -> Result<Router, Status> {
+    fn handles(&self) -> Result<Arc<Handles>, Status> {
         self.0.borrow().clone().ok_or_else(|| Status::unavailable("the node is starting"))
     }
 }
@@ -25,11 +27,12 @@ impl wire::archive_server::Archive for ArchiveService {
         &self,
         _: Request<wire::WriteRestorePointRequest>,
     ) -> Result<Response<wire::WriteRestorePointResponse>, Status> {
-        let router = self.router()?;
-        let archive = router
+        let handles = self.handles()?;
+        let archive = handles
+            .router
             .archive()
             .ok_or_else(|| Status::failed_precondition("the cluster has no archive"))?;
-        respond(router.write_restore_point(archive).await)
+        respond(handles.backups.write_restore_point(archive).await)
     }
 }
 
@@ -39,6 +42,6 @@ impl wire::archiver_server::Archiver for ArchiveService {
         &self,
         request: Request<wire::CutShardsRequest>,
     ) -> Result<Response<wire::CutShardsResponse>, Status> {
-        respond(self.router()?.cut_shards(request.into_inner()).await)
+        respond(self.handles()?.backups.cut_shards(request.into_inner()).await)
     }
 }

@@ -1,31 +1,35 @@
 //! The gRPC service from which `tristream backup` copies the metadata, the lease tables and the
 //! shards.
 
+use std::sync::Arc;
+
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+use tristream_operations::Handles;
+use tristream_operations::backups::Backups;
 use tristream_proto::domain::GroupId;
 use tristream_proto::wire;
 use tristream_proto::wire::backup_server::Backup;
-use tristream_router::router::{self, Router};
+use tristream_router::{self as router};
 
 /// The service. It refuses calls until the router runs.
-pub(super) struct BackupService(pub(super) watch::Receiver<Option<Router>>);
+pub(super) struct BackupService(pub(super) watch::Receiver<Option<Arc<Handles>>>);
 
 impl BackupService {
-    fn router(&self) -> Result<Router, Status> {
-        let router = self.0.borrow().clone();
-        router.ok_or_else(|| Status::unavailable("this node is not serving requests yet"))
+    fn backups(&self) -> Result<Backups, Status> {
+        let backups = self.0.borrow().as_ref().map(|node| node.backups.clone());
+        backups.ok_or_else(|| Status::unavailable("this node is not serving requests yet"))
     }
 
     /// The router, unless the call needs a majority that the group lacks.
-    fn router_for(&self, group: GroupId, is_unconfirmed: bool) -> Result<Router, Status> {
-        let router = self.router()?;
-        if let Some(why) = router.obstacle_to_backup(group)
+    fn backups_for(&self, group: GroupId, is_unconfirmed: bool) -> Result<Backups, Status> {
+        let backups = self.backups()?;
+        if let Some(why) = backups.obstacle_to_backup(group)
             && !is_unconfirmed
         {
             return Err(Status::aborted(why));
         }
-        Ok(router)
+        Ok(backups)
     }
 }
 
@@ -44,9 +48,9 @@ impl Backup for BackupService {
         request: Request<wire::BackupBeginRequest>,
     ) -> Result<Response<wire::BackupBeginResponse>, Status> {
         respond(if request.get_ref().is_unconfirmed {
-            self.router()?.begin_partial_backup()
+            self.backups()?.begin_partial_backup()
         } else {
-            self.router()?.begin_backup().await
+            self.backups()?.begin_backup().await
         })
     }
 
@@ -56,7 +60,7 @@ impl Backup for BackupService {
     ) -> Result<Response<wire::BackupTablesResponse>, Status> {
         let is_unconfirmed = request.get_ref().is_unconfirmed;
         respond(
-            self.router_for(GroupId::TABLES, is_unconfirmed)?
+            self.backups_for(GroupId::TABLES, is_unconfirmed)?
                 .tables_for_backup(is_unconfirmed)
                 .await,
         )
@@ -67,14 +71,14 @@ impl Backup for BackupService {
         request: Request<wire::BackupCutRequest>,
     ) -> Result<Response<wire::BackupCutResponse>, Status> {
         let request = request.into_inner();
-        let router = self.router_for(GroupId(request.group), request.is_unconfirmed)?;
-        respond(router.cut_for_backup(request).await)
+        let backups = self.backups_for(GroupId(request.group), request.is_unconfirmed)?;
+        respond(backups.cut_for_backup(request).await)
     }
 
     async fn read(
         &self,
         request: Request<wire::BackupReadRequest>,
     ) -> Result<Response<wire::GroupEntries>, Status> {
-        respond(self.router()?.read_for_backup(request.into_inner()).await)
+        respond(self.backups()?.read_for_backup(request.into_inner()).await)
     }
 }

@@ -21,13 +21,15 @@ use tonic::{Request, Response, Status};
 use tristream_base::clock::Clock;
 use tristream_base::memory::Responses;
 use tristream_base::tasks::Tasks;
+use tristream_operations::Handles;
 use tristream_proto::convert::Put;
 use tristream_proto::domain::{Incarnation, MapVersion, Record, SequenceNumber, Shard, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::tristream_server::{Tristream, TristreamServer};
-use tristream_router::access::{Need, OBSERVE, Resource};
-use tristream_router::router::{self, Fresh, Router};
+use tristream_router::Router;
+use tristream_router::{self as router, Fresh};
+use tristream_services::access::{Need, OBSERVE, Resource};
 use tristream_state::metadata::{Stream, StreamMode, StreamStatus};
 use tristream_state::shard;
 
@@ -63,13 +65,13 @@ impl ClientService {
     /// A service over `router`, which may get its value later. `deadline_default` is for calls that
     /// name none.
     pub fn new(
-        router: watch::Receiver<Option<Router>>,
+        handles: watch::Receiver<Option<Arc<Handles>>>,
         tasks: Tasks,
         clock: Arc<dyn Clock>,
         deadline_default: Duration,
         budget: Responses,
     ) -> ClientService {
-        let streams = Streams { router: Locked::new(router), home: Arc::default() };
+        let streams = Streams { handles: Locked::new(handles), home: Arc::default() };
         ClientService { streams, tasks, clock, deadline_default, budget }
     }
 
@@ -93,14 +95,17 @@ impl ClientService {
         } else {
             Age::Since(MapVersion(request.map_version_min), DESCRIBE_MAP_TIME)
         };
-        let (router, stream) =
+        let (handles, stream) =
             self.streams.find(grant, DESCRIBE, &request.name, age).await?.resource;
 
         // A client that has resolved the name before, or that does not say whether it has, would
         // mistake another spelling of the name for another stream.
         let exact = if is_first { exact_name(grant, &stream.name) } else { stream.name.clone() };
         let full_name = if exact.scope().is_some() { exact.to_string() } else { String::new() };
-        Ok((wire::Stream { full_name, ..describe(&router, &stream) }, nodes(&router)))
+        Ok((
+            wire::Stream { full_name, ..describe(&handles.router, &stream) },
+            nodes(&handles.router),
+        ))
     }
 
     async fn receipt(
@@ -110,13 +115,13 @@ impl ClientService {
     ) -> Result<Option<wire::RecordReceipt>, wire::Refusal> {
         let number = request.sequence_number.parse::<SequenceNumber>();
         let number = number.map_err(|error| status::refusal(Kind::Invalid, error))?;
-        let (router, mut stream) =
+        let (handles, mut stream) =
             self.streams.find(grant, READ, &request.stream, Age::Any).await?.resource;
         if stream.map.get(number.shard).is_none() {
             // The shard may be newer than this node's map.
             (_, stream) = self.newest(grant, READ, &request.stream).await?;
         }
-        router.receipt(&stream, number).await.map_err(|e| status::of_router(&e))
+        handles.puts.receipt(&stream, number).await.map_err(|e| status::of_router(&e))
     }
 
     /// Stores a put and audits its outcome. A refusal is part of the response, not a gRPC error.
@@ -144,27 +149,29 @@ impl ClientService {
         let routed = Routed::from(&request);
         let name = &request.stream;
         let age = Age::Since(routed.map_version, PUT_MAP_TIME.min(deadline));
-        let (router, stream) =
+        let (handles, stream) =
             self.streams.find(grant, "kinesis:PutRecords", name, age).await?.resource;
-        if let Some(refusal) = refusal_if_gone(&router, &stream, name, routed.incarnation).await {
+        if let Some(refusal) =
+            refusal_if_gone(&handles.router, &stream, name, routed.incarnation).await
+        {
             return Err(refusal);
         }
 
         // Check the records, and that they belong to the shard that the sender chose.
         let records = valid(records)?;
-        let stream = with_newest_settings(&router, stream, &records).await;
+        let stream = with_newest_settings(&handles.router, stream, &records).await;
         let shard = match find_shard(&stream, &routed) {
             Ok(shard) => shard,
             Err(refusal) => {
                 let time_left = until.saturating_duration_since(Instant::now());
-                return Err(confirmed(&router, &stream, refusal, time_left).await);
+                return Err(confirmed(&handles.router, &stream, refusal, time_left).await);
             }
         };
         check_records(&stream, shard, &records)?;
 
         // Pass the records to the shard's appender, and wait until they are acknowledged.
-        let replica = open_here(&router, shard)?;
-        let records = router.storable(records);
+        let replica = open_here(&handles.router, shard)?;
+        let records = handles.puts.storable(records);
         let sent_count = records.len();
         let time_left = until.saturating_duration_since(Instant::now());
         if request.throttles_new {
@@ -175,8 +182,8 @@ impl ClientService {
         } else {
             replica.append(records, time_left).await
         };
-        let numbers =
-            appended.map_err(|error| explained(&router, shard, not_stored(&stream, &error)))?;
+        let numbers = appended
+            .map_err(|error| explained(&handles.router, shard, not_stored(&stream, &error)))?;
 
         // On the wire, a count of 0 means that all records were stored.
         let is_partial = numbers.len() < sent_count;
@@ -224,13 +231,13 @@ impl Tristream for ClientService {
     ) -> Result<Response<wire::ListStreamsResponse>, Status> {
         let grant = Grant::of(&request);
         let need = Need::new("kinesis:ListStreams", Resource::Account);
-        let router = grant.audit(self.streams.router.open(&grant, need).await).map_err(failed)?;
+        let handles = grant.audit(self.streams.handles.open(&grant, need).await).map_err(failed)?;
 
         // If permissions are enforced, a user other than root sees only the streams of its account.
         let user = grant.call().filter(|call| call.is_enforced()).and_then(|call| call.principal());
 
         // The client repeats the call, so a longer wait here would only exceed its time limit.
-        let Fresh { view, is_confirmed, no_majority } = router.fresh_view().await;
+        let Fresh { view, is_confirmed, no_majority } = handles.router.fresh_view().await;
         if !is_confirmed && !request.get_ref().allows_stale {
             let cause = no_majority.unwrap_or("no majority responded in time".to_owned());
             let why = format!("the list of streams cannot be confirmed: {cause}");
@@ -245,7 +252,7 @@ impl Tristream for ClientService {
             .streams
             .values()
             .filter(is_visible)
-            .map(|stream| describe(&router, stream))
+            .map(|stream| describe(&handles.router, stream))
             .collect();
         Ok(Response::new(wire::ListStreamsResponse { streams }))
     }
@@ -345,9 +352,9 @@ impl Tristream for ClientService {
         request: Request<wire::ClusterStatusRequest>,
     ) -> Result<Response<wire::ClusterStatusResponse>, Status> {
         let grant = Grant::of(&request);
-        let opened = self.streams.router.open(&grant, Need::of_cluster(OBSERVE)).await;
-        let router = grant.audit(opened).map_err(failed)?;
-        Ok(Response::new(router.cluster_status().await))
+        let opened = self.streams.handles.open(&grant, Need::of_cluster(OBSERVE)).await;
+        let handles = grant.audit(opened).map_err(failed)?;
+        Ok(Response::new(handles.monitoring.cluster_status().await))
     }
 }
 

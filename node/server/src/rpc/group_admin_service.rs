@@ -10,8 +10,8 @@ use tristream_proto::wire::group_admin_server::GroupAdmin;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::seek_group_request::To;
 use tristream_proto::wire::{self, GroupAdminResponse, GroupLag};
-use tristream_router::consumer_groups::lag::{Destination, Lag};
-use tristream_router::router::Error;
+use tristream_router::Error;
+use tristream_services::consumer_groups::lag::{Destination, Lag};
 
 use super::access::{Grant, denial};
 use super::status;

@@ -13,10 +13,10 @@ use tonic::{Request, Response, Status, Streaming};
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_proto::domain::{ReadFrom, SequenceNumber, ShardId, Timestamp};
 use tristream_proto::wire::{self, consumer_groups_server, group_join, step_request};
-use tristream_router::consumer_groups::{
+use tristream_router::Error;
+use tristream_services::consumer_groups::{
     Assignment, Bounds, ConsumerGroups, Held, Member, Refusal, SILENCE_MAX, Step,
 };
-use tristream_router::router::Error;
 
 use super::access::groups::Claim;
 use super::access::streams::exact_name;

@@ -10,11 +10,11 @@ use tristream_proto::domain::SequenceNumber;
 use tristream_proto::wire::cursors_server::Cursors;
 use tristream_proto::wire::workers_server::Workers;
 use tristream_proto::wire::{self, Refusal};
-use tristream_router::access::{Call, Need, Resource, WORK};
-use tristream_router::consumer_groups::cursor::Store;
-use tristream_router::consumer_groups::lag::Lag;
-use tristream_router::consumer_groups::{ConsumerGroups, Member};
-use tristream_router::router::Error;
+use tristream_router::Error;
+use tristream_services::access::{Call, Need, Resource, WORK};
+use tristream_services::consumer_groups::cursor::Store;
+use tristream_services::consumer_groups::lag::Lag;
+use tristream_services::consumer_groups::{ConsumerGroups, Member};
 
 use super::access::groups::Claim;
 use super::access::{Grant, Locked};

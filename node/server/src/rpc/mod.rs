@@ -45,8 +45,9 @@ use tristream_base::tasks::{Kind, Tasks};
 use tristream_base::trust::Stage;
 use tristream_base::world::World;
 use tristream_control::founding::ProbeResponder;
-use tristream_control::recovery;
-use tristream_control::securing::Securing;
+use tristream_operations::Handles;
+use tristream_operations::recovery;
+use tristream_operations::securing::Securing;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::wire::backup_server::BackupServer;
 use tristream_proto::wire::consumer_groups_server::ConsumerGroupsServer;
@@ -59,10 +60,9 @@ use tristream_proto::wire::{archive_server::ArchiveServer, archiver_server::Arch
 use tristream_proto::wire::{cursors_server::CursorsServer, workers_server::WorkersServer};
 use tristream_proto::wire::{recovery_server::RecoveryServer, survivor_server::SurvivorServer};
 use tristream_raft::Inbound;
-use tristream_router::access::Guard;
-use tristream_router::consumer_groups::ConsumerGroups;
-use tristream_router::consumer_groups::lag::Lag;
-use tristream_router::router::Router;
+use tristream_services::access::Guard;
+use tristream_services::consumer_groups::ConsumerGroups;
+use tristream_services::consumer_groups::lag::Lag;
 
 use access::{Guarded, Locked};
 use archive_service::ArchiveService;
@@ -99,7 +99,7 @@ pub struct Slots {
     /// For the service that inspects consumer groups.
     pub lag: watch::Sender<Option<Arc<Lag>>>,
     /// For the services of peers and clients.
-    pub router: watch::Sender<Option<Router>>,
+    pub handles: watch::Sender<Option<Arc<Handles>>>,
     /// For the service of consumer groups.
     pub groups: watch::Sender<Option<ConsumerGroups>>,
     /// For the calls that secure the cluster.
@@ -145,11 +145,11 @@ pub fn services(
 ) -> (Services, Slots) {
     let (inbound, inbound_rx) = watch::channel(None);
     let (lag, lag_rx) = watch::channel(None);
-    let (router, router_rx) = watch::channel(None);
+    let (handles, handles_rx) = watch::channel(None);
     let (groups, groups_rx) = watch::channel(None);
     let (securing, securing_rx) = watch::channel(None);
     let client = ClientService::new(
-        router_rx.clone(),
+        handles_rx.clone(),
         tasks.clone(),
         world.clock.clone(),
         put_deadline,
@@ -159,17 +159,17 @@ pub fn services(
         raft: RaftService::new(inbound_rx),
         lag: lag_rx,
         recovery: RecoveryService::default(),
-        operator: OperatorService(router_rx.clone()),
+        operator: OperatorService(handles_rx.clone()),
         groups: GroupService { groups: Locked::new(groups_rx), tasks: tasks.clone() },
-        archive: ArchiveService(router_rx.clone()),
-        backup: Budgeted { inner: BackupServer::new(BackupService(router_rx.clone())), budget },
-        peer: PeerService::new(probe_responder, router_rx, securing_rx, client.clone()),
+        archive: ArchiveService(handles_rx.clone()),
+        backup: Budgeted { inner: BackupServer::new(BackupService(handles_rx.clone())), budget },
+        peer: PeerService::new(probe_responder, handles_rx, securing_rx, client.clone()),
         client,
         guard: Guard::open(),
         entropy: world.entropy.clone(),
         tls_port: None,
     };
-    let slots = Slots { inbound, lag, router, groups, securing };
+    let slots = Slots { inbound, lag, handles, groups, securing };
     (services, slots)
 }
 

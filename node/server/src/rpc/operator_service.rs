@@ -1,24 +1,28 @@
 //! The gRPC service by which an operator maintains the cluster: drains, removals, the rate of
 //! moves, and the jobs that a restore has paused.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+use tristream_operations::Handles;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 use tristream_proto::wire::operator_server::Operator;
-use tristream_router::router::{self, Router};
+use tristream_router::{self as router};
+use tristream_services::consumer_groups::jobs;
 
 use super::access::Grant;
 use super::status;
 
 /// The service. It refuses calls until the router runs.
-pub(super) struct OperatorService(pub(super) watch::Receiver<Option<Router>>);
+pub(super) struct OperatorService(pub(super) watch::Receiver<Option<Arc<Handles>>>);
 
 impl OperatorService {
-    fn router(&self) -> Result<Router, Status> {
-        let router = self.0.borrow().clone();
-        router.ok_or_else(|| Status::unavailable("this node is not serving requests yet"))
+    fn handles(&self) -> Result<Arc<Handles>, Status> {
+        let handles = self.0.borrow().clone();
+        handles.ok_or_else(|| Status::unavailable("this node is not serving requests yet"))
     }
 }
 
@@ -41,7 +45,7 @@ impl Operator for OperatorService {
         let grant = Grant::of(&request);
         let drain = request.into_inner();
         let parameters = json!({"node": drain.node, "seconds": drain.seconds});
-        respond(&grant, parameters, self.router()?.drain(drain).await)
+        respond(&grant, parameters, self.handles()?.moves.drain(drain).await)
     }
 
     async fn remove_node(
@@ -49,7 +53,7 @@ impl Operator for OperatorService {
         request: Request<wire::RemoveNodeRequest>,
     ) -> Result<Response<wire::OperatorResponse>, Status> {
         let wire::RemoveNodeRequest { node, cancel } = *request.get_ref();
-        let result = self.router()?.set_leaving(NodeId(node), !cancel).await;
+        let result = self.handles()?.moves.set_leaving(NodeId(node), !cancel).await;
         respond(&Grant::of(&request), json!({"node": node, "cancel": cancel}), result)
     }
 
@@ -57,7 +61,7 @@ impl Operator for OperatorService {
         &self,
         request: Request<wire::ResumeJobsRequest>,
     ) -> Result<Response<wire::OperatorResponse>, Status> {
-        respond(&Grant::of(&request), json!({}), self.router()?.resume_jobs().await)
+        respond(&Grant::of(&request), json!({}), jobs::resume(&self.handles()?.router).await)
     }
 
     async fn set_move_rate(
@@ -68,7 +72,7 @@ impl Operator for OperatorService {
         respond(
             &Grant::of(&request),
             json!({"bytesPerSecond": rate}),
-            self.router()?.set_move_rate(rate).await,
+            self.handles()?.moves.set_move_rate(rate).await,
         )
     }
 }

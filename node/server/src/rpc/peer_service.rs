@@ -5,6 +5,7 @@
 //! cluster are refused as unavailable until the router runs. Invariant: no call is forwarded from
 //! here.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::ready;
@@ -14,14 +15,17 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 use tristream_control::founding::ProbeResponder;
-use tristream_control::securing::Securing;
+use tristream_control::retention::tell_time;
+use tristream_operations::Handles;
+use tristream_operations::securing::Securing;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_proto::wire::peer_server::{Peer, PeerServer};
 use tristream_proto::wire::refusal::Kind;
 use tristream_raft::ProposeError;
-use tristream_router::router::{Claim, Router};
+use tristream_router::Claim;
+use tristream_services::queues;
 use tristream_state::metadata::Command;
 
 use super::access::Grant;
@@ -39,7 +43,7 @@ const NOT_YET: &str = "this node is not serving requests yet";
 #[derive(Clone)]
 pub struct PeerService {
     probe_responder: ProbeResponder,
-    router: watch::Receiver<Option<Router>>,
+    handles: watch::Receiver<Option<Arc<Handles>>>,
     pub(super) securing: watch::Receiver<Option<Securing>>,
     puts: ClientService,
 }
@@ -48,11 +52,11 @@ impl PeerService {
     /// A service that answers only the calls of founding until `router` has a value.
     pub fn new(
         probe_responder: ProbeResponder,
-        router: watch::Receiver<Option<Router>>,
+        handles: watch::Receiver<Option<Arc<Handles>>>,
         securing: watch::Receiver<Option<Securing>>,
         puts: ClientService,
     ) -> PeerService {
-        PeerService { probe_responder, router, securing, puts }
+        PeerService { probe_responder, handles, securing, puts }
     }
 
     /// The service as tonic wants it, with our message limits.
@@ -62,23 +66,23 @@ impl PeerService {
             .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX)
     }
 
-    fn router(&self) -> Result<Router, wire::Refusal> {
-        self.router.borrow().clone().ok_or_else(|| status::refusal(Kind::Unavailable, NOT_YET))
+    fn handles(&self) -> Result<Arc<Handles>, wire::Refusal> {
+        self.handles.borrow().clone().ok_or_else(|| status::refusal(Kind::Unavailable, NOT_YET))
     }
 
-    fn running(&self) -> Result<Router, Status> {
-        self.router.borrow().clone().ok_or_else(|| Status::unavailable(NOT_YET))
+    fn running(&self) -> Result<Arc<Handles>, Status> {
+        self.handles.borrow().clone().ok_or_else(|| Status::unavailable(NOT_YET))
     }
 
     async fn propose(
         &self,
         request: wire::ProposeMetadataRequest,
     ) -> Result<wire::ProposeMetadataResponse, wire::Refusal> {
-        let router = self.router()?;
+        let handles = self.handles()?;
         let invalid = |e: serde_json::Error| status::refusal(Kind::Invalid, e.to_string());
         let command = Command::from_json(&request.command).map_err(invalid)?;
-        router.check_room(&command).map_err(|e| status::of_router(&e))?;
-        let proposed = router.propose_here(&command, bounded(request.deadline_ms)).await;
+        handles.router.check_room(&command).map_err(|e| status::of_router(&e))?;
+        let proposed = handles.router.propose_here(&command, bounded(request.deadline_ms)).await;
         let (index, outcome) = proposed.map_err(|e| status::of_propose(&e))?;
         // The command is committed, so from here on every error means an unknown outcome to the
         // caller.
@@ -88,17 +92,40 @@ impl PeerService {
     }
 
     async fn barrier(&self, group: GroupId) -> Result<u64, wire::Refusal> {
-        let router = self.router()?;
-        let barrier = router.local_barrier(group, router.with_round_trips(BARRIER_TIME)).await;
+        let handles = self.handles()?;
+        let barrier = handles
+            .router
+            .local_barrier(group, handles.router.with_round_trips(BARRIER_TIME))
+            .await;
         barrier.map_err(|e| status::of_read(&e))
+    }
+
+    /// Runs a call of the tables, or one of the queues, which travels in the same message.
+    async fn call(
+        &self,
+        request: wire::CallTablesRequest,
+    ) -> Result<wire::CallTablesResponse, wire::Refusal> {
+        let handles = self.handles()?;
+        let deadline = bounded(request.deadline_ms);
+
+        let is_for_queues = request.is_internal && request.operation == queues::OPERATION;
+        let called = if is_for_queues {
+            handles.queues.call_for_peer(request.body, deadline).await.map(|body| (200, body))
+        } else {
+            let response = handles.tables.call_here(request, deadline).await;
+            response.map(|response| (response.status.into(), response.body))
+        };
+
+        let (status, body) = called.map_err(|error| status::of_propose(&error))?;
+        Ok(wire::CallTablesResponse { status, body, refusal: None })
     }
 
     async fn window(
         &self,
         request: wire::CopyWindowRequest,
     ) -> Result<wire::CopyWindowResponse, wire::Refusal> {
-        let router = self.router()?;
-        let window = router.copy_window_here(GroupId(request.group), request.after);
+        let handles = self.handles()?;
+        let window = handles.steps.copy_window_here(GroupId(request.group), request.after);
         let window = timeout(PROPOSE_TIME, window).await;
         let late =
             |_| status::refusal(Kind::Unavailable, "timed out copying the deduplication window");
@@ -111,7 +138,8 @@ impl PeerService {
         request: wire::SealShardRequest,
     ) -> Result<wire::SealShardResponse, wire::Refusal> {
         let wire::SealShardRequest { group, after, deadline_ms } = request;
-        let sealed = self.router()?.seal_here(GroupId(group), after, bounded(deadline_ms)).await;
+        let sealed =
+            self.handles()?.steps.seal_here(GroupId(group), after, bounded(deadline_ms)).await;
         let (sealed, part) = sealed.map_err(|e| status::of_append(&e))?;
         Ok(wire::SealShardResponse { part: Some(part.into()), ..sealed.into() })
     }
@@ -122,7 +150,7 @@ impl PeerService {
     ) -> Result<wire::InheritResponse, wire::Refusal> {
         let group = GroupId(request.group);
         let deadline = bounded(request.deadline_ms);
-        let inherited = self.router()?.inherit_here(group, request.into(), deadline).await;
+        let inherited = self.handles()?.steps.inherit_here(group, request.into(), deadline).await;
         Ok(inherited.map_err(|e| status::of_append(&e))?.into())
     }
 }
@@ -137,11 +165,11 @@ fn bounded(deadline_ms: u32) -> Duration {
 
 /// The answers to a subscription that wants to be its consumer's only one to a shard.
 fn hold(
-    router: Result<Router, wire::Refusal>,
+    handles: Result<Arc<Handles>, wire::Refusal>,
     claim: Claim,
 ) -> BoxStream<'static, Result<wire::HoldSubscriptionResponse, Status>> {
     let answer = |taken, refusal| Ok(wire::HoldSubscriptionResponse { taken, refusal });
-    let granted = router.and_then(|it| it.hold_here(claim).map_err(|e| status::of_read(&e)));
+    let granted = handles.and_then(|it| it.reads.hold_here(claim).map_err(|e| status::of_read(&e)));
     let first = match &granted {
         Ok(granted) => answer(granted.is_none(), None),
         Err(refusal) => answer(false, Some(refusal.clone())),
@@ -174,7 +202,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::HoldSubscriptionRequest>,
     ) -> Result<Response<Self::HoldSubscriptionStream>, Status> {
-        Ok(Response::new(hold(self.router(), request.into_inner().into())))
+        Ok(Response::new(hold(self.handles(), request.into_inner().into())))
     }
 
     async fn probe(
@@ -190,7 +218,8 @@ impl Peer for PeerService {
             None => request.padding.clone(),
         };
         let response = self.probe_responder.respond(request).await;
-        let impairment = self.router().map_or(Some("is still starting"), |it| it.impairment());
+        let impairment =
+            self.handles().map_or(Some("is still starting"), |it| it.router.impairment());
         let impairment = impairment.unwrap_or_default().to_owned();
         Ok(Response::new(wire::ProbeResponse { impairment, padding, ..response }))
     }
@@ -208,12 +237,12 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::JoinRequest>,
     ) -> Result<Response<wire::JoinResponse>, Status> {
-        let mut refusal = match self.running()?.admit(request.into_inner()).await {
+        let mut refusal = match self.running()?.admission.admit(request.into_inner()).await {
             Ok(()) => None,
             Err(ProposeError::Unavailable(why)) => Some(status::refusal(Kind::Unavailable, why)),
             Err(error) => Some(status::of_propose(&error)),
         };
-        let no_majority = self.running()?.no_majority();
+        let no_majority = self.running()?.router.no_majority();
         let lacks_majority = Some(refusal.is_some() && no_majority.is_some());
         if let Some((refusal, why)) = refusal.as_mut().zip(no_majority) {
             refusal.message = format!("{why}; {}", refusal.message);
@@ -225,18 +254,11 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::CallTablesRequest>,
     ) -> Result<Response<wire::CallTablesResponse>, Status> {
-        let request = request.into_inner();
-        let router = self.router();
-        let deadline = bounded(request.deadline_ms);
-        let call = async {
-            let result = Box::pin(router?.call_tables_here(request, deadline)).await;
-            result.map_err(|error| status::of_propose(&error))
-        };
-        let (status, body, refusal) = match call.await {
-            Ok(response) => (response.status.into(), response.body, None),
-            Err(refusal) => (0, Default::default(), Some(refusal)),
-        };
-        Ok(Response::new(wire::CallTablesResponse { status, body, refusal }))
+        let called = Box::pin(self.call(request.into_inner())).await;
+        Ok(Response::new(called.unwrap_or_else(|refusal| wire::CallTablesResponse {
+            refusal: Some(refusal),
+            ..Default::default()
+        })))
     }
 
     async fn step_move(
@@ -244,7 +266,7 @@ impl Peer for PeerService {
         request: Request<wire::StepMoveRequest>,
     ) -> Result<Response<wire::StepMoveResponse>, Status> {
         let wire::StepMoveRequest { group, to } = request.into_inner();
-        let stepped = self.running()?.step_move_here(GroupId(group), NodeId(to)).await;
+        let stepped = self.running()?.moves.step_move_here(GroupId(group), NodeId(to)).await;
         Ok(Response::new(stepped.map(Into::into).unwrap_or_else(|error| wire::StepMoveResponse {
             refusal: Some(status::of_propose(&error)),
             ..Default::default()
@@ -255,7 +277,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::ReadShardRequest>,
     ) -> Result<Response<wire::ReadShardResponse>, Status> {
-        let read = self.running()?.read_for_peer(request.into_inner()).await;
+        let read = self.running()?.reads.read_for_peer(request.into_inner()).await;
         Ok(Response::new(read.unwrap_or_else(|error| wire::ReadShardResponse {
             refusal: Some(status::of_router(&error)),
             ..Default::default()
@@ -266,21 +288,21 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::InspectRequest>,
     ) -> Result<Response<wire::InspectResponse>, Status> {
-        Ok(Response::new(self.running()?.inspect_here(&request.into_inner())))
+        Ok(Response::new(self.running()?.reads.inspect_here(&request.into_inner())))
     }
 
     async fn get_traffic(
         &self,
         request: Request<wire::GetTrafficRequest>,
     ) -> Result<Response<wire::GetTrafficResponse>, Status> {
-        Ok(Response::new(self.running()?.traffic_here(request.get_ref())))
+        Ok(Response::new(self.running()?.monitoring.traffic_here(request.get_ref())))
     }
 
     async fn seek_shard(
         &self,
         request: Request<wire::SeekShardRequest>,
     ) -> Result<Response<wire::SeekShardResponse>, Status> {
-        let found = self.running()?.seek_for_peer(request.into_inner()).await;
+        let found = self.running()?.reads.seek_for_peer(request.into_inner()).await;
         Ok(Response::new(found.unwrap_or_else(|error| wire::SeekShardResponse {
             position: None,
             refusal: Some(status::of_router(&error)),
@@ -314,7 +336,7 @@ impl Peer for PeerService {
         request: Request<wire::AdmitReadRequest>,
     ) -> Result<Response<wire::AdmitReadResponse>, Status> {
         let wire::AdmitReadRequest { group, bytes } = request.into_inner();
-        let wait = self.running()?.admit_read_here(GroupId(group), bytes).err();
+        let wait = self.running()?.reads.admit_read_here(GroupId(group), bytes).err();
         Ok(Response::new(wire::AdmitReadResponse {
             refused: wait.is_some(),
             // Rounded up, so that the next one is not too early.
@@ -356,21 +378,21 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::RecallAckRequest>,
     ) -> Result<Response<wire::RecallAckResponse>, Status> {
-        Ok(Response::new(self.running()?.ack_here(request.into_inner())))
+        Ok(Response::new(self.running()?.puts.ack_here(request.into_inner())))
     }
 
     async fn clock(
         &self,
         request: Request<wire::ClockRequest>,
     ) -> Result<Response<wire::ClockResponse>, Status> {
-        Ok(Response::new(self.running()?.tell_time(&request.into_inner())))
+        Ok(Response::new(tell_time(&self.running()?.router, &request.into_inner())))
     }
 
     async fn led_groups(
         &self,
         _: Request<wire::LedGroupsRequest>,
     ) -> Result<Response<wire::LedGroupsResponse>, Status> {
-        Ok(Response::new(self.running()?.led_groups()))
+        Ok(Response::new(self.running()?.monitoring.led_groups()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::json;
 use tonic::{Request, Response, Status};
-use tristream_control::recovery::Recovery;
+use tristream_operations::recovery::Recovery;
 use tristream_proto::wire;
 
 use super::access::{Grant, refusal_in};

@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tristream_base::net::{Caller, Transport};
-use tristream_control::securing::Securing;
+use tristream_operations::securing::Securing;
 use tristream_proto::wire::change_access_request::Change;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::security_server::Security;
 use tristream_proto::wire::{self, issue_token_request};
-use tristream_router::access::Need;
-use tristream_router::router::Error;
+use tristream_router::Error;
 use tristream_security::token::Purpose;
+use tristream_services::access::Need;
 
 use super::access::{Grant, status_of};
 use super::status;

@@ -7,7 +7,7 @@ use tristream_proto::domain::{MapVersion, NodeId, StreamName};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_raft::ProposeError;
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::shard::{AppendError, ReadError};
 
 /// A refusal without a leader or a map version.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use tristream_base::identity::Identity;
-use tristream_control::recovery;
+use tristream_operations::recovery;
 
 use super::layout::{CONFIG_NAME, Place};
 use crate::cli::node;

@@ -20,12 +20,18 @@ const READ_TEXT: [(&str, &str); 12] = [
     ("client/cli/src/fault/admin.rs", "older nodes"),
     ("proto/src/status/reasons.rs", "older nodes"),
     ("client/src/error.rs", "its own constants, because a released enum cannot grow"),
-    ("node/core/state/src/metadata/size.rs", "its own constant, because a released enum cannot grow"),
+    (
+        "node/core/state/src/metadata/size.rs",
+        "its own constant, because a released enum cannot grow",
+    ),
     ("client/cli/src/stream/api.rs", "AWS prescribes the messages, and has no finer codes"),
     ("worker/sql/src/duckdb.rs", "DuckDB reports only text"),
     ("worker/src/firehose/postgres/tls.rs", "rustls hides the type of this error"),
     ("worker/src/progress.rs", "it only avoids repeating a sentence"),
-    ("node/core/base/src/net/proxy_name.rs", "the standard library reports a failed lookup as text"),
+    (
+        "node/core/base/src/net/proxy_name.rs",
+        "the standard library reports a failed lookup as text",
+    ),
     ("node/tables/src/input.rs", "serde reports only text"),
     ("client/checker/src/recording/parsing.rs", "serde reports only text"),
 ];

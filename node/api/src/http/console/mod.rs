@@ -23,10 +23,10 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tristream_base::trust::Stage;
 use tristream_console::{Change, Console, Error, FaultRight};
-use tristream_router::access::{Attempt, Call, Class, Need, OBSERVE};
-use tristream_router::consumer_groups::lag::Lag;
-use tristream_router::router;
+use tristream_router as router;
 use tristream_security::token::Purpose;
+use tristream_services::access::{Attempt, Call, Class, Need, OBSERVE};
+use tristream_services::consumer_groups::lag::Lag;
 
 use super::access::{Head, TOKENS, refused};
 use super::faults::{OFF, error, error_code, no_body, told};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{HeaderValue, StatusCode};
 use serde_json::json;
 use tristream_console::{Console, FaultRight, Probe};
-use tristream_router::access::{Call, Class, Need, OBSERVE};
+use tristream_services::access::{Call, Class, Need, OBSERVE};
 
 use super::guard::TOKEN_HEADER;
 use super::{Site, fault_right, parsed};

@@ -10,9 +10,9 @@ use http::StatusCode;
 use serde_json::Value;
 use tristream_console::{Error, Family, Search};
 use tristream_proto::domain::{GroupId, ShardId, Timestamp};
-use tristream_router::access::Call;
-use tristream_router::consumer_groups::lag::Lag;
-use tristream_router::router;
+use tristream_router as router;
+use tristream_services::access::Call;
+use tristream_services::consumer_groups::lag::Lag;
 
 use super::rights::Observer;
 use crate::http::faults::told;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 use tristream_console::{Console, Error, Family, Search};
 use tristream_proto::domain::{GroupId, SequenceNumber, ShardId, StreamName};
-use tristream_router::access::{Call, FAULTS, Need};
+use tristream_services::access::{Call, FAULTS, Need};
 
 use crate::http::access::refused;
 use crate::http::faults::told;

@@ -128,7 +128,7 @@ fn answer(api: &Arc<Api>, request: Request<Full<Bytes>>) -> (u16, Bytes) {
         let context = Context {
             api: Some(api.clone()),
             metrics: &METRICS,
-            guard: &tristream_router::access::Guard::open(),
+            guard: &tristream_services::access::Guard::open(),
             remote: Default::default(),
             lag: None,
         };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tristream_proto::domain::SequenceNumber;
-use tristream_router::router::Error;
+use tristream_router::Error;
 
 use super::*;
 

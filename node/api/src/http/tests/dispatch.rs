@@ -19,13 +19,13 @@ static THINGS: Service = Service {
 const OPERATIONS: &[Operation] = &[
     Operation::new(
         "Update",
-        crate::services::Permission::AnyKey(tristream_router::access::Class::Read),
+        crate::services::Permission::AnyKey(tristream_services::access::Class::Read),
         |_, caller, input| Box::pin(update(caller, input)),
     )
     .at(Route::new("PUT", "/v1/things/{Id}", StatusCode::ACCEPTED)),
     Operation::new(
         "Panic",
-        crate::services::Permission::AnyKey(tristream_router::access::Class::Read),
+        crate::services::Permission::AnyKey(tristream_services::access::Class::Read),
         |_, _, _| panic!("on purpose"),
     )
     .at(Route::new("GET", "/v1/panic", StatusCode::OK)),

@@ -2,7 +2,7 @@
 //! which an SDK retries.
 
 use futures::future::join_all;
-use tristream_router::router::Error;
+use tristream_router::Error;
 
 use super::*;
 use crate::http::Standing;

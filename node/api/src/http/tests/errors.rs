@@ -18,7 +18,7 @@ use tristream_base::clock::{Clock, SystemClock};
 use tristream_base::quotas::{Calls, Figures};
 use tristream_base::trust::{Held, Posture, Stage};
 use tristream_proto::sigv4;
-use tristream_router::router::Error;
+use tristream_router::Error;
 use tristream_security::Secret;
 use tristream_security::authority::NodeTls;
 

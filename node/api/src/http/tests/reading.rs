@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tristream_router::router::Error;
+use tristream_router::Error;
 
 use super::*;
 

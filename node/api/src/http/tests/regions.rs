@@ -102,7 +102,7 @@ async fn errors_of_lower_layers_name_a_stream_as_its_owner_does() {
     let text = format!("Too many changes. Stream: {}", caller.internal_name);
     let input =
         json!({"StreamARN": caller.arn("aws"), "StreamModeDetails": {"StreamMode": "ON_DEMAND"}});
-    use tristream_router::router::Error::{BadRange, ChangeLimit, Invalid, Unavailable, Unknown};
+    use tristream_router::Error::{BadRange, ChangeLimit, Invalid, Unavailable, Unknown};
     for error in [ChangeLimit, BadRange, Invalid, Unavailable, Unknown] {
         caller.server.fake.fail_changes(error(text.clone()));
         let got = caller.call("UpdateStreamMode", input.clone()).await;

@@ -2,7 +2,7 @@
 
 mod reading;
 
-use tristream_router::router::Error;
+use tristream_router::Error;
 
 use super::*;
 use tristream_proto::domain::ShardId;

@@ -1,6 +1,6 @@
 //! PutRecord and PutRecords.
 
-use tristream_router::router::Error;
+use tristream_router::Error;
 use tristream_state::metadata::View;
 
 use super::*;

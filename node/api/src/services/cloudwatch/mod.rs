@@ -9,7 +9,7 @@ mod put_metric_data;
 mod series;
 
 use tristream_aws::{Model, Protocol};
-use tristream_router::access::Class;
+use tristream_services::access::Class;
 
 use super::{Handler, Operation, Permission, Service};
 

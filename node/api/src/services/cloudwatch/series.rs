@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use tristream_aws::{Exception, Members, Value};
 use tristream_base::metrics::traffic::{MINUTE_MS, Metric, Samples};
+use tristream_operations::monitoring::shard_level;
 use tristream_proto::domain::{ShardId, Timestamp};
 use tristream_proto::{sigv4, wire};
-use tristream_router::router::shard_level;
 use tristream_state::metadata::{ShardMetric, Stream};
 
 use super::put_metric_data::{invalid, list, missing, text};
@@ -173,9 +173,9 @@ pub(super) async fn read(
         }
     }
 
-    let router = context.cluster()?.streams.router().ok_or_else(Exception::unavailable)?;
+    let cloud_watch = &context.cluster()?.cloud_watch;
     let request = wire::GetTrafficRequest { series, start_minute, end_minute };
-    let traffic = router.cluster_traffic(&request).await.map_err(unavailable)?;
+    let traffic = cloud_watch.cluster_traffic(&request).await.map_err(unavailable)?;
     for point in traffic.points {
         let Some((one, _)) = found.get_mut(point.series as usize) else { continue };
         let minute = point.minute - point.minute.saturating_sub(start_minute) % one.period_minutes;
@@ -196,7 +196,7 @@ pub(super) async fn read(
     Ok(())
 }
 
-fn unavailable(error: tristream_router::router::Error) -> Exception {
+fn unavailable(error: tristream_router::Error) -> Exception {
     Exception::unavailable().with_message(format!(
         "The metrics would be incomplete ({error}). Try again, and see `tristream status`."
     ))

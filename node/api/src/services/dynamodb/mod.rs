@@ -7,8 +7,8 @@
 use http::StatusCode;
 use serde_json::json;
 use tristream_aws::{Exception, Model, Protocol};
-use tristream_router::access::{Class, Need, Resource};
-use tristream_router::router;
+use tristream_router as router;
+use tristream_services::access::{Class, Need, Resource};
 use tristream_tables::{Call, OPERATIONS, Permission, Response, permissions, request_tags};
 
 use super::{Caller, Context, Done, Handler, NO_OPERATION, Request, Service};
@@ -84,15 +84,13 @@ fn class(operation: &str) -> Class {
 }
 
 async fn run(context: &Context<'_>, call: Call, caller: Caller<'_>) -> Result<Response, Exception> {
-    let streams = &context.cluster()?.streams;
-    streams.call_tables(call, caller.call_id, caller.first_attempt).await.map_err(|error| {
-        match error {
-            router::Error::Unknown(why) => Exception::new("InternalServerError")
-                .with_status(StatusCode::INTERNAL_SERVER_ERROR)
-                .with_message(format!("The request may have taken effect ({why}). Try again.")),
-            router::Error::Unavailable(why) => unavailable(why),
-            other => unavailable(other.to_string()),
-        }
+    let tables = &context.cluster()?.tables;
+    tables.call(call, caller.call_id, caller.first_attempt).await.map_err(|error| match error {
+        router::Error::Unknown(why) => Exception::new("InternalServerError")
+            .with_status(StatusCode::INTERNAL_SERVER_ERROR)
+            .with_message(format!("The request may have taken effect ({why}). Try again.")),
+        router::Error::Unavailable(why) => unavailable(why),
+        other => unavailable(other.to_string()),
     })
 }
 

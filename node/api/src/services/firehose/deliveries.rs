@@ -60,7 +60,7 @@ pub(super) async fn create(call: &JobCall<'_>) -> Output {
         let stream = direct_put::create_stream(call, &job.stream, key).await?;
         direct_put::save(call, &mut job, None).await?;
         // If the cluster version rose during this call, the stream was taken for an ordinary one.
-        call.jobs.router().mark_stream(&stream, true, direct_put::DEADLINE).await?;
+        call.jobs.admin().mark_stream(&stream, true, direct_put::DEADLINE).await?;
     } else {
         call.put(&mut job, None).await?;
     }

@@ -15,7 +15,8 @@ use tristream_aws::{Exception, Members, Value};
 use tristream_jobs::{Fields, Job, Kind};
 use tristream_proto::domain::limits::RECORD_BYTES_DEFAULT;
 use tristream_proto::domain::{DIRECT_PUT_PREFIX, Origin, PartitionKey, Record, StreamName};
-use tristream_router::router::{Error, NewStream};
+use tristream_router::Error;
+use tristream_services::stream_admin::NewStream;
 use tristream_state::metadata::{Change, Stream, StreamMode, StreamStatus};
 
 use super::{arn, deliveries, exception, not_found};
@@ -150,7 +151,7 @@ pub(super) async fn save(
 ) -> Result<(), Failure> {
     let begins_encryption = is_to_encrypt(job) && !old.is_some_and(is_to_encrypt);
     if begins_encryption {
-        call.jobs.router().check_can_encrypt()?;
+        call.jobs.admin().check_can_encrypt()?;
     }
 
     let mut saved = call.put(job, old).await;
@@ -177,7 +178,8 @@ fn is_to_encrypt(job: &Job) -> bool {
 pub(super) fn is_encrypted(call: &JobCall<'_>, job: &Job) -> bool {
     let router = call.jobs.router();
     let stream = router.view().streams.get(&job.stream).cloned();
-    is_to_encrypt(job) && stream.is_some_and(|stream| router.key_in_force(&stream).is_some())
+    is_to_encrypt(job)
+        && stream.is_some_and(|stream| call.jobs.admin().key_in_force(&stream).is_some())
 }
 
 /// Gives the stream the key that the stored delivery names. Both are read again after each change.
@@ -191,7 +193,7 @@ async fn match_key(call: &JobCall<'_>, arn: &str) -> Result<(), Error> {
         && is_own(&stream)
         && stream.settings.encryption_key != key
     {
-        match router.change_stream(&stream, Change::Encryption { key }, DEADLINE).await {
+        match call.jobs.admin().change_stream(&stream, Change::Encryption { key }, DEADLINE).await {
             Err(Error::NotActive(_)) if Instant::now() < until => sleep(PAUSE).await,
             changed => changed?,
         }
@@ -221,7 +223,7 @@ pub(super) async fn create_stream(
 ) -> Result<Arc<Stream>, Failure> {
     let router = call.jobs.router();
     if key.is_some() {
-        router.check_can_encrypt()?;
+        call.jobs.admin().check_can_encrypt()?;
     }
 
     let until = Instant::now() + DEADLINE;
@@ -238,7 +240,7 @@ pub(super) async fn create_stream(
             Some(stream) if stream.status == StreamStatus::Active => {
                 if key.is_some() {
                     let change = Change::Encryption { key: key.clone() };
-                    match router.change_stream(stream, change, DEADLINE).await {
+                    match call.jobs.admin().change_stream(stream, change, DEADLINE).await {
                         // Autoscaling has just begun a split.
                         Err(Error::NotActive(_)) => continue,
                         changed => changed?,
@@ -254,9 +256,9 @@ pub(super) async fn create_stream(
                     mode: StreamMode::OnDemand,
                     record_bytes_max: RECORD_BYTES_DEFAULT,
                     tags: BTreeMap::new(),
-                    settings: router.settings_at_first(),
+                    settings: call.jobs.admin().settings_at_first(),
                 };
-                match router.create_own_stream(new, DEADLINE).await {
+                match call.jobs.admin().create_own_stream(new, DEADLINE).await {
                     Err(Error::AlreadyExists(_)) => {}
                     created => created?,
                 }
@@ -281,7 +283,7 @@ pub(super) async fn check_unused(call: &JobCall<'_>, name: &StreamName) -> Resul
         );
         return Err(Exception::new("ResourceInUseException").with_message(why).into());
     }
-    Ok(router.check_no_channel(stream).await?)
+    Ok(call.jobs.tables().check_no_channel(stream).await?)
 }
 
 /// Deletes the stream, unless its delivery exists.
@@ -289,7 +291,7 @@ pub(super) async fn delete_stream(call: &JobCall<'_>, name: &StreamName) -> Resu
     let router = call.jobs.router();
     let stream: Option<Arc<Stream>> = router.confirmed_view().await?.streams.get(name).cloned();
     match stream.filter(|stream| is_own(stream)) {
-        Some(stream) => Ok(router.delete_abandoned_stream(&stream, DEADLINE).await?),
+        Some(stream) => Ok(call.jobs.admin().delete_abandoned_stream(&stream, DEADLINE).await?),
         None => Ok(()),
     }
 }

@@ -7,7 +7,7 @@ mod deliveries;
 mod direct_put;
 
 use tristream_aws::{Exception, Members, Model, Protocol};
-use tristream_router::access::Class::{self, Change, Data, Read};
+use tristream_services::access::Class::{self, Change, Data, Read};
 
 use super::jobs::{self, Failure, run};
 use super::{Caller, Handler, Operation, Permission, Service};

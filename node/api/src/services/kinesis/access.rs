@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tristream_aws::Exception;
 use tristream_proto::domain::{ShardIterator, is_account};
-use tristream_router::access::{Call, Class, Need, Part, QueueArn, Resource};
+use tristream_services::access::{Call, Class, Need, Part, QueueArn, Resource};
 
 use super::resource::ConsumerArn;
 use super::{Api, Error, Members, Name, Operation, Value, page_token, queues};

@@ -6,7 +6,7 @@
 use tristream_aws::Exception;
 use tristream_base::faults::CallFault;
 use tristream_proto::domain::{Record, SequenceNumber};
-use tristream_router::router;
+use tristream_router as router;
 
 use super::{Api, Call, Stream, put};
 use crate::services::Attempts;

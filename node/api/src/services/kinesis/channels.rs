@@ -12,10 +12,10 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use tristream_aws::{Exception, partition, shape};
 use tristream_jobs::{Job, channel};
-use tristream_router::access::{Need, Part, Resource};
-use tristream_router::consumer_groups::jobs::{channel_status, count as count_jobs};
-use tristream_router::router;
+use tristream_router as router;
 use tristream_security::policy::Fact;
+use tristream_services::access::{Need, Part, Resource};
+use tristream_services::consumer_groups::jobs::channel_status;
 use tristream_state::metadata::{StreamMode, StreamStatus};
 
 use super::address::without_partition;
@@ -143,7 +143,7 @@ impl Input {
 }
 
 async fn run(operation: &str, call: &JobCall<'_>, api: &Api, input: &Input) -> Output {
-    channel::check_input(&input.json, call.jobs.router().has_quotas())?;
+    channel::check_input(&input.json, call.jobs.admin().has_quotas())?;
     let job = match (operation, own(call.caller, "channel", input.channel())) {
         ("CreateChannel", _) => return Ok(describe(&create(call, api, input).await?, "CREATING")),
         ("ListChannels", _) => return list(call, api).await,
@@ -208,7 +208,7 @@ async fn create(call: &JobCall<'_>, api: &Api, input: &Input) -> Result<Job, Fai
     match call.list("kinesis").await?.into_iter().find(|it| it.name == name) {
         Some(job) if call.has_written(&job) => Ok(call.jobs.confirm(&job).await.map(|()| job)?),
         Some(job) => Err(Failure::Exists(format!("Channel {name} already exists: {}", job.arn))),
-        None => Err(Failure::from(match call.jobs.router().channel_of(&stream).await? {
+        None => Err(Failure::from(match call.jobs.tables().channel_of(&stream).await? {
             Some(arn) => Error::LimitExceeded(format!(
                 "A stream can have one channel, and {source} has {arn}."
             )),
@@ -235,23 +235,20 @@ async fn list(call: &JobCall<'_>, api: &Api) -> Output {
 
 /// A stream's `ChannelCount`, unless the tables are unavailable.
 pub(super) async fn count(api: &Api, stream: &Stream) -> Option<usize> {
-    let Some(router) = api.streams.router() else { return Some(0) };
-    let found = tokio::time::timeout(COUNT_TIME, router.channel_of(stream)).await;
+    let found = tokio::time::timeout(COUNT_TIME, api.tables.channel_of(stream)).await;
     Some(usize::from(found.ok()?.ok()?.is_some()))
 }
 
 /// The `ChannelCount` of the caller's account and region, unless the tables are unavailable.
 pub(super) async fn count_all(api: &Api) -> Option<usize> {
-    let Some(router) = api.streams.router() else { return Some(0) };
     let Api { region, account, .. } = api;
     let prefix = format!("arn:{}:kinesis:{region}:{account}:", partition::of(region));
-    tokio::time::timeout(COUNT_TIME, count_jobs(router, &prefix)).await.ok()?.ok()
+    tokio::time::timeout(COUNT_TIME, api.tables.count_jobs(&prefix)).await.ok()?.ok()
 }
 
 /// Refuses a change that a channel of the stream blocks.
 pub(super) async fn check_none(api: &Api, stream: &Stream) -> Result<(), Error> {
-    let Some(router) = api.streams.router() else { return Ok(()) };
-    router.check_no_channel(stream).await.map_err(|error| match error {
+    api.tables.check_no_channel(stream).await.map_err(|error| match error {
         router::Error::Invalid(why) => Error::InUse(why),
         other => other.into(),
     })

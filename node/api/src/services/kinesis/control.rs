@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use tristream_proto::domain::{Shard, ShardId};
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::{Change, StreamMode, StreamStatus, View};
 
 use super::{Api, CONTROL_DEADLINE, Error, Name, Reply, Stream, shapes};

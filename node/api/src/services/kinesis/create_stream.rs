@@ -4,7 +4,7 @@
 
 use tristream_proto::domain::InvalidName;
 use tristream_proto::domain::limits::{RECORD_BYTES_DEFAULT, SHARDS_DEFAULT};
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::{Distribution, Settings, StreamMode};
 
 use super::validate::{Checks, NAME};

@@ -1,7 +1,7 @@
 //! DeleteStream: the stream is DELETING until every node has removed its shards. Its consumers go
 //! with it.
 
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::StreamStatus;
 
 use super::address::Address;
@@ -33,11 +33,10 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
             name
         )));
     }
-    let deleted = match api.streams.router() {
-        Some(router) if !with_consumers => {
-            router.delete_stream_without_consumers(&stream, CONTROL_DEADLINE).await
-        }
-        _ => api.streams.delete_stream(&stream, CONTROL_DEADLINE).await,
+    let deleted = if with_consumers {
+        api.streams.delete_stream(&stream, CONTROL_DEADLINE).await
+    } else {
+        api.streams.delete_stream_without_consumers(&stream, CONTROL_DEADLINE).await
     };
     match deleted {
         Ok(()) => Ok(Reply::default()),

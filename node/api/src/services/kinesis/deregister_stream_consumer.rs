@@ -1,6 +1,6 @@
 //! DeregisterStreamConsumer: the consumer is gone when the call returns, and its subscriptions end.
 
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::Change;
 
 use super::consumers::ConsumerAddress;

@@ -1,7 +1,7 @@
 //! DescribeLimits: how many shards and streams on demand the caller has, and may have.
 
 use tristream_proto::domain::limits::SHARDS_DEFAULT;
-use tristream_router::consumer_groups::jobs::JOBS_MAX;
+use tristream_services::consumer_groups::jobs::JOBS_MAX;
 use tristream_state::metadata::StreamMode;
 
 use super::{Api, Error, Members, Reply, Stream};

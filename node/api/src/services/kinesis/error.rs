@@ -8,7 +8,7 @@ use std::time::Duration;
 use tristream_aws::ConversionError;
 use tristream_aws::validate::ValidationError;
 use tristream_proto::domain::{Effect, Retry, ShardId, Timestamp};
-use tristream_router::router;
+use tristream_router as router;
 
 use super::java_date::java_date;
 use super::named::{Name, without_scopes};

@@ -1,6 +1,7 @@
 //! Streams in memory, for tests of the operations and of the HTTP server: no cluster, a clock set
 //! by hand, and failures on demand.
 
+mod backends;
 mod pushed;
 mod reshards;
 mod status;
@@ -16,13 +17,15 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tristream_base::clock::Clock;
 use tristream_base::entropy::OsEntropy;
+use tristream_base::metrics::traffic::Traffic;
 use tristream_proto::domain::{
-    FirstAttempt, GroupId, HashKey, HashKeyRange, Incarnation, MapVersion, Origin, ReadFrom,
-    Record, RecordPosition, SequenceNumber, Shard, ShardId, ShardMap, StoredRecord, StreamName,
-    Timestamp, TokenKey,
+    GroupId, HashKey, HashKeyRange, Incarnation, MapVersion, Origin, ReadFrom, Record,
+    RecordPosition, SequenceNumber, Shard, ShardId, ShardMap, StoredRecord, StreamName, Timestamp,
+    TokenKey,
 };
 use tristream_proto::wire;
-use tristream_router::router::{self, Error, Fresh, Held, Holds, NewStream, Portion};
+use tristream_router::{self as router, Error, Fresh, Held, Holds, Portion};
+use tristream_services::stream_admin::NewStream;
 use tristream_state::metadata::{
     self, Change, Command, Settings, Stream, StreamMode, StreamStatus, View,
 };
@@ -60,6 +63,7 @@ pub(crate) struct Fake {
     /// The view after each change, of records too.
     views: watch::Sender<Arc<View>>,
     holds: Holds,
+    traffic: Traffic,
 }
 
 #[derive(Default)]
@@ -97,6 +101,7 @@ impl Fake {
             gate: Mutex::default(),
             views: watch::Sender::default(),
             holds: Holds::default(),
+            traffic: Traffic::default(),
         })
     }
 
@@ -104,6 +109,9 @@ impl Fake {
     pub(crate) fn api(self: &Arc<Fake>) -> Arc<Api> {
         Arc::new(Api {
             streams: self.clone(),
+            tables: self.clone(),
+            queues: self.clone(),
+            cloud_watch: self.clone(),
             clock: self.clock.clone(),
             entropy: Arc::new(OsEntropy),
             account: "000000000000".to_owned(),
@@ -357,6 +365,18 @@ fn soon<'a, T: Send + 'a>(value: T) -> BoxFuture<'a, T> {
 }
 
 impl Streams for Fake {
+    fn is_starting(&self) -> bool {
+        false
+    }
+
+    fn with_round_trips(&self, time: Duration) -> Duration {
+        time
+    }
+
+    fn for_attempt(self: Arc<Self>, _: metadata::Attempt) -> Arc<dyn Streams> {
+        self
+    }
+
     fn fresh_view(&self) -> BoxFuture<'_, Fresh> {
         let state = self.state.lock();
         assert!(!state.panics, "asked to panic");
@@ -395,6 +415,17 @@ impl Streams for Fake {
     ) -> BoxFuture<'a, Result<(), Error>> {
         self.set_status(stream.name.as_str(), StreamStatus::Deleting);
         soon(Ok(()))
+    }
+
+    fn delete_stream_without_consumers<'a>(
+        &'a self,
+        stream: &'a Stream,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        if !self.stream_now(stream.name.as_str()).settings.consumers.is_empty() {
+            return soon(Err(Error::NotActive(stream.name.clone())));
+        }
+        self.delete_stream(stream, deadline)
     }
 
     fn put<'a>(
@@ -564,6 +595,20 @@ impl Streams for Fake {
         })
     }
 
+    fn read_counted<'a>(
+        &'a self,
+        shard: &'a Shard,
+        from: RecordPosition,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> BoxFuture<'a, Result<(Page, bool), Error>> {
+        self.read(shard, from, count_max, bytes_max)
+    }
+
+    fn has_records_from(&self, _: &Shard, _: RecordPosition) -> bool {
+        false
+    }
+
     fn seek<'a>(
         &'a self,
         shard: &'a Shard,
@@ -600,15 +645,5 @@ impl Streams for Fake {
 
     fn key_in_force<'a>(&self, stream: &'a Stream) -> Option<&'a str> {
         stream.settings.encryption_key.as_deref()
-    }
-
-    fn call_tables<'a>(
-        &'a self,
-        call: tristream_tables::Call,
-        _id: Option<&'a str>,
-        _first_attempt: Option<FirstAttempt>,
-    ) -> BoxFuture<'a, Result<tristream_tables::Response, Error>> {
-        let no_quorum = Error::Unavailable("no quorum".to_owned());
-        soon(tristream_tables::Request::parse(&call).err().ok_or(no_quorum))
     }
 }

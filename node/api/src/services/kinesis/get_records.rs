@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tristream_base::planted;
 use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_MAX};
 use tristream_proto::domain::{IteratorError, Shard, ShardIterator, StoredRecord, Timestamp};
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::shard::Page;
 
 use super::address::Address;

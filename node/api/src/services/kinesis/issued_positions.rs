@@ -8,7 +8,7 @@
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use tristream_proto::domain::{ReadFrom, Shard, ShardId, Timestamp};
-use tristream_router::router;
+use tristream_router as router;
 
 use super::{Api, Error, Stream};
 

@@ -1,7 +1,7 @@
 //! MergeShards: two neighbours become one shard (docs/reference/kinesis-api.md, "Changing shards").
 
 use tristream_proto::domain::{Shard, ShardId};
-use tristream_router::router;
+use tristream_router as router;
 
 use super::address::Address;
 use super::control::{Changeable, shard_id};

@@ -21,13 +21,13 @@
 //!
 //! If it needs something from a stream that no operation has needed yet:
 //!
-//! 5. Add a method to `Streams` in `streams.rs`. `Router` implements it in `router/streams/mod.rs`
-//!    or `router/reads/records.rs`, and the fake in `fake.rs`.
+//! 5. Add a method to `Streams` in `streams.rs`. `StreamAdmin` or `Reads` does the work, and
+//!    `fake.rs` imitates it.
 //! 6. If it changes the metadata, add a variant to `metadata/command.rs`, its effect to
 //!    `metadata/apply/`, and its state to `metadata/view.rs`. Commands and views are stored, so
 //!    fields are only added, with a default. An older binary does not know a new command, so
 //!    `Command::since` names the cluster version that has it. A new `Outcome` also needs an error
-//!    in `router/mod.rs`, which `control.rs` and `rpc/status.rs` translate.
+//!    in `router/src/error.rs`, which `control.rs` and `rpc/status.rs` translate.
 //!
 //! To offer it in the native client too, change `proto/v1/client.proto`, `rpc/client_service.rs`,
 //! `client/src/client/control.rs` and the `stream` command.
@@ -35,6 +35,7 @@
 mod access;
 mod address;
 mod attempt;
+mod backends;
 mod call;
 mod channels;
 mod consumers;
@@ -133,6 +134,7 @@ use self::retried_changes::{EMPTY, Repeat};
 use super::{Attempts, Handler, Service};
 
 pub(crate) use attempt::is_put;
+pub use backends::{CloudWatch, Queues, Tables};
 pub use call::Call;
 pub use error::Error;
 pub(crate) use events::messages_until;
@@ -176,6 +178,12 @@ const CONTROL_DEADLINE: Duration = Duration::from_secs(10);
 pub struct Api {
     /// Streams and their records.
     pub streams: Arc<dyn Streams>,
+    /// The lease tables, and the jobs in them.
+    pub tables: Arc<dyn Tables>,
+    /// The queues.
+    pub queues: Arc<dyn Queues>,
+    /// Counts and reports the traffic.
+    pub cloud_watch: Arc<dyn CloudWatch>,
     /// Wall-clock time.
     pub clock: Arc<dyn Clock>,
     /// Randomness.

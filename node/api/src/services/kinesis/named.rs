@@ -16,8 +16,9 @@ use tristream_base::faults::{CallFault, Faults, LocalKind};
 use tristream_proto::domain::{
     RecordPosition, ShardId, ShardIterator, StreamName, Timestamp, is_account, is_region,
 };
-use tristream_router::access::{Part, Resource};
-use tristream_router::router::{self, Fresh, NewStream};
+use tristream_router::{self as router, Fresh};
+use tristream_services::access::{Part, Resource};
+use tristream_services::stream_admin::NewStream;
 use tristream_state::metadata::{self, Settings, StreamMode, View};
 
 use super::{Api, Value};

@@ -10,7 +10,7 @@ use tristream_proto::domain::limits::{
     PUT_RECORDS_BYTES_MAX, PUT_RECORDS_COUNT_MAX, RECORD_DATA_BYTES_CEILING,
 };
 use tristream_proto::domain::{HashKey, PartitionKey, Record, ShardId};
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::Distribution;
 
 use super::access::Named;

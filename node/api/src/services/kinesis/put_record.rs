@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use tristream_aws::sequence_number::AwsSequenceNumber;
 use tristream_proto::domain::{Record, ShardId, Timestamp};
-use tristream_router::router;
+use tristream_router as router;
 
 use super::address::Address;
 use super::put::{self, RecordInput};

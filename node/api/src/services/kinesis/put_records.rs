@@ -7,7 +7,7 @@
 use tokio::time::Instant;
 use tristream_proto::domain::limits::PUT_RECORDS_COUNT_MAX;
 use tristream_proto::domain::{Record, SequenceNumber};
-use tristream_router::router;
+use tristream_router as router;
 
 use super::address::Address;
 use super::injected;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use tristream_aws::validate::Pattern;
 use tristream_aws::{echo, partition};
-use tristream_router::access::QueueArn;
-use tristream_router::router::{self, Router};
+use tristream_router::{self as router};
+use tristream_services::access::QueueArn;
 use tristream_state::metadata::{Queue, QueueChange, View};
 
 pub(super) use self::access::{first_stream, permit, permit_creation};
@@ -52,10 +52,6 @@ pub(super) fn check_none(view: &View, stream: &Stream, change: &str) -> Result<(
 }
 
 impl Api {
-    fn queues(&self) -> Result<&Router, Error> {
-        self.streams.router().ok_or_else(|| Error::Unavailable("This node has no queues.".into()))
-    }
-
     fn owns(&self, queue: &Queue) -> bool {
         queue.scope.as_ref().map_or(self.is_home, |it| it.0 == self.account && it.1 == self.region)
     }
@@ -90,7 +86,7 @@ impl Api {
     /// active.
     async fn active_queue(&self, arn: &str) -> Result<Arc<Queue>, Error> {
         let id = self.queue_id(arn).ok_or_else(|| self.no_such_queue(arn))?;
-        let queue = match self.queues()?.queue(id).await?.filter(|it| self.owns(it)) {
+        let queue = match self.queues.queue(id).await?.filter(|it| self.owns(it)) {
             Some(queue) if queue.is_active => queue,
             Some(_) => self.newest_queue(arn).await?.0,
             None => return Err(self.no_such_queue(arn)),
@@ -104,7 +100,7 @@ impl Api {
         queue: &Queue,
         change: QueueChange,
     ) -> Result<Reply, Error> {
-        let changed = self.queues()?.change_queue(queue, change, CONTROL_DEADLINE).await;
+        let changed = self.queues.change_queue(queue, change, CONTROL_DEADLINE).await;
         changed.map(|()| Reply::default()).map_err(|error| self.queue_error(queue, error))
     }
 

@@ -3,7 +3,7 @@
 //! The answer says CREATING, as AWS's does. The consumer is ACTIVE by the time that the caller
 //! reads it, unless `aws_quirks` is set.
 
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::{Change, StreamStatus};
 
 use super::consumers::shape;

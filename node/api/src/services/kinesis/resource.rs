@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use tristream_router::access::QueueArn;
+use tristream_services::access::QueueArn;
 use tristream_state::metadata::{Change, Consumer, Queue, QueueChange, StreamStatus};
 
 use super::address::name_in;

@@ -3,8 +3,6 @@
 //! Invariant: the retry of a call that has made its change gets the result of that attempt, and
 //! changes nothing. Must not know what the change is.
 
-use std::sync::Arc;
-
 use tristream_state::metadata::{self, DoneCall};
 
 use super::attempt::Attempt;
@@ -27,21 +25,20 @@ pub(super) async fn run(
     repeat: Repeat,
 ) -> Result<Reply, Error> {
     let call = std::mem::take(&mut request.call);
-    let Some(router) = api.streams.router() else { return change(api, input).await };
     let Some(call) = call.id_of_change(api, operation).await else {
         return change(api, input).await;
     };
 
     let is_retry = request.others.is_retry;
-    let router = router.for_attempt(metadata::Attempt { call, is_retry });
-    let for_attempt = Api { streams: Arc::new(router.clone()), ..api.clone() };
+    let streams = api.streams.clone().for_attempt(metadata::Attempt { call, is_retry });
+    let for_attempt = Api { streams, ..api.clone() };
     let result = change(&for_attempt, input.clone()).await;
 
     let view = match &result {
         _ if !is_retry => return result,
         Err(Error::Unavailable(_) | Error::Unknown(_)) => return result,
-        Err(_) => router.confirmed_view().await?,
-        Ok(_) => router.view(),
+        Err(_) => api.streams.confirmed_view().await?,
+        Ok(_) => api.streams.watch_view().borrow().clone(),
     };
     match view.recent.call(call, api.clock.now()) {
         Some(done) => repeat(api, input, done),

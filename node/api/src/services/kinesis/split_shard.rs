@@ -1,7 +1,7 @@
 //! SplitShard: one shard becomes two (docs/reference/kinesis-api.md, "Changing shards").
 
 use tristream_proto::domain::{HashKey, Shard};
-use tristream_router::router;
+use tristream_router as router;
 
 use super::address::Address;
 use super::control::{Changeable, shard_id};

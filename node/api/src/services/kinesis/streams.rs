@@ -1,5 +1,5 @@
-//! What the operations need from the streams, as a trait: the router implements it in a node,
-//! `fake.rs` in tests.
+//! What the operations need from the streams, as a trait: a node's handles implement it, and
+//! `fake.rs` does in tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,54 +7,54 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use tokio::sync::watch;
+use tristream_operations::Handles;
 use tristream_proto::domain::{
-    FirstAttempt, HashKey, ReadFrom, Record, RecordPosition, SequenceNumber, Shard, ShardId,
-    StreamName,
+    HashKey, ReadFrom, Record, RecordPosition, SequenceNumber, Shard, ShardId, StreamName,
 };
 use tristream_proto::wire::ClusterStatusResponse;
-use tristream_router::router::{Error, Fresh, Held, NewStream, Portion, Router};
-use tristream_state::metadata::{Change, Settings, Stream, StreamMode, View};
+use tristream_router::{Error, Fresh, Held, Portion};
+use tristream_services::stream_admin::NewStream;
+use tristream_state::metadata::{Attempt, Change, Settings, Stream, StreamMode, View};
 use tristream_state::shard::Page;
-use tristream_tables::{Call, Response};
 
-/// Streams and their records, wherever they live. Each method is the router's of that name.
+/// Streams and their records, wherever they live. Most methods are those of one of the
+/// [`Handles`].
 pub trait Streams: Send + Sync + 'static {
-    /// See [`Router::fresh_view`].
+    /// See `Router::fresh_view`.
     fn fresh_view(&self) -> BoxFuture<'_, Fresh>;
-    /// See [`Router::call_tables`].
-    fn call_tables<'a>(
-        &'a self,
-        call: Call,
-        id: Option<&'a str>,
-        first_attempt: Option<FirstAttempt>,
-    ) -> BoxFuture<'a, Result<Response, Error>>;
-    /// See [`Router::confirmed_view`].
+    /// See `Router::confirmed_view`.
     fn confirmed_view(&self) -> BoxFuture<'_, Result<Arc<View>, Error>>;
-    /// See [`Router::stream`].
+    /// See `Router::stream`.
     fn stream<'a>(
         &'a self,
         name: &'a StreamName,
     ) -> BoxFuture<'a, Result<Option<Arc<Stream>>, Error>>;
-    /// See [`Router::create_stream`].
+    /// See `StreamAdmin::create_stream`.
     fn create_stream(
         &self,
         stream: NewStream,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<(), Error>>;
-    /// See [`Router::delete_stream`].
+    /// See `StreamAdmin::delete_stream`.
     fn delete_stream<'a>(
         &'a self,
         stream: &'a Stream,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// See [`Router::put`].
+    /// See `StreamAdmin::delete_stream_without_consumers`.
+    fn delete_stream_without_consumers<'a>(
+        &'a self,
+        stream: &'a Stream,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>>;
+    /// See `Puts::put`.
     fn put<'a>(
         &'a self,
         stream: &'a Stream,
         records: Vec<Record>,
         deadline: Duration,
     ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>>;
-    /// See [`Router::put_again`].
+    /// See `Puts::put_again`.
     fn put_again<'a>(
         &'a self,
         stream: &'a Stream,
@@ -62,7 +62,7 @@ pub trait Streams: Send + Sync + 'static {
         deadline: Duration,
         throttles_new: bool,
     ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>>;
-    /// See [`Router::split_shard`].
+    /// See `StreamAdmin::split_shard`.
     fn split_shard<'a>(
         &'a self,
         stream: &'a Stream,
@@ -70,7 +70,7 @@ pub trait Streams: Send + Sync + 'static {
         at: HashKey,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// See [`Router::merge_shards`].
+    /// See `StreamAdmin::merge_shards`.
     fn merge_shards<'a>(
         &'a self,
         stream: &'a Stream,
@@ -78,54 +78,49 @@ pub trait Streams: Send + Sync + 'static {
         adjacent: ShardId,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// See [`Router::update_shard_count`].
+    /// See `StreamAdmin::update_shard_count`.
     fn update_shard_count<'a>(
         &'a self,
         stream: &'a Stream,
         target: u32,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// See [`Router::update_mode`].
+    /// See `StreamAdmin::update_mode`.
     fn update_mode<'a>(
         &'a self,
         stream: &'a Stream,
         mode: StreamMode,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// See [`Router::change_stream`].
+    /// See `StreamAdmin::change_stream`.
     fn change_stream<'a>(
         &'a self,
         stream: &'a Stream,
         change: Change,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// See [`Router::set_commitment`].
+    /// See `StreamAdmin::set_commitment`.
     fn set_commitment(
         &self,
         account: String,
         enabled: bool,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<(), Error>>;
-    /// See [`Router::settings_at_first`].
+    /// See `StreamAdmin::settings_at_first`.
     fn settings_at_first(&self) -> Settings;
     /// Whether this node's replica has a record at or after `from`, without reading one.
-    fn has_records_from(&self, _shard: &Shard, _from: RecordPosition) -> bool {
-        false
-    }
-    /// See [`Router::are_encrypted`].
+    fn has_records_from(&self, shard: &Shard, from: RecordPosition) -> bool;
+    /// See `StreamAdmin::are_encrypted`.
     fn are_encrypted(&self, stream: &Stream, numbers: &[SequenceNumber]) -> bool;
-    /// See [`Router::key_in_force`].
+    /// See `StreamAdmin::key_in_force`.
     fn key_in_force<'a>(&self, stream: &'a Stream) -> Option<&'a str>;
-    /// The router, which keeps the metrics for CloudWatch.
-    fn router(&self) -> Option<&Router> {
-        None
-    }
-
-    /// See [`Router::is_starting`].
-    fn is_starting(&self) -> bool {
-        false
-    }
-    /// See [`Router::read`].
+    /// See `Router::is_starting`.
+    fn is_starting(&self) -> bool;
+    /// See `Router::with_round_trips`.
+    fn with_round_trips(&self, time: Duration) -> Duration;
+    /// See `StreamAdmin::for_attempt`.
+    fn for_attempt(self: Arc<Self>, attempt: Attempt) -> Arc<dyn Streams>;
+    /// See `Reads::read`.
     fn read<'a>(
         &'a self,
         shard: &'a Shard,
@@ -133,25 +128,23 @@ pub trait Streams: Send + Sync + 'static {
         count_max: usize,
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<(Page, bool), Error>>;
-    /// See [`Router::read_counted`].
+    /// See `Reads::read_counted`.
     fn read_counted<'a>(
         &'a self,
         shard: &'a Shard,
         from: RecordPosition,
         count_max: usize,
         bytes_max: usize,
-    ) -> BoxFuture<'a, Result<(Page, bool), Error>> {
-        self.read(shard, from, count_max, bytes_max)
-    }
-    /// See [`Router::seek`].
+    ) -> BoxFuture<'a, Result<(Page, bool), Error>>;
+    /// See `Reads::seek`.
     fn seek<'a>(
         &'a self,
         shard: &'a Shard,
         from: ReadFrom,
     ) -> BoxFuture<'a, Result<RecordPosition, Error>>;
-    /// See [`Router::watch_view`].
+    /// See `Router::watch_view`.
     fn watch_view(&self) -> watch::Receiver<Arc<View>>;
-    /// See [`Router::feed`].
+    /// See `Reads::feed`.
     fn feed(
         &self,
         stream: Arc<Stream>,
@@ -159,39 +152,42 @@ pub trait Streams: Send + Sync + 'static {
         position: RecordPosition,
         bytes_max: usize,
     ) -> BoxStream<'static, Result<Portion, Error>>;
-    /// See [`Router::hold`].
+    /// See `Reads::hold`.
     fn hold(&self, shard: Shard, consumer: u64) -> BoxStream<'static, Held>;
-    /// See [`Router::cluster_status`].
+    /// See `Monitoring::cluster_status`.
     fn cluster_status(&self) -> BoxFuture<'_, ClusterStatusResponse>;
 }
 
-impl Streams for Router {
-    fn router(&self) -> Option<&Router> {
-        Some(self)
+impl Streams for Handles {
+    fn for_attempt(self: Arc<Self>, attempt: Attempt) -> Arc<dyn Streams> {
+        Arc::new(Handles { admin: self.admin.for_attempt(attempt), ..Handles::clone(&self) })
     }
 
-    fn call_tables<'a>(
+    fn with_round_trips(&self, time: Duration) -> Duration {
+        self.router.with_round_trips(time)
+    }
+
+    fn delete_stream_without_consumers<'a>(
         &'a self,
-        call: Call,
-        id: Option<&'a str>,
-        first_attempt: Option<FirstAttempt>,
-    ) -> BoxFuture<'a, Result<Response, Error>> {
-        Box::pin(self.call_tables(call, id, first_attempt))
+        stream: &'a Stream,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.admin.delete_stream_without_consumers(stream, deadline))
     }
 
     fn fresh_view(&self) -> BoxFuture<'_, Fresh> {
-        Box::pin(Router::fresh_view(self))
+        Box::pin(self.router.fresh_view())
     }
 
     fn confirmed_view(&self) -> BoxFuture<'_, Result<Arc<View>, Error>> {
-        Box::pin(Router::confirmed_view(self))
+        Box::pin(self.router.confirmed_view())
     }
 
     fn stream<'a>(
         &'a self,
         name: &'a StreamName,
     ) -> BoxFuture<'a, Result<Option<Arc<Stream>>, Error>> {
-        Box::pin(Router::stream(self, name))
+        Box::pin(self.router.stream(name))
     }
 
     fn create_stream(
@@ -199,7 +195,7 @@ impl Streams for Router {
         stream: NewStream,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(Router::create_stream(self, stream, deadline))
+        Box::pin(self.admin.create_stream(stream, deadline))
     }
 
     fn delete_stream<'a>(
@@ -207,7 +203,7 @@ impl Streams for Router {
         stream: &'a Stream,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(Router::delete_stream(self, stream, deadline))
+        Box::pin(self.admin.delete_stream(stream, deadline))
     }
 
     fn put<'a>(
@@ -216,7 +212,7 @@ impl Streams for Router {
         records: Vec<Record>,
         deadline: Duration,
     ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>> {
-        Box::pin(Router::put(self, stream, records, deadline))
+        Box::pin(self.puts.put(stream, records, deadline))
     }
 
     fn put_again<'a>(
@@ -226,7 +222,7 @@ impl Streams for Router {
         deadline: Duration,
         throttles_new: bool,
     ) -> BoxFuture<'a, Vec<Result<SequenceNumber, Error>>> {
-        Box::pin(Router::put_again(self, stream, records, deadline, throttles_new))
+        Box::pin(self.puts.put_again(stream, records, deadline, throttles_new))
     }
 
     fn split_shard<'a>(
@@ -236,7 +232,7 @@ impl Streams for Router {
         at: HashKey,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(Router::split_shard(self, stream, shard, at, deadline))
+        Box::pin(self.admin.split_shard(stream, shard, at, deadline))
     }
 
     fn merge_shards<'a>(
@@ -246,7 +242,7 @@ impl Streams for Router {
         adjacent: ShardId,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(Router::merge_shards(self, stream, shard, adjacent, deadline))
+        Box::pin(self.admin.merge_shards(stream, shard, adjacent, deadline))
     }
 
     fn update_shard_count<'a>(
@@ -255,7 +251,7 @@ impl Streams for Router {
         target: u32,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(Router::update_shard_count(self, stream, target, deadline))
+        Box::pin(self.admin.update_shard_count(stream, target, deadline))
     }
 
     fn update_mode<'a>(
@@ -264,7 +260,7 @@ impl Streams for Router {
         mode: StreamMode,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(Router::update_mode(self, stream, mode, deadline))
+        Box::pin(self.admin.update_mode(stream, mode, deadline))
     }
 
     fn change_stream<'a>(
@@ -273,7 +269,7 @@ impl Streams for Router {
         change: Change,
         deadline: Duration,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(Router::change_stream(self, stream, change, deadline))
+        Box::pin(self.admin.change_stream(stream, change, deadline))
     }
 
     fn set_commitment(
@@ -282,27 +278,27 @@ impl Streams for Router {
         enabled: bool,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(Router::set_commitment(self, account, enabled, deadline))
+        Box::pin(self.admin.set_commitment(account, enabled, deadline))
     }
 
     fn has_records_from(&self, shard: &Shard, from: RecordPosition) -> bool {
-        self.local_shard(shard.group).is_some_and(|replica| replica.has_records_from(from))
+        self.router.local_shard(shard.group).is_some_and(|replica| replica.has_records_from(from))
     }
 
     fn are_encrypted(&self, stream: &Stream, numbers: &[SequenceNumber]) -> bool {
-        Router::are_encrypted(self, stream, numbers)
+        self.admin.are_encrypted(stream, numbers)
     }
 
     fn key_in_force<'a>(&self, stream: &'a Stream) -> Option<&'a str> {
-        Router::key_in_force(self, stream)
+        self.admin.key_in_force(stream)
     }
 
     fn is_starting(&self) -> bool {
-        Router::is_starting(self)
+        self.router.is_starting()
     }
 
     fn settings_at_first(&self) -> Settings {
-        Router::settings_at_first(self)
+        self.admin.settings_at_first()
     }
 
     fn read<'a>(
@@ -312,7 +308,7 @@ impl Streams for Router {
         count_max: usize,
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<(Page, bool), Error>> {
-        Box::pin(Router::read(self, shard, from, count_max, bytes_max))
+        Box::pin(self.reads.read(shard, from, count_max, bytes_max))
     }
 
     fn read_counted<'a>(
@@ -322,7 +318,7 @@ impl Streams for Router {
         count_max: usize,
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<(Page, bool), Error>> {
-        Box::pin(Router::read_counted(self, shard, from, count_max, bytes_max))
+        Box::pin(self.reads.read_counted(shard, from, count_max, bytes_max))
     }
 
     fn seek<'a>(
@@ -330,11 +326,11 @@ impl Streams for Router {
         shard: &'a Shard,
         from: ReadFrom,
     ) -> BoxFuture<'a, Result<RecordPosition, Error>> {
-        Box::pin(Router::seek(self, shard, from))
+        Box::pin(self.reads.seek(shard, from))
     }
 
     fn watch_view(&self) -> watch::Receiver<Arc<View>> {
-        Router::watch_view(self)
+        self.router.watch_view()
     }
 
     fn feed(
@@ -344,14 +340,14 @@ impl Streams for Router {
         position: RecordPosition,
         bytes_max: usize,
     ) -> BoxStream<'static, Result<Portion, Error>> {
-        Router::feed(self, stream, shard, position, bytes_max)
+        self.reads.feed(stream, shard, position, bytes_max)
     }
 
     fn hold(&self, shard: Shard, consumer: u64) -> BoxStream<'static, Held> {
-        Router::hold(self, shard, consumer)
+        self.reads.hold(shard, consumer)
     }
 
     fn cluster_status(&self) -> BoxFuture<'_, ClusterStatusResponse> {
-        Box::pin(Router::cluster_status(self))
+        Box::pin(self.monitoring.cluster_status())
     }
 }

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tristream_base::metrics::traffic::{Metric, Source};
 use tristream_proto::domain::{RecordPosition, SequenceNumber, Shard, Timestamp};
-use tristream_router::router::{self, Held, Portion};
+use tristream_router::{self as router, Held, Portion};
 use tristream_state::metadata::{Consumer, StreamStatus, View};
 use tristream_state::shard::Page;
 
@@ -187,7 +187,7 @@ impl Subscription {
     async fn oldest_unsent(&mut self) -> Option<Timestamp> {
         let Subscriber { stream, shard, .. } = &self.subscriber;
         let mut feed = self.api.streams.feed(Arc::clone(stream), shard.clone(), self.position, 1);
-        let time = self.api.streams.router().map_or(PEEK_TIME, |it| it.with_round_trips(PEEK_TIME));
+        let time = self.api.streams.with_round_trips(PEEK_TIME);
         let peeked = timeout(time, feed.next()).await;
         let now = self.api.clock.now();
         let unknown = self.reached.or(Some(now));

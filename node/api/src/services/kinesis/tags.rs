@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use tristream_proto::domain::limits::TAGS_MAX;
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::Change;
 
 use super::validate::Checks;

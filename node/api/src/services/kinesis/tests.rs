@@ -68,7 +68,8 @@ fn operations_cannot_reach_the_internal_name_of_a_stream() {
         assert_eq!(mentions_internal_types(code), is_found, "{code}");
     }
     let api = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/services/kinesis");
-    let exempt = ["named.rs", "streams.rs", "fake.rs", "fake", "tests.rs"].map(|it| api.join(it));
+    let exempt = ["named.rs", "streams.rs", "backends.rs", "fake.rs", "fake", "tests.rs"]
+        .map(|it| api.join(it));
     let mut paths = vec![api];
     while let Some(path) = paths.pop() {
         if let Ok(entries) = std::fs::read_dir(&path) {

@@ -4,7 +4,7 @@
 use tokio::time::Instant;
 use tristream_base::metrics::traffic::{Metric, Samples, Source};
 use tristream_proto::domain::{Record, SequenceNumber, Shard};
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::shard::Page;
 
 use super::{Api, Stream};
@@ -12,9 +12,8 @@ use super::{Api, Stream};
 impl Api {
     /// Adds one sample to each metric.
     pub(super) fn count<const N: usize>(&self, source: Source, samples: [(Metric, u64); N]) {
-        if let Some(router) = self.streams.router() {
-            router.traffic().count(source, &samples.map(|(metric, it)| (metric, Samples::one(it))));
-        }
+        let samples = samples.map(|(metric, value)| (metric, Samples::one(value)));
+        self.cloud_watch.traffic().count(source, &samples);
     }
 
     /// `bytes` is `None` if the record was not stored.

@@ -5,7 +5,7 @@
 //! account): only there can no other change come between the check and this one. AWS looks at the
 //! account first, so the operation does that already before it proposes the change.
 
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::{DoneCall, is_full, rescale_plan};
 
 use super::address::Address;

@@ -6,7 +6,7 @@ mod mappings;
 use http::StatusCode;
 use tristream_aws::rest::Route;
 use tristream_aws::{Exception, Members, Model, Protocol};
-use tristream_router::access::Class::{self, Change, Read};
+use tristream_services::access::Class::{self, Change, Read};
 
 use super::jobs::{self, Failure, run};
 use super::{Caller, Handler, Operation, Permission, Service};

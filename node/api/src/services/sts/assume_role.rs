@@ -9,9 +9,9 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tristream_aws::validate::{Checks, Pattern, Text};
 use tristream_aws::{Exception, Members, partition};
-use tristream_router::access::assumed_role_arn;
 use tristream_security::directory::ROLE_PREFIX;
 use tristream_security::session::Session;
+use tristream_services::access::assumed_role_arn;
 
 use crate::services::{Caller, Context, Outcome};
 

@@ -6,7 +6,7 @@ mod assume_role;
 mod get_caller_identity;
 
 use tristream_aws::{Model, Protocol};
-use tristream_router::access::Class;
+use tristream_services::access::Class;
 
 use super::{Handler, Operation, Permission, Service};
 

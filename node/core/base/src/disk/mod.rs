@@ -28,7 +28,7 @@ pub use file_lock::FileLock;
 pub use free_space::{FreeSpace, Reserve, Storage};
 pub use names::{FileId, LostFile};
 pub use real::RealDisk;
-pub use rows::RowStore;
+pub use rows::{RowRange, RowStore};
 pub use simulated::{Call, Damage, Flip, Lasting, SimulatedDisk};
 pub(crate) use unsynced::Unsynced;
 

@@ -8,12 +8,12 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Bound::{Excluded, Included};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use tristream_tables::{Direction, Rows, Scan};
 
 use super::{Disk, RealDisk};
 
@@ -23,13 +23,31 @@ const CACHE_BYTES: u64 = 16 << 20;
 /// such files so rarely that updates of one large row would fill the disk.
 const VALUE_BYTES_MAX: usize = 4 << 10;
 
-/// Rows that can be changed.
-pub trait RowStore: Rows + Send {
+/// Keys and their values, which can be read from either end.
+pub type RowRange<'a> = Box<dyn DoubleEndedIterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
+
+/// Rows, ordered by the bytes of their keys.
+pub trait RowStore: Send {
+    /// The value of a row.
+    fn value(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
+
+    /// The rows with `from <= key < to`. There are none if `from >= to`.
+    fn rows(&self, from: &[u8], to: &[u8]) -> RowRange<'_>;
+
     /// Sets or deletes a row. Returns the length of its former value.
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<Option<usize>>;
 }
 
 impl RowStore for BTreeMap<Bytes, Bytes> {
+    fn value(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        Ok(self.get(key).cloned())
+    }
+
+    fn rows(&self, from: &[u8], to: &[u8]) -> RowRange<'_> {
+        let rows = self.range::<[u8], _>((Included(from), Excluded(to.max(from))));
+        Box::new(rows.map(|(key, value)| Ok((key.clone(), value.clone()))))
+    }
+
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<Option<usize>> {
         // A slice would keep the whole buffer of its entry alive.
         let former = match value {
@@ -70,7 +88,16 @@ impl Sled {
         caught(|| call(db)).inspect_err(|_| self.has_failed.set(true))
     }
 
-    fn value(&self, key: &[u8], stored: sled::IVec) -> Bytes {
+    /// Takes one step of a scan.
+    fn next_row(
+        &self,
+        step: impl FnOnce() -> Option<sled::Result<(sled::IVec, sled::IVec)>>,
+    ) -> Option<io::Result<(Bytes, Bytes)>> {
+        let row = self.guarded(|_| step().transpose()).transpose()?;
+        Some(row.map(|(key, stored)| (Bytes::copy_from_slice(&key), self.whole(&key, stored))))
+    }
+
+    fn whole(&self, key: &[u8], stored: sled::IVec) -> Bytes {
         self.large.get(key).cloned().unwrap_or_else(|| Bytes::from_owner(stored))
     }
 }
@@ -91,25 +118,37 @@ impl Drop for Sled {
     }
 }
 
-impl Rows for Sled {
-    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        Ok(self.guarded(|db| db.get(key))?.map(|stored| self.value(key, stored)))
-    }
+struct SledRange<'a> {
+    store: &'a Sled,
+    rows: sled::Iter,
+}
 
-    fn scan(&self, from: &[u8], to: &[u8], direction: Direction) -> Scan<'_> {
-        let db = match &self.db {
-            Some(db) if from < to => db,
-            _ => return Box::new(std::iter::empty()),
-        };
-        let mut rows = direction.order(db.range(from..to));
-        Box::new(std::iter::from_fn(move || {
-            let row = self.guarded(|_| rows.next().transpose()).transpose()?;
-            Some(row.map(|(key, stored)| (Bytes::copy_from_slice(&key), self.value(&key, stored))))
-        }))
+impl Iterator for SledRange<'_> {
+    type Item = io::Result<(Bytes, Bytes)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.store.next_row(|| self.rows.next())
+    }
+}
+
+impl DoubleEndedIterator for SledRange<'_> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.store.next_row(|| self.rows.next_back())
     }
 }
 
 impl RowStore for Sled {
+    fn value(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        Ok(self.guarded(|db| db.get(key))?.map(|stored| self.whole(key, stored)))
+    }
+
+    fn rows(&self, from: &[u8], to: &[u8]) -> RowRange<'_> {
+        match &self.db {
+            Some(db) if from < to => Box::new(SledRange { store: self, rows: db.range(from..to) }),
+            _ => Box::new(std::iter::empty()),
+        }
+    }
+
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<Option<usize>> {
         let large = value.filter(|value| value.len() > VALUE_BYTES_MAX);
         let former = self.guarded(|db| match value {
@@ -146,14 +185,15 @@ mod tests {
             let value = vec![step as u8; random.random_range(0..VALUE_BYTES_MAX * 5 / 4)];
             let value = random.random_bool(if step < 2_000 { 0.9 } else { 0.2 }).then_some(&*value);
             assert_eq!(sled.set(&from, value).unwrap(), map.set(&from, value).unwrap());
-            assert_eq!(Rows::get(&sled, &to).unwrap(), Rows::get(&map, &to).unwrap());
-            for direction in [Direction::Forward, Direction::Backward] {
-                let limit = if step % 100 == 0 { usize::MAX } else { 3 };
-                let scan = |rows: &dyn Rows| -> Vec<_> {
-                    rows.scan(&from, &to, direction).take(limit).map(Result::unwrap).collect()
-                };
-                assert!(scan(&sled) == scan(&map), "step {step}: {from:?}..{to:?} {direction:?}");
-            }
+            assert_eq!(sled.value(&to).unwrap(), map.value(&to).unwrap());
+
+            let limit = if step % 100 == 0 { usize::MAX } else { 3 };
+            let both_ends = |store: &dyn RowStore| -> Vec<_> {
+                let forward = store.rows(&from, &to).take(limit);
+                let backward = store.rows(&from, &to).rev().take(limit);
+                forward.chain(backward).map(Result::unwrap).collect()
+            };
+            assert!(both_ends(&sled) == both_ends(&map), "step {step}: {from:?}..{to:?}");
         }
     }
 
@@ -173,9 +213,9 @@ mod tests {
         let mut store = Sled::open(dir.path()).unwrap();
         store.set(b"key", Some(b"value")).unwrap();
         assert!(store.guarded::<()>(|_| panic!("a damaged page")).is_err());
-        assert!(Rows::get(&store, b"key").is_err());
+        assert!(store.value(b"key").is_err());
         assert!(store.set(b"key", None).is_err());
-        assert!(store.scan(b"a", b"z", Direction::Forward).next().unwrap().is_err());
+        assert!(store.rows(b"a", b"z").next().unwrap().is_err());
     }
 
     #[test]
@@ -186,7 +226,7 @@ mod tests {
         former.guarded(|db| db.flush()).unwrap();
         let store = Sled::open(dir.path()).unwrap();
         drop(former);
-        assert_eq!(Rows::get(&store, b"key").unwrap(), None);
+        assert_eq!(store.value(b"key").unwrap(), None);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

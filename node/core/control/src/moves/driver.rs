@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, MissedTickBehavior};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_raft::{MoveStep, Stage};
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::{Command, Health, Order, Reason, View};
 
 use super::progress::Progress;
@@ -31,7 +31,7 @@ pub(super) async fn run(parts: &Parts) {
         if Driver::new(parts).run().await {
             tracing::info!("all replicas have been moved");
         }
-        parts.router.show_moves(None);
+        parts.moves.show_moves(None);
         if views.changed().await.is_err() {
             return;
         }
@@ -227,7 +227,7 @@ impl<'a> Driver<'a> {
         };
         let mut status = self.progress.report(&ids, size, view.move_bytes_per_second, now);
         let unrecorded: Vec<Order> = self.orders.values().copied().collect();
-        let described = router.describe_moves(view, &unrecorded);
+        let described = self.parts.moves.describe_moves(view, &unrecorded);
         self.most = self.most.max(described.groups);
         if let Some(Order { to, reason, .. }) = left.iter().find(|order| !self.responds(order.to)) {
             let name = router.members().name_of(*to);
@@ -246,12 +246,12 @@ impl<'a> Driver<'a> {
         status.az = described.az;
         status.routes = described.routes;
         status.groups = self.most;
-        router.show_moves(Some(status));
+        self.parts.moves.show_moves(Some(status));
     }
 }
 
 async fn step(parts: &Parts, Order { group, to, .. }: Order) -> Result<MoveStep, router::Error> {
-    let step = parts.router.step_move(group, to).await?;
+    let step = parts.moves.step_move(group, to).await?;
     let point = match step.stage {
         Stage::Added => "move.learner_added",
         Stage::Copying => "move.copying",

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use tristream_base::tasks::pause_between_passes;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
-use tristream_router::router::SILENT_LEASES;
+use tristream_raft::LOST_LEASES;
 use tristream_state::metadata::{Command, Health, Node, Outcome, Reason, View};
 
 use super::plan::{self, Size, Survey};
@@ -82,7 +82,7 @@ fn health(parts: &Parts, node: NodeId, before: Health) -> Health {
     let ends = now.after(drained_for);
     let is_low = if is_me { groups.room().is_low() } else { groups.room().is_low_at(node) };
     let silent_after =
-        (groups.lease() * SILENT_LEASES).min(parts.repair_after.unwrap_or(Duration::MAX));
+        (groups.lease() * LOST_LEASES).min(parts.repair_after.unwrap_or(Duration::MAX));
     match before {
         Health::Drained { until }
             if until.since(ends).max(ends.since(until)) < DRAIN_SLACK && !drained_for.is_zero() =>
@@ -169,7 +169,7 @@ impl Steward<'_> {
         }
         let mut takers = view.layout.nodes.iter().filter(|(_, row)| row.takes_replicas());
         let is_surveyed = takers.all(|(node, _)| self.survey.room.contains_key(node));
-        router.show_settled(
+        self.parts.moves.show_settled(
             (orders.is_empty() && is_idle && is_surveyed).then(|| view.layout.clone()),
         );
         if !orders.is_empty() {
@@ -192,12 +192,12 @@ impl Steward<'_> {
     }
 
     async fn take_survey(&mut self) {
-        let Parts { router, groups, repair_after, .. } = self.parts;
+        let Parts { router, reads, groups, repair_after, .. } = self.parts;
         let nodes = router.members().ids();
         let liveness = groups.liveness();
         let asked = nodes.iter().filter(|node| **node == groups.me() || liveness.responds(**node));
         let ask = |&node| async move {
-            Some((node, router.inspect(node, wire::InspectRequest::default()).await?))
+            Some((node, reads.inspect(node, wire::InspectRequest::default()).await?))
         };
         let responses = join_all(asked.map(ask)).await;
 

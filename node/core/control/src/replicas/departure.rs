@@ -21,11 +21,7 @@ pub type Confirm = Arc<dyn Fn() -> BoxFuture<'static, Option<Arc<View>>> + Send 
 ///
 /// # Errors
 /// The replica may still be needed, and was kept. Trying again is safe.
-pub(super) async fn discard(
-    groups: &Groups,
-    group: GroupId,
-    confirm: &Confirm,
-) -> anyhow::Result<()> {
+pub async fn discard(groups: &Groups, group: GroupId, confirm: &Confirm) -> anyhow::Result<()> {
     if groups.log_bytes(group) == 0 {
         return Ok(());
     }

@@ -34,7 +34,7 @@ pub(super) fn unled(
 
 /// Whether the group never had a leader: its log has only the first entry, which every replica
 /// writes by itself.
-pub(super) fn was_never_led(status: &Status) -> bool {
+pub fn was_never_led(status: &Status) -> bool {
     status.leader.is_none() && status.last_index == Some(0)
 }
 

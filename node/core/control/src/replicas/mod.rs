@@ -12,7 +12,6 @@
 //!                --> first_leader   starts the first election of new groups    the preferred
 //!                                                                              leader
 //!                --> stream_keeper  CREATING -> ACTIVE, DELETING -> gone       the metadata leader
-//!                --> tables         opens the group of the lease tables        every node
 //!  group status  --> leader_balance rebalances: moves leadership back to the   the group's leader
 //!                                   preferred node, by leader transfer
 //! ```
@@ -29,7 +28,6 @@ mod retries;
 #[cfg(test)]
 mod stopped_tests;
 mod stream_keeper;
-mod tables;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -43,10 +41,11 @@ use tristream_raft::Groups;
 use tristream_state::metadata::{self, StreamStatus, View};
 use tristream_state::shard::Shards;
 
-pub use departure::Confirm;
+pub use departure::{Confirm, discard};
+pub use first_leader::was_never_led;
 pub use reconcile::closed as closed_shards;
+pub use restarts::Restarts;
 pub use retries::Retries;
-pub use tables::Tables;
 
 /// The parts of the node that placement uses.
 pub struct Parts {

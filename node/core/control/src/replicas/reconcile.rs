@@ -131,7 +131,7 @@ pub(super) fn spawn(
         given_up: BTreeSet::new(),
         retries: Retries::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
         unexplained: BTreeMap::new(),
-        restarts: Restarts::new(),
+        restarts: Restarts::default(),
         retired: BTreeSet::new(),
         all_open,
         present,

@@ -20,7 +20,7 @@ const SOUND_AFTER: Duration = Duration::from_secs(60);
 const REASONS_MAX: usize = 16;
 
 /// The groups that have stopped, until they are healthy again.
-pub(super) struct Restarts {
+pub struct Restarts {
     retries: Retries<GroupId>,
     groups: BTreeMap<GroupId, Restart>,
 }
@@ -33,14 +33,16 @@ struct Restart {
     runs_since: Option<Instant>,
 }
 
-impl Restarts {
-    pub(super) fn new() -> Restarts {
+impl Default for Restarts {
+    fn default() -> Restarts {
         Restarts { retries: Retries::new(PAUSE_MIN, PAUSE_MAX), groups: BTreeMap::new() }
     }
+}
 
+impl Restarts {
     /// Notes that a group has stopped, or could not be opened again. Returns whether the reason is
     /// new since the group was last healthy.
-    pub(super) fn stopped(&mut self, group: GroupId, reason: &str, now: Instant) -> bool {
+    pub fn stopped(&mut self, group: GroupId, reason: &str, now: Instant) -> bool {
         self.retries.failed(group, now);
         let restart = self.groups.entry(group).or_default();
         restart.runs_since = None;
@@ -48,7 +50,7 @@ impl Restarts {
     }
 
     /// Notes that a group was opened again.
-    pub(super) fn opened(&mut self, group: GroupId, now: Instant) {
+    pub fn opened(&mut self, group: GroupId, now: Instant) {
         if let Some(restart) = self.groups.get_mut(&group) {
             restart.runs_since = Some(now);
         }
@@ -60,7 +62,7 @@ impl Restarts {
     }
 
     /// A warning for the operator while any group is down.
-    pub(super) fn warning(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
         let mut down = self.groups.iter().filter(|(_, restart)| restart.runs_since.is_none());
         let (group, restart) = down.next()?;
         let name =
@@ -85,7 +87,7 @@ impl Restarts {
     }
 
     /// Forgets the groups that are healthy again, and returns them.
-    pub(super) fn sound(&mut self, now: Instant) -> Vec<GroupId> {
+    pub fn sound(&mut self, now: Instant) -> Vec<GroupId> {
         let is_sound = |restart: &Restart| {
             restart.runs_since.is_some_and(|since| now.duration_since(since) >= SOUND_AFTER)
         };
@@ -102,7 +104,7 @@ impl Restarts {
     }
 
     /// When `due` or `sound` next has something new. Leaves out groups for which `is_busy` is true.
-    pub(super) fn next(&self, is_busy: impl Fn(GroupId) -> bool) -> Option<Instant> {
+    pub fn next(&self, is_busy: impl Fn(GroupId) -> bool) -> Option<Instant> {
         let retry = self.retries.next_due(|group| self.is_down(group) && !is_busy(group));
         let running = self.groups.values().filter_map(|restart| restart.runs_since);
         let sound = running.min().map(|since| since + SOUND_AFTER);
@@ -119,7 +121,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_group_that_stops_again_and_again_waits_longer_and_is_news_once() {
         let begun = Instant::now();
-        let mut restarts = Restarts::new();
+        let mut restarts = Restarts::default();
         let mut now = begun;
         let mut pauses = Vec::new();
         for round in 0..12 {
@@ -143,7 +145,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_group_that_keeps_running_is_sound_and_begins_anew() {
         let now = Instant::now();
-        let mut restarts = Restarts::new();
+        let mut restarts = Restarts::default();
         restarts.stopped(A, "x", now);
         restarts.stopped(A, "x", now);
         restarts.opened(A, now);

@@ -14,12 +14,17 @@ use tokio::time::{Instant, sleep};
 use tristream_base::clock::Clock;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
+use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, ShardId, StreamName};
-use tristream_router::router::Router;
+use tristream_proto::wire;
+use tristream_router::Router;
 use tristream_state::metadata::rescale_plan::Step;
 use tristream_state::metadata::{Command, Outcome, Stream, StreamMode, View};
+use tristream_state::shard::Observed;
 
 use super::autoscale_rule::{self, Decision, HotKey};
+use crate::group_status::all_groups;
+use crate::shard_load::observed;
 
 /// Time between two decisions.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -65,7 +70,7 @@ impl Parts {
     /// Decides once for every on-demand stream, and proposes the steps. Returns the number of
     /// shards with a hot key.
     async fn scale(&self, warnings: &mut Warnings) -> usize {
-        let loads = self.router.shard_loads().await;
+        let loads = shard_loads(&self.router).await;
         // Read the view after the loads, so that it includes every reshard that began while they
         // were collected.
         let view = self.router.view();
@@ -157,4 +162,12 @@ impl Warnings {
         let now = Instant::now();
         self.at.retain(|_, at| now < *at + window);
     }
+}
+
+/// The loads of the open shards of on-demand streams. Those whose leader did not respond within
+/// a second are missing.
+#[boxed]
+async fn shard_loads(router: &Router) -> BTreeMap<GroupId, Observed> {
+    let load = |group: wire::GroupStatus| Some((GroupId(group.group), observed(group.load?)));
+    all_groups(router).await.1.into_iter().filter_map(load).collect()
 }

@@ -9,10 +9,11 @@ use tristream_base::failpoint::Failpoints;
 use tristream_proto::domain::{GroupId, Shard, Timestamp};
 use tristream_proto::observe;
 use tristream_raft::{Groups, ProposeError};
-use tristream_router::router::{self, Router};
+use tristream_router::{self as router};
 use tristream_state::metadata::{self, Command, Outcome};
 use tristream_state::shard::{Inheritance, Inherited, Sealed, WindowPart};
 
+use super::Steps;
 use super::checked::{Call, Response};
 use crate::replicas;
 
@@ -70,7 +71,7 @@ pub trait Calls: Sync {
 /// The real cluster.
 pub(super) struct Cluster {
     pub(super) metadata: metadata::Handle,
-    pub(super) router: Router,
+    pub(super) steps: Steps,
     pub(super) groups: Groups,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) failpoints: Arc<dyn Failpoints>,
@@ -101,7 +102,7 @@ impl Calls for Cluster {
     }
 
     async fn copy_window(&self, parent: &Shard, after: u64) -> Result<WindowPart, router::Error> {
-        let making = self.router.copy_window(parent, after, STEP_DEADLINE);
+        let making = self.steps.copy_window(parent, after, STEP_DEADLINE);
         self.observed(|| Call::Copy(parent.group, after), Response::Part, making).await
     }
 
@@ -110,7 +111,7 @@ impl Calls for Cluster {
         parent: &Shard,
         after: u64,
     ) -> Result<(Sealed, WindowPart), router::Error> {
-        let making = self.router.seal(parent, after, STEP_DEADLINE);
+        let making = self.steps.seal(parent, after, STEP_DEADLINE);
         self.observed(|| Call::Seal(parent.group, after), Response::Sealed, making).await
     }
 
@@ -119,7 +120,7 @@ impl Calls for Cluster {
         child: &Shard,
         inheritance: Inheritance,
     ) -> Result<Inherited, router::Error> {
-        let making = self.router.inherit(child, inheritance.clone(), STEP_DEADLINE);
+        let making = self.steps.inherit(child, inheritance.clone(), STEP_DEADLINE);
         let call = || Call::Inherit(child.group, inheritance.clone());
         self.observed(call, Response::Inherited, making).await
     }

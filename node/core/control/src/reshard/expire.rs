@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tristream_proto::domain::{Shard, ShardId};
-use tristream_router::router::Router;
+use tristream_router::Reads;
 use tristream_state::metadata::{self, Command, Outcome, View};
 
 use super::work_queue::is_served;
@@ -20,10 +20,10 @@ const TICK: Duration = Duration::from_secs(1);
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Checks the closed shards until the node stops.
-pub(super) async fn run(metadata: &metadata::Handle, router: &Router, day: Option<Duration>) {
+pub(super) async fn run(metadata: &metadata::Handle, reads: &Reads, day: Option<Duration>) {
     let mut failures: u32 = 0;
     loop {
-        let failure = remove_expired(metadata, router, day).await;
+        let failure = remove_expired(metadata, reads, day).await;
         if let Some(error) = failure {
             failures = failures.saturating_add(1);
             if failures.is_power_of_two() {
@@ -40,7 +40,7 @@ pub(super) async fn run(metadata: &metadata::Handle, router: &Router, day: Optio
 /// Checks all closed shards once. Returns why the last failed command failed, if any did.
 async fn remove_expired(
     metadata: &metadata::Handle,
-    router: &Router,
+    reads: &Reads,
     day: Option<Duration>,
 ) -> Option<String> {
     let view = metadata.view();
@@ -50,7 +50,7 @@ async fn remove_expired(
     for stream in view.streams.values().filter(|stream| is_served(stream)) {
         let closed: Vec<&Shard> =
             stream.map.shards().iter().filter(|shard| !shard.is_open()).collect();
-        summaries.append(&mut router.summaries(&closed, Some(stream.kept(day))).await);
+        summaries.append(&mut reads.summaries(&closed, Some(stream.kept(day))).await);
     }
 
     // A shard stays in the map if none of its replicas has reported whether its records have

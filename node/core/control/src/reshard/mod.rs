@@ -27,6 +27,7 @@ mod expire;
 mod handover;
 mod rescale;
 mod saga;
+mod steps;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -44,11 +45,14 @@ use tristream_base::failpoint::Failpoints;
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Kind, Tasks};
 use tristream_raft::{Groups, Leadership};
-use tristream_router::router::Router;
+use tristream_router::Reads;
+use tristream_router::Router;
 use tristream_state::metadata;
 
 use calls::Cluster;
 use driver::Driver;
+
+pub use steps::Steps;
 
 /// The dependencies of resharding.
 pub struct Parts {
@@ -56,6 +60,8 @@ pub struct Parts {
     pub metadata: metadata::Handle,
     /// Calls the leaders of shards.
     pub router: Router,
+    /// Inspects closed shards.
+    pub reads: Reads,
     /// The Raft groups of this node, one for every shard.
     pub groups: Groups,
     /// Wall-clock time, for the wait before a seal.
@@ -72,7 +78,7 @@ pub struct Parts {
 
 /// Starts the tasks of resharding. They end with the node.
 pub fn start(parts: Parts, tasks: &Tasks) {
-    let Parts { metadata, router, groups, clock, failpoints, metrics, .. } = parts;
+    let Parts { metadata, router, reads, groups, clock, failpoints, metrics, .. } = parts;
     let day = parts.retention_day;
 
     let autoscaling = autoscale::Parts {
@@ -84,9 +90,9 @@ pub fn start(parts: Parts, tasks: &Tasks) {
     autoscale::start(autoscaling, tasks);
 
     let leader = metadata.watch_leader();
-    let expiring = router.clone();
+    let steps = Steps { router };
     let calls =
-        Cluster { metadata: metadata.clone(), router, groups, clock: clock.clone(), failpoints };
+        Cluster { metadata: metadata.clone(), steps, groups, clock: clock.clone(), failpoints };
     let driver = Driver::new(metadata.watch(), calls, metrics);
     let of_driver = leader.clone();
     let of_expiry = leader;
@@ -94,7 +100,7 @@ pub fn start(parts: Parts, tasks: &Tasks) {
         while_leading(of_driver, || driver.drive().boxed()).await;
     });
     tasks.spawn(Kind::Resharder, async move {
-        let expire = || expire::run(&metadata, &expiring, day).boxed();
+        let expire = || expire::run(&metadata, &reads, day).boxed();
         while_leading(of_expiry, expire).await;
     });
 }

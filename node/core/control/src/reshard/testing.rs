@@ -13,7 +13,7 @@ use tristream_proto::domain::{
     Timestamp,
 };
 use tristream_raft::ProposeError;
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::{
     Command, Outcome, Reshard, Stream, StreamMode, StreamStatus, View,
 };

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Tasks, pause_between_passes};
 use tristream_proto::domain::{GroupId, StreamName};
-use tristream_router::router::Router;
+use tristream_router::Router;
 use tristream_state::metadata::{Stream, StreamStatus};
 use tristream_state::shard;
 
@@ -81,7 +81,7 @@ impl Dormant {
 }
 
 /// The shard once this node leads it; `None` if another one does.
-pub(crate) async fn led_here(router: &Router, group: GroupId) -> Option<shard::Handle> {
+pub async fn led_here(router: &Router, group: GroupId) -> Option<shard::Handle> {
     loop {
         let shard = router.local_shard(group)?;
         shard.wake();
@@ -96,7 +96,7 @@ pub(crate) async fn led_here(router: &Router, group: GroupId) -> Option<shard::H
     }
 }
 
-pub(crate) fn is_dormant(shard: &shard::Handle) -> bool {
+pub fn is_dormant(shard: &shard::Handle) -> bool {
     let status = shard.status();
     status.is_dormant() && status.stopped.is_none()
 }

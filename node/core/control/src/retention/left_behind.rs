@@ -6,12 +6,13 @@
 
 use futures::StreamExt;
 use tristream_base::tasks::{Tasks, pause_between_passes};
-use tristream_router::router::Router;
+use tristream_router::Reads;
+use tristream_router::Router;
 use tristream_state::shard::Summary;
 
 use super::{AT_ONCE, STEP_DEADLINE, TICK};
 
-pub(super) async fn run(router: Router, tasks: Tasks) {
+pub(super) async fn run(router: Router, reads: Reads, tasks: Tasks) {
     let router = &router;
     let purge = |summary: Summary| async move {
         let group = summary.group();
@@ -27,7 +28,7 @@ pub(super) async fn run(router: Router, tasks: Tasks) {
         let mut shards: Vec<_> = view.streams.values().flat_map(|it| it.map.shards()).collect();
         let pause = pause_between_passes(TICK, shards.len());
         shards.retain(|it| router.local_shard(it.group).is_some_and(|it| it.is_left_behind()));
-        let summaries = router.summaries(&shards, None).await.into_values();
+        let summaries = reads.summaries(&shards, None).await.into_values();
         drop(view);
         futures::stream::iter(summaries).for_each_concurrent(AT_ONCE, purge).await;
         tasks.tick(pause).await;

@@ -16,9 +16,10 @@
 //!  ages <------> other nodes ----'              '--> trim                  on the shard's leader
 //! ```
 
-pub(crate) mod dormant;
+mod dormant;
 mod due;
 mod left_behind;
+mod peer_clocks;
 mod seed;
 
 use std::collections::BTreeMap;
@@ -30,12 +31,16 @@ use tokio::time::{Instant, timeout};
 use tristream_base::metrics::Metrics;
 use tristream_base::tasks::{Tasks, pause_between_passes};
 use tristream_proto::domain::GroupId;
-use tristream_router::router::Router;
+use tristream_router::Reads;
+use tristream_router::Router;
 use tristream_state::metadata::{self, Stream, StreamStatus, View};
 use tristream_state::shard;
 
 use due::Memory;
 use seed::Seeds;
+
+pub use dormant::{is_dormant, led_here};
+pub use peer_clocks::tell_time;
 
 /// How often a pass goes over all shards, while they are few.
 const TICK: Duration = Duration::from_secs(1);
@@ -59,6 +64,8 @@ const METADATA_ENTRIES_MAX: u64 = 10_000;
 pub struct Parts {
     /// Gives the shards of this node, the metadata view, and the ages of entries.
     pub router: Router,
+    /// Inspects the replicas of other nodes.
+    pub reads: Reads,
     /// The metadata group, open.
     pub metadata: metadata::Handle,
     /// Counts trims and purges.
@@ -79,7 +86,7 @@ pub fn start(mut parts: Parts, tasks: &Tasks) {
         dormant::Dormant { router, metrics, day }.run(tasks)
     });
     tasks.spawn_loop("replicas left behind", parts.clone(), |(parts, tasks)| {
-        left_behind::run(parts.router, tasks)
+        left_behind::run(parts.router, parts.reads, tasks)
     });
     tasks.spawn_loop("retention", parts, move |(parts, tasks)| {
         // Only the first run takes ages from timestamps. Without them, records are kept longer.
@@ -161,7 +168,7 @@ impl Retention {
         if due.is_empty() {
             return;
         }
-        let others = router.ask_ages(&due, AGES_DEADLINE).await;
+        let others = peer_clocks::ask_ages(router, &due, AGES_DEADLINE).await;
         let view = router.view();
         let is_heard = |node: &_| others.iter().any(|it| it.node == view.in_place_of(*node));
         for (group, _) in view

@@ -13,10 +13,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tristream_log::ages::Aged;
 use tristream_proto::domain::{GroupId, Timestamp};
-use tristream_router::router::{ClockSample, Router};
+use tristream_router::Router;
 use tristream_state::shard;
 
 use super::Open;
+use super::peer_clocks::ClockSample;
 
 /// How long after startup timestamps are used.
 const TIME: Duration = Duration::from_secs(60);

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::atomic;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -113,6 +114,8 @@ pub(crate) trait Replica: Send + Sync {
     /// The leader, if its lease is valid. Cheaper than `status`.
     fn led_by(&self) -> Option<NodeId>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
+    /// See [`Group::read_barrier`](crate::Group::read_barrier).
+    fn read_barrier(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, ProposeError>>;
     /// Shortens the next opening by a checkpoint, if it can.
     fn prepare_restart(&self) -> BoxFuture<'_, ()>;
     fn shutdown(&self) -> BoxFuture<'_, ()>;
@@ -386,6 +389,10 @@ impl Replica for Inner {
 
     fn led_by(&self) -> Option<NodeId> {
         Inner::led_by(self)
+    }
+
+    fn read_barrier(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        Box::pin(self.barrier(deadline))
     }
 
     fn leadership(&self) -> watch::Receiver<Leadership> {

@@ -94,6 +94,12 @@ pub(super) fn check_spoken(version: u32, newest: u32) -> Result<(), String> {
     ))
 }
 
+/// The newest cluster version that a node supports, given the value in its response. Older releases
+/// report none.
+pub fn spoken(cluster_version_max: u32) -> u32 {
+    cluster_version_max.max(FIRST)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, pending};
 use serde_json::Value;
 use tokio::sync::watch;
 use tristream_proto::wire::{Refusal, refusal::Kind};
-use tristream_router::access::{Call, Need};
+use tristream_services::access::{Call, Need};
 
 use super::denial;
 use crate::rpc::status;

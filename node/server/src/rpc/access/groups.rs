@@ -2,8 +2,8 @@
 
 use tristream_proto::domain::{Incarnation, is_job_group};
 use tristream_proto::wire::Refusal;
-use tristream_router::access::{Call, Need, Part, Resource};
-use tristream_router::consumer_groups::{ConsumerGroups, Member};
+use tristream_services::access::{Call, Need, Part, Resource};
+use tristream_services::consumer_groups::{ConsumerGroups, Member};
 
 use super::{Grant, Locked, Permit};
 use crate::rpc::group_service::{invalid, refusal_of};

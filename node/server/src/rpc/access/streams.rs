@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tristream_operations::Handles;
 use tristream_proto::domain::{MapVersion, StreamName};
 use tristream_proto::wire::{Refusal, refusal::Kind};
-use tristream_router::access::Need;
-use tristream_router::router::Router;
+use tristream_services::access::Need;
 use tristream_state::metadata::{Stream, View};
 
 use super::{Grant, Locked, Permit};
@@ -23,7 +23,7 @@ pub(in crate::rpc) const DESCRIBE: &str = "kinesis:ListShards";
 /// The streams of the cluster.
 #[derive(Clone)]
 pub(in crate::rpc) struct Streams {
-    pub(in crate::rpc) router: Locked<Router>,
+    pub(in crate::rpc) handles: Locked<Arc<Handles>>,
     /// The account and region that this node is set to.
     pub(in crate::rpc) home: Arc<(String, String)>,
 }
@@ -48,11 +48,11 @@ impl Streams {
         &self,
         grant: &Grant,
         text: &str,
-    ) -> Result<(Router, StreamName), Refusal> {
-        let router = self.router.unchecked()?;
-        let name = literal(&parse(text)?, account(grant), self.home(&router.view()));
+    ) -> Result<(Arc<Handles>, StreamName), Refusal> {
+        let handles = self.handles.unchecked()?;
+        let name = literal(&parse(text)?, account(grant), self.home(&handles.router.view()));
         grant.permit(|| Need::of_stream("kinesis:CreateStream", &name)).await?;
-        Ok((router, name))
+        Ok((handles, name))
     }
 
     /// The stream, or the refusal that says why there is none. Only a caller that has the right to
@@ -63,8 +63,8 @@ impl Streams {
         action: &'static str,
         text: &str,
         age: Age,
-    ) -> Result<Permit<(Router, Arc<Stream>)>, Refusal> {
-        let router = self.router.unchecked()?;
+    ) -> Result<Permit<(Arc<Handles>, Arc<Stream>)>, Refusal> {
+        let handles = self.handles.unchecked()?;
         let name = parse(text)?;
         let account = account(grant);
         let meant = |view: &View| meant(view, &name, account, self.home(view)).cloned();
@@ -74,24 +74,25 @@ impl Streams {
                 meant(view).map_or(MapVersion(view.map_version), |stream| stream.map_version())
             };
             let _ =
-                timeout(wait, router.watch_view().wait_for(|view| newest(view) >= version)).await;
+                timeout(wait, handles.router.watch_view().wait_for(|view| newest(view) >= version))
+                    .await;
         }
 
         // Resolve the name. A *fallback* is a stream that a plain name finds, although it is not
         // the caller's own.
-        let view = router.view();
+        let view = handles.router.view();
         let home = self.home(&view);
         let own = literal(&name, account, home);
         let is_fallback =
             |stream: &Stream| name.scope().is_none() && account.is_some() && stream.name != own;
         let mut found = match (age, meant(&view)) {
-            (Age::Confirmed, _) => router.confirmed_view().await.map(|view| meant(&view)),
+            (Age::Confirmed, _) => handles.router.confirmed_view().await.map(|view| meant(&view)),
             (_, Some(stream)) if !is_fallback(&stream) => Ok(Some(stream)),
             // A caller that has a shard map has chosen its stream before.
             (Age::Since(MapVersion(1..), _), Some(stream)) => Ok(Some(stream)),
             // Another node may have just created the caller's own stream.
             _ => {
-                let fresh = router.fresh_view().await;
+                let fresh = handles.router.fresh_view().await;
                 meant(&fresh.view).map_or_else(|| fresh.find(&own), |stream| Ok(Some(stream)))
             }
         };
@@ -132,7 +133,7 @@ impl Streams {
         let permit = grant.permit(|| Need::of_stream(action, actual)).await?;
         let missing = || status::refusal(Kind::StreamNotFound, format!("{name}{hint}"));
         let stream = found.map_err(|error| status::of_router(&error))?.ok_or_else(missing)?;
-        Ok(permit.of((router, stream)))
+        Ok(permit.of((handles, stream)))
     }
 }
 

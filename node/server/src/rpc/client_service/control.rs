@@ -6,10 +6,12 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use tristream_operations::Handles;
 use tristream_proto::domain::{HashKey, ShardId, StreamName, limits};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
-use tristream_router::router::{Error, NewStream, Router};
+use tristream_router::Error;
+use tristream_services::stream_admin::NewStream;
 use tristream_state::metadata::{Stream, StreamMode};
 
 use super::{ClientService, Grant};
@@ -22,7 +24,7 @@ impl ClientService {
         grant: &Grant,
         request: wire::CreateStreamRequest,
     ) -> Result<StreamName, wire::Refusal> {
-        let (router, name) = self.streams.new_name(grant, &request.name).await?;
+        let (handles, name) = self.streams.new_name(grant, &request.name).await?;
         let stream = NewStream {
             name: name.clone(),
             shard_count: match request.shard_count {
@@ -32,9 +34,9 @@ impl ClientService {
             mode: StreamMode::Provisioned,
             record_bytes_max: limits::RECORD_BYTES_DEFAULT,
             tags: Default::default(),
-            settings: router.settings_at_first(),
+            settings: handles.admin.settings_at_first(),
         };
-        let created = router.create_stream(stream, self.deadline_default).await;
+        let created = handles.admin.create_stream(stream, self.deadline_default).await;
         created.map(|()| name).map_err(|e| status::of_router(&e))
     }
 
@@ -43,8 +45,8 @@ impl ClientService {
         grant: &Grant,
         request: wire::DeleteStreamRequest,
     ) -> Result<StreamName, wire::Refusal> {
-        let (router, stream) = self.newest(grant, DELETE, &request.name).await?;
-        if let Some(queue) = router.view().queues_of(&stream.name).next() {
+        let (handles, stream) = self.newest(grant, DELETE, &request.name).await?;
+        if let Some(queue) = handles.router.view().queues_of(&stream.name).next() {
             let why = format!(
                 "stream {} has the queue {}: delete that first with DeleteQueue",
                 stream.name.plain(),
@@ -52,7 +54,7 @@ impl ClientService {
             );
             return Err(status::of_router(&Error::Invalid(why)));
         }
-        let deleted = router.delete_stream(&stream, self.deadline_default).await;
+        let deleted = handles.admin.delete_stream(&stream, self.deadline_default).await;
         deleted.map(|()| stream.name.clone()).map_err(|e| status::of_router(&e))
     }
 
@@ -61,7 +63,7 @@ impl ClientService {
         grant: &Grant,
         request: wire::SplitShardRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest(grant, "kinesis:SplitShard", &request.stream).await?;
+        let (handles, stream) = self.newest(grant, "kinesis:SplitShard", &request.stream).await?;
         let id = ShardId::from(request.shard_index);
         let at = match first_key(&request.new_first_hash_key)? {
             Some(key) => key,
@@ -72,7 +74,7 @@ impl ClientService {
                 shard.range.middle()
             }
         };
-        let split = router.split_shard(&stream, id, at, self.deadline_default).await;
+        let split = handles.admin.split_shard(&stream, id, at, self.deadline_default).await;
         split.map_err(|e| status::of_change(&e))
     }
 
@@ -81,9 +83,10 @@ impl ClientService {
         grant: &Grant,
         request: wire::MergeShardsRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) = self.newest(grant, "kinesis:MergeShards", &request.stream).await?;
+        let (handles, stream) = self.newest(grant, "kinesis:MergeShards", &request.stream).await?;
         let [shard, adjacent] = [request.shard_index, request.adjacent_index].map(ShardId::from);
-        let merged = router.merge_shards(&stream, shard, adjacent, self.deadline_default).await;
+        let merged =
+            handles.admin.merge_shards(&stream, shard, adjacent, self.deadline_default).await;
         merged.map_err(|e| status::of_change(&e))
     }
 
@@ -95,10 +98,10 @@ impl ClientService {
         if request.target == 0 {
             return Err(status::refusal(Kind::Invalid, "a stream must have at least one shard"));
         }
-        let (router, stream) =
+        let (handles, stream) =
             self.newest(grant, "kinesis:UpdateShardCount", &request.stream).await?;
         let target = request.target;
-        let scaled = router.update_shard_count(&stream, target, self.deadline_default).await;
+        let scaled = handles.admin.update_shard_count(&stream, target, self.deadline_default).await;
         scaled.map_err(|e| status::of_change(&e))
     }
 
@@ -107,13 +110,13 @@ impl ClientService {
         grant: &Grant,
         request: wire::UpdateStreamModeRequest,
     ) -> Result<(), wire::Refusal> {
-        let (router, stream) =
+        let (handles, stream) =
             self.newest(grant, "kinesis:UpdateStreamMode", &request.stream).await?;
         let mode = if request.on_demand { StreamMode::OnDemand } else { StreamMode::Provisioned };
         if stream.mode == mode {
             return Ok(());
         }
-        let changed = router.update_mode(&stream, mode, self.deadline_default).await;
+        let changed = handles.admin.update_mode(&stream, mode, self.deadline_default).await;
         changed.map_err(|e| status::of_change(&e))
     }
 
@@ -123,7 +126,7 @@ impl ClientService {
         grant: &Grant,
         action: &'static str,
         name: &str,
-    ) -> Result<(Router, Arc<Stream>), wire::Refusal> {
+    ) -> Result<(Arc<Handles>, Arc<Stream>), wire::Refusal> {
         Ok(self.streams.find(grant, action, name, Age::Confirmed).await?.resource)
     }
 }

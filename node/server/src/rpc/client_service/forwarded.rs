@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 use tonic::Status;
 use tristream_proto::wire;
-use tristream_router::access::{ADMIN, Need};
+use tristream_services::access::{ADMIN, Need};
 
 use super::{ClientService, Grant, failed};
 
@@ -23,14 +23,14 @@ impl ClientService {
         grant: Grant,
         mut puts: impl Stream<Item = Result<wire::ForwardedPut, Status>> + Send + Unpin + 'static,
     ) -> Result<BoxStream<'static, Result<wire::ForwardedAnswer, Status>>, Status> {
-        let router =
-            self.streams.router.open(&grant, Need::of_cluster(ADMIN)).await.map_err(failed)?;
+        let handles =
+            self.streams.handles.open(&grant, Need::of_cluster(ADMIN)).await.map_err(failed)?;
 
         // The first message says which node of which cluster the peer wants to reach.
         let stopping = self.tasks.stopping();
         let first = stopping.run_until_cancelled(puts.next()).await.flatten().transpose()?;
         let hello = first.and_then(|first| first.hello).unwrap_or_default();
-        let members = router.members();
+        let members = handles.router.members();
         let cluster = &members.cluster;
         let me = members.me;
         if (&hello.cluster, hello.to) != (cluster, me.0) {

@@ -6,7 +6,7 @@ use tristream_proto::domain::{
 };
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
-use tristream_router::router::Router;
+use tristream_router::Router;
 use tristream_state::metadata::{Distribution, Stream, StreamStatus};
 use tristream_state::shard::AppendError;
 

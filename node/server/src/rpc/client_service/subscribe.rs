@@ -18,11 +18,13 @@ use tokio::time::timeout;
 use tristream_base::clock::Clock;
 use tristream_base::memory::Outlet;
 use tristream_base::tasks::Kind as TaskKind;
+use tristream_operations::Handles;
 use tristream_proto::domain::{
     ReadFrom, RecordPosition, SequenceNumber, Shard, ShardId, Timestamp,
 };
 use tristream_proto::wire::{self, refusal::Kind, subscribe_request::From as WireFrom};
-use tristream_router::router::{Portion, Portions, Router};
+use tristream_router::Reads;
+use tristream_router::{Portion, Portions};
 use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_state::shard;
 
@@ -65,20 +67,24 @@ impl ClientService {
     ) -> Result<(), wire::Refusal> {
         let permit = self.streams.find(grant, READ, &request.stream, Age::Any).await?;
         let revocation = permit.revocation();
-        let (router, stream) = permit.resource;
+        let (handles, stream) = permit.resource;
 
         let id = ShardId::from(request.shard_index);
-        let stream = with_shard(&router, &stream, id).await?;
+        let stream = with_shard(&handles, &stream, id).await?;
         let shard = match find_shard(&stream, id) {
             Ok(shard) => shard,
             Err(refusal) => {
-                return Err(super::confirmed(&router, &stream, refusal, SHARD_TIME).await);
+                return Err(super::confirmed(&handles.router, &stream, refusal, SHARD_TIME).await);
             }
         };
 
         let from = read_from(shard, request.from)?;
-        let handle = router.has_replica(shard).then(|| open_here(&router, shard)).transpose()?;
-        let position = router.seek(shard, from).await.map_err(|e| status::of_router(&e))?;
+        let handle = handles
+            .reads
+            .has_replica(shard)
+            .then(|| open_here(&handles.router, shard))
+            .transpose()?;
+        let position = handles.reads.seek(shard, from).await.map_err(|e| status::of_router(&e))?;
         // A position past this replica's tip is kept: the subscriber has already read up to it from
         // another replica.
         let position = match from {
@@ -89,10 +95,13 @@ impl ClientService {
         let shard = shard.clone();
         let clock = self.clock.clone();
         let feed = match handle.clone() {
-            Some(handle) => router.feed_of(handle, stream, shard.clone(), position, PORTION_BYTES),
-            None => router.feed(stream, shard.clone(), position, PORTION_BYTES),
+            Some(handle) => {
+                handles.reads.feed_of(handle, stream, shard.clone(), position, PORTION_BYTES)
+            }
+            None => handles.reads.feed(stream, shard.clone(), position, PORTION_BYTES),
         };
-        let pusher = Pusher { shard, handle, router: Some(router.clone()), clock };
+        let source = handle.map_or_else(|| Source::There(handles.reads.clone()), Source::Here);
+        let pusher = Pusher { shard, source, clock };
 
         grant.audit(Ok(()))?;
         tokio::select! {
@@ -105,7 +114,7 @@ impl ClientService {
 
 /// The stream, after a wait until this node knows the shard, or `SHARD_TIME` has passed.
 async fn with_shard(
-    router: &Router,
+    handles: &Handles,
     stream: &Stream,
     id: ShardId,
 ) -> Result<Arc<Stream>, wire::Refusal> {
@@ -113,12 +122,12 @@ async fn with_shard(
         let now = view.streams.get(&stream.name);
         now.is_none_or(|now| now.incarnation != stream.incarnation || !may_come(now, id))
     };
-    let mut views = router.watch_view();
+    let mut views = handles.router.watch_view();
     // `find_shard` checks whether it is there.
     let _ = timeout(SHARD_TIME, views.wait_for(|view| is_settled(view))).await;
-    match router.view().streams.get(&stream.name).cloned() {
+    match handles.router.view().streams.get(&stream.name).cloned() {
         Some(now) => Ok(now),
-        None => Err(status::of_router(&router.confirm_gone(stream, SHARD_TIME).await)),
+        None => Err(status::of_router(&handles.router.confirm_gone(stream, SHARD_TIME).await)),
     }
 }
 
@@ -140,14 +149,17 @@ fn find_shard(stream: &Stream, id: ShardId) -> Result<&Shard, wire::Refusal> {
     })
 }
 
+/// Where the replica is that a subscription reads.
+enum Source {
+    Here(shard::Handle),
+    There(Reads),
+}
+
 /// Makes the events of one subscription.
 struct Pusher {
-    /// As in the map. The shard in `handle` may lack its creation second.
+    /// As in the map. The shard of a replica may lack its creation second.
     shard: Shard,
-    /// `None` if another node has the replica that is read.
-    handle: Option<shard::Handle>,
-    /// Reaches that other replica.
-    router: Option<Router>,
+    source: Source,
     clock: Arc<dyn Clock>,
 }
 
@@ -176,14 +188,14 @@ impl Pusher {
                     Err(_) => {
                         let mut is_behind = is_behind;
                         let mut is_stale = is_stale;
-                        if let Some(handle) = &self.handle {
+                        if let Source::Here(handle) = &self.source {
                             is_behind |= handle.has_records_from(position);
                             is_stale |= !handle.is_led();
                         }
                         let mut heartbeat =
                             self.event(vec![], is_behind.into(), position, is_stale);
                         // A feed gives no portion if all the records that it had left have expired.
-                        if let Some(handle) = &self.handle {
+                        if let Source::Here(handle) = &self.source {
                             let kept = RecordPosition { index: handle.kept_from(), position: 0 };
                             heartbeat.expired_unread = self.last_expired_in(position..kept).await;
                         }
@@ -212,13 +224,12 @@ impl Pusher {
     /// The number of the last expired record if it is among the `skipped` positions, or else
     /// nothing. A subscriber that begins at the trim horizon has missed nothing.
     async fn last_expired_in(&self, skipped: Range<RecordPosition>) -> String {
-        let last = match (&self.handle, &self.router) {
+        let last = match &self.source {
             _ if skipped.is_empty() || skipped.start == RecordPosition::default() => None,
-            (Some(handle), _) => handle.last_expired(),
-            (None, Some(router)) => {
-                router.replica_of(&self.shard).await.ok().and_then(|it| it.summary.last_expired())
+            Source::Here(handle) => handle.last_expired(),
+            Source::There(reads) => {
+                reads.replica_of(&self.shard).await.ok().and_then(|it| it.summary.last_expired())
             }
-            (None, None) => None,
         };
         last.filter(|it| skipped.contains(&it.position()))
             .map(|it| it.to_string())

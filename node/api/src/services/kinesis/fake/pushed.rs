@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tristream_base::entropy::{Entropy, OsEntropy};
 use tristream_proto::domain::{RecordPosition, Shard};
-use tristream_router::router::{Claim, Error, Held, Holds, Portion};
+use tristream_router::{Claim, Error, Held, Holds, Portion};
 use tristream_state::metadata::{Stream, View};
 
 use super::State;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use tristream_aws::Exception;
-use tristream_router::access::{Call, Need, Part, QueueArn, Resource};
+use tristream_services::access::{Call, Need, Part, QueueArn, Resource};
 
 use crate::services::kinesis::{Api, Error, Members};
 
@@ -52,8 +52,8 @@ pub(crate) async fn permit(
         return Ok((own, Vec::new()));
     }
     let api = if is_own { own.clone() } else { cluster.within(arn.account, &own.region) };
-    if let Some((router, id)) = api.streams.router().zip(arn.id()) {
-        router.queue(id).await.map_err(refusal)?;
+    if let Some(id) = arn.id() {
+        api.queues.queue(id).await.map_err(refusal)?;
     }
     let view = api.streams.watch_view().borrow().clone();
     let arn = arn.to_string();

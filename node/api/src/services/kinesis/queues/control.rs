@@ -3,7 +3,7 @@
 //! Responses say CREATING and UPDATING, as AWS's do, although the change is normally complete by
 //! then.
 
-use tristream_router::router;
+use tristream_router as router;
 use tristream_state::metadata::{Queue, QueueChange, QueueStart, StreamMode};
 
 use super::shapes::{self, Attributes, description};
@@ -48,7 +48,7 @@ pub(crate) async fn create(api: &Api, mut input: Members) -> Result<Reply, Error
     queue.start = start;
     queue.tags = tags;
     attributes.apply(&mut queue);
-    match api.queues()?.create_queue(&stream, queue, CONTROL_DEADLINE).await {
+    match api.queues.create_queue(&stream, queue, CONTROL_DEADLINE).await {
         Ok(queue) => Ok(description(api, &queue, &stream, "CREATING").into()),
         Err(router::Error::AlreadyExists(_)) => {
             Err(Error::InUse(format!("{failed} because it already exists.")))

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use tristream_aws::{Output, Write};
-use tristream_router::router::{Action, Receive, Received};
+use tristream_services::queues::{Action, Receive, Received};
 
 use super::checked_arn;
 use super::shapes::VISIBILITY_SECONDS_MAX;
@@ -53,7 +53,7 @@ pub(crate) async fn receive(api: &Api, mut input: Members, side: Side) -> Result
         visibility_seconds: seconds.map(|it| it as u32),
     };
     let records =
-        api.queues()?.receive(&queue, receive).await.map_err(|it| api.queue_error(&queue, it))?;
+        api.queues.receive(&queue, receive).await.map_err(|it| api.queue_error(&queue, it))?;
     Ok(Members::new().with("QueueRecords", Value::direct(Deliveries(records))).into())
 }
 
@@ -92,7 +92,7 @@ pub(crate) async fn settle(
 
     let queue = api.active_queue(&arn).await?;
     let entries: Vec<_> = handles.iter().map(String::as_str).zip(actions).collect();
-    let results = api.queues()?.settle(&queue, side == Side::Dead, &entries).await;
+    let results = api.queues.settle(&queue, side == Side::Dead, &entries).await;
     let results = results.map_err(|it| api.queue_error(&queue, it))?;
     let (successful, failed) =
         handles.into_iter().zip(results).partition(|(_, result)| result.is_ok());

@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use tristream_proto::domain::Timestamp;
-use tristream_router::router::ClockSample;
 use tristream_state::shard::Retained;
+
+use crate::retention::peer_clocks::ClockSample;
 
 /// Clocks may differ by this fraction of the retention, ...
 const APART_PART: u32 = 8;

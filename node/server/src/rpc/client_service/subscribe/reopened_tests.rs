@@ -2,7 +2,7 @@
 
 use tristream_control::replicas::testing::{StillClock, bench, stop};
 
-use tristream_router::router::Feed;
+use tristream_router::Feed;
 
 use super::*;
 
@@ -18,7 +18,7 @@ async fn a_subscription_ends_when_the_group_of_its_shard_is_opened_again() {
     let begin = RecordPosition::default();
     let feed = Feed::new(stream, shard.id, handle.clone(), views, begin, PORTION_BYTES);
     let pusher =
-        Pusher { shard, handle: Some(handle.clone()), router: None, clock: Arc::new(StillClock) };
+        Pusher { shard, source: Source::Here(handle.clone()), clock: Arc::new(StillClock) };
     let (events, mut receiver) =
         Events::new(Outlet::new(&tristream_base::memory::Budgets::default().responses, || ()));
     let subscriber = async {
