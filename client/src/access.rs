@@ -33,6 +33,7 @@ use tristream_proto::sigv4::{
 
 use crate::connector::{Connection, Connector};
 use crate::error::Error;
+use crate::error::Untrusted;
 use crate::signer::Signer;
 
 /// Nodes accept any region in the signature of a native call.
@@ -146,20 +147,18 @@ impl Access {
             }
             Err(error) => error,
         };
-        Err(io::Error::other(match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Err(match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 self.warn_if_lasting();
-                format!(
-                    "{}: it belongs to another cluster, its cluster is not secured, or ca.pem is out of date",
-                    crate::error::FOREIGN_CERTIFICATE
-                )
+                let why = "the node's certificate is not from this authority: it belongs to another \
+                           cluster, its cluster is not secured, or ca.pem is out of date";
+                io::Error::other(Untrusted(why.to_owned()))
             }
             Some(rustls::Error::InvalidMessage(_)) => {
-                "the port does not accept TLS: it is not a peer port, or the node must be upgraded"
-                    .to_owned()
+                io::Error::other("the port does not accept TLS: it is not a peer port")
             }
-            _ => format!("the TLS handshake failed: {error}"),
-        }))
+            _ => io::Error::other(format!("the TLS handshake failed: {error}")),
+        })
     }
 
     /// Readers and producers retry without end, so they would otherwise stall in silence.

@@ -29,15 +29,26 @@ impl Asked {
         // Prefer `StorageFull`, because only the leader reports it. The other nodes merely name the
         // leader.
         let full = self.words.iter().find(|(_, error)| matches!(error, Error::StorageFull(_)));
-        if let (Some((_, full)), Error::Unavailable(_) | Error::NotLeader { .. }) = (full, &last) {
+        let is_unavailable = matches!(
+            last,
+            Error::Unavailable(_) | Error::Unreachable { .. } | Error::NotLeader { .. }
+        );
+        if is_unavailable && let Some((_, full)) = full {
             return full.clone();
         }
         match last {
-            Error::Unavailable(_) if !self.is_any_reached() => Error::unreachable(&text),
-            Error::Unavailable(_) | Error::NotLeader { .. } => Error::Unavailable(text),
+            Error::Unavailable(_) | Error::Unreachable { .. } if !self.is_any_reached() => {
+                Error::Unreachable { why: text, is_untrusted: self.is_any_untrusted() }
+            }
+            _ if is_unavailable => Error::Unavailable(text),
             Error::Unknown(_) => Error::Unknown(text),
             about_the_request => about_the_request,
         }
+    }
+
+    fn is_any_untrusted(&self) -> bool {
+        let mut errors = self.words.iter().map(|(_, error)| error);
+        errors.any(|error| matches!(error, Error::Unreachable { is_untrusted: true, .. }))
     }
 
     fn is_any_reached(&self) -> bool {

@@ -527,12 +527,13 @@ impl Client {
             (Error::NotLeader { .. }, Some(asked)) => maps.forget_leader(shard.group, asked),
             // The node may be failing, and another request to it could end with an unknown outcome.
             // So ask the next replica, which can name the leader if it is not the leader itself.
-            (Error::Unavailable(_) | Error::Unknown(_), Some(asked)) => {
-                match next_replica(&self.replicas(shard), self.inner.connections.current(asked)) {
-                    Some(other) => maps.set_leader(shard.group, other),
-                    None => maps.forget_leader(shard.group, asked),
-                }
-            }
+            (
+                Error::Unavailable(_) | Error::Unreachable { .. } | Error::Unknown(_),
+                Some(asked),
+            ) => match next_replica(&self.replicas(shard), self.inner.connections.current(asked)) {
+                Some(other) => maps.set_leader(shard.group, other),
+                None => maps.forget_leader(shard.group, asked),
+            },
             _ => {}
         }
     }

@@ -251,7 +251,7 @@ impl Consumer {
                 Some(Err(error))
             }
             Err(error) => match &mut self.walk {
-                Some(walk) if matches!(error, Error::Invalid(_)) && !error.is_denied() => {
+                Some(walk) if matches!(error, Error::Invalid(_)) => {
                     walk.refused.push((subscription, error));
                     None
                 }

@@ -1,9 +1,5 @@
 //! The errors of the client. Each tells whether a retry makes sense, and whether the request took
 //! effect.
-//!
-//! Adding variants or fields to `Error` would break the released API, so a more specific reason is
-//! marked by a constant string in the error's text. Only this file looks for those strings, and
-//! callers use methods such as `is_denied`.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -12,14 +8,6 @@ use tonic::{ConnectError, Status};
 use tristream_proto::domain::{Effect, MapVersion, NodeId, Retry};
 use tristream_proto::wire::{self, refusal::Kind};
 
-/// The prefix of the text of `Error::Unavailable` if no connection could be opened.
-const UNREACHABLE: &str = "no node answers: ";
-/// The prefix of the text of `Error::Invalid` if the caller's key is refused or lacks a permission.
-const DENIED: &str = "access denied: ";
-/// The suffix of the text of a denial if the node refused the timestamp of the signature.
-const CORRECT_THE_CLOCK: &str = "correct the clock that is wrong (check NTP), and try again";
-/// The phrase in the text of `Error::Unavailable` if the client refused a node's certificate.
-pub(crate) const FOREIGN_CERTIFICATE: &str = "the node's certificate is not from this authority";
 /// The prefixes of a node's message if a signature's timestamp is too far from the node's clock.
 /// AWS prescribes them.
 const UNTIMELY: [&str; 2] = ["Signature expired", "Signature not yet current"];
@@ -39,9 +27,15 @@ pub enum Error {
     /// A quota would be exceeded.
     #[error("limit exceeded: {0}")]
     LimitExceeded(String),
-    /// The request breaks a rule or [is denied](Error::is_denied), so a repetition fails as well.
-    #[error("{kind}{0}", kind = if .0.starts_with(DENIED) { "" } else { "invalid: " })]
+    /// The request breaks a rule, so a repetition fails as well.
+    #[error("invalid: {0}")]
     Invalid(String),
+    /// A secured cluster refuses the caller's key, or its policies do not allow the call.
+    #[error("access denied: {0}")]
+    Denied(String),
+    /// A secured cluster refuses the call, because the clocks of the client and the node differ.
+    #[error("access denied: {0}; correct the clock that is wrong (check NTP), and try again")]
+    Untimely(String),
     /// The shard's queue is full.
     #[error("throttled: {0}")]
     Throttled(String),
@@ -62,6 +56,14 @@ pub enum Error {
     /// No leader with a quorum could be reached. The request had no effect.
     #[error("unavailable: {0}")]
     Unavailable(String),
+    /// No connection could be opened, so perhaps no cluster runs there. The request had no effect.
+    #[error("unavailable: no node answers: {why}")]
+    Unreachable {
+        /// What happened at each address.
+        why: String,
+        /// Whether a node presented a certificate that this client does not trust.
+        is_untrusted: bool,
+    },
     /// The request may have taken effect, or may still do so.
     #[error("outcome unknown: {0}")]
     Unknown(String),
@@ -78,6 +80,7 @@ impl Error {
             Error::Throttled(_)
             | Error::StorageFull(_)
             | Error::Unavailable(_)
+            | Error::Unreachable { .. }
             | Error::Unknown(_) => Retry::Later,
             Error::NotLeader { .. } | Error::StaleMap(_) => Retry::Elsewhere,
             Error::StreamNotFound(_)
@@ -85,6 +88,8 @@ impl Error {
             | Error::NotActive(_)
             | Error::LimitExceeded(_)
             | Error::Invalid(_)
+            | Error::Denied(_)
+            | Error::Untimely(_)
             | Error::Protocol(_) => Retry::Never,
         }
     }
@@ -103,7 +108,11 @@ impl Error {
         let mut cause = status.source();
         while let Some(error) = cause {
             if error.is::<ConnectError>() {
-                return Error::unreachable(&format!("no connection ({error})"));
+                let is_untrusted = error.source().is_some_and(|cause| cause.is::<Untrusted>());
+                return Error::Unreachable {
+                    why: format!("no connection ({error})"),
+                    is_untrusted,
+                };
             }
             if let Some(crate::signer::NoKey { message, is_passing }) = error.downcast_ref() {
                 return if *is_passing {
@@ -122,7 +131,7 @@ impl Error {
             tonic::Code::Unauthenticated
                 if UNTIMELY.iter().any(|it| status.message().starts_with(it)) =>
             {
-                Error::denied(status.message(), CORRECT_THE_CLOCK)
+                Error::Untimely(status.message().trim_end_matches('.').to_owned())
             }
             tonic::Code::Unauthenticated => Error::denied(
                 status.message(),
@@ -143,7 +152,6 @@ impl Error {
     /// Converts a retryable error into the one that the caller gets at the deadline.
     pub(crate) fn at_deadline(self, deadline: Duration) -> Error {
         match self {
-            unreachable if unreachable.is_unreachable() => unreachable,
             Error::NotLeader { .. } | Error::StaleMap(_) | Error::Unavailable(_) => {
                 Error::Unavailable(format!("{} (deadline: {deadline:?})", self.what()))
             }
@@ -153,35 +161,23 @@ impl Error {
 
     /// No connection could be opened. The request had no effect.
     pub(crate) fn unreachable(why: &str) -> Error {
-        Error::Unavailable(format!("{UNREACHABLE}{why}"))
+        Error::Unreachable { why: why.to_owned(), is_untrusted: false }
     }
 
     /// Whether no node could be reached at all: the request had no effect, and perhaps no cluster
     /// runs there.
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, Error::Unavailable(why) if why.starts_with(UNREACHABLE))
+        matches!(self, Error::Unreachable { .. })
     }
 
     /// Whether a secured cluster refused the caller's key, or its policies do not allow the call.
     /// The request had no effect, and is not retried.
     pub fn is_denied(&self) -> bool {
-        matches!(self, Error::Invalid(why) if why.starts_with(DENIED))
-    }
-
-    /// Whether the call was denied only because the clocks of the client and the node differ.
-    #[doc(hidden)]
-    pub fn is_untimely(&self) -> bool {
-        matches!(self, Error::Invalid(why) if why.ends_with(CORRECT_THE_CLOCK))
-    }
-
-    /// Whether a node presented a certificate that this client does not trust.
-    #[doc(hidden)]
-    pub fn is_untrusted(&self) -> bool {
-        matches!(self, Error::Unavailable(why) if why.contains(FOREIGN_CERTIFICATE))
+        matches!(self, Error::Denied(_) | Error::Untimely(_))
     }
 
     fn denied(why: &str, advice: &str) -> Error {
-        Error::Invalid(format!("{DENIED}{}; {advice}", why.trim_end_matches('.')))
+        Error::Denied(format!("{}; {advice}", why.trim_end_matches('.')))
     }
 
     fn forbidden(why: &str) -> Error {
@@ -192,9 +188,10 @@ impl Error {
     /// have put that prefix into its own message, so it is stripped there too.
     pub(crate) fn what(&self) -> String {
         match self {
-            Error::NotLeader { message, .. } => message.clone(),
+            Error::NotLeader { message, .. } | Error::Unreachable { why: message, .. } => {
+                message.clone()
+            }
             Error::Unavailable(what) | Error::Unknown(what) => {
-                let what = what.strip_prefix(UNREACHABLE).unwrap_or(what);
                 let what = what.strip_prefix("unavailable: ").unwrap_or(what);
                 what.strip_prefix("outcome unknown: ").unwrap_or(what).to_owned()
             }
@@ -202,6 +199,11 @@ impl Error {
         }
     }
 }
+
+/// Why a connection failed because of the node's certificate.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Untrusted(pub(crate) String);
 
 /// The innermost cause of an error, as a phrase.
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {

@@ -116,7 +116,7 @@ pub(crate) async fn follow_moves(
         Error::NotLeader { leader, .. } => {
             (asked.and_then(|node| connections.address_of(node)), *leader)
         }
-        Error::Unavailable(_) | Error::Unknown(_) => (None, None),
+        Error::Unavailable(_) | Error::Unreachable { .. } | Error::Unknown(_) => (None, None),
         _ => return,
     };
 

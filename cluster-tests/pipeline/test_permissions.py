@@ -281,7 +281,7 @@ def test_a_change_names_a_stream_of_the_callers_account(s):
     "body, fault, node",
     [
         ({"do": "inject", "order": {"fault": "slow_disk", "delay_ms": 1}}, "slow_disk", "az-b"),
-        ({"do": "impose", "order": {"fault": "loss", "az": ["az-a"], "share": 7}}, "loss", "az-c"),
+        ({"do": "inject", "order": {"fault": "loss", "az": ["az-a"], "share": 7}}, "loss", "az-c"),
         ({"do": "halt", "how": "pause", "for_ms": 1}, "pause", "az-c"),
         ({"do": "heal"}, "heal", "az-b"),
     ],

@@ -2014,10 +2014,7 @@ pub struct ReplicateFrame {
     /// Asks the peer to send a large probe to this node.
     #[prost(uint64, tag = "8")]
     pub test_link_to: u64,
-    /// That probe only has to exceed a packet.
-    #[prost(bool, tag = "9")]
-    pub is_small_test: bool,
-    /// The time after which that probe is given up. Older releases leave it out.
+    /// The time after which that probe is given up.
     #[prost(uint64, tag = "10")]
     pub test_micros_max: u64,
     /// In the place of `append`: asks for the replica's `vote` and `read_index`, to confirm a read.
@@ -2039,7 +2036,7 @@ pub struct Pulse {
     /// The sender's data for this peer makes no progress, so the peer should test its own links.
     #[prost(bool, tag = "4")]
     pub is_waiting: bool,
-    /// The bytes that the sender has received from this peer on their direct link. Older releases leave it out.
+    /// The bytes that the sender has received from this peer on their direct link.
     #[prost(uint64, optional, tag = "5")]
     pub received_bytes: ::core::option::Option<u64>,
     /// The sender's process gets too little CPU time to keep its timers.
@@ -2107,7 +2104,7 @@ pub struct AppendAnswer {
     /// To a vote or pre-vote.
     #[prost(message, optional, tag = "6")]
     pub voted: ::core::option::Option<VoteAnswer>,
-    /// To a pulse: this node needs no leader for a closed shard. An older program does.
+    /// To a pulse: this node needs no leader for a closed shard. Release 0.9.2 still reads it.
     #[prost(bool, tag = "7")]
     pub knows_dormancy: bool,
     /// To a pulse: how much this node has written.
@@ -2122,19 +2119,16 @@ pub struct AppendAnswer {
     /// To a pulse: the nodes that have just responded to this one over a direct link, so that it can relay to them.
     #[prost(uint64, repeated, tag = "11")]
     pub reaches: ::prost::alloc::vec::Vec<u64>,
-    /// To test_link_to: whether the probe returned quickly.
-    #[prost(bool, optional, tag = "12")]
-    pub is_link_fast: ::core::option::Option<bool>,
     /// To a pulse: its links are much worse than those between the other zones.
     #[prost(bool, tag = "13")]
     pub gives_way: bool,
-    /// To test_link_to: how long the probe took, if it arrived. Older releases leave it out.
+    /// To test_link_to: how long the probe took, if it arrived.
     #[prost(uint64, optional, tag = "14")]
     pub probe_micros: ::core::option::Option<u64>,
     /// To asks_for_sample: the commit index, from a leader that forms a quorum with the sender.
     #[prost(uint64, optional, tag = "15")]
     pub read_index: ::core::option::Option<u64>,
-    /// To a pulse: this node is out of service, for whatever reason. Older releases leave it out.
+    /// To a pulse: this node is out of service, for whatever reason.
     #[prost(bool, tag = "16")]
     pub is_out_of_service: bool,
 }
@@ -2609,31 +2603,7 @@ pub mod raft_client {
             self.inner.unary(req, path, codec).await
         }
         /// A checkpoint for a replica that cannot read its log, when no replica must still hold the damaged entries.
-        pub async fn fetch_checkpoint(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GroupPosition>,
-        ) -> std::result::Result<
-            tonic::Response<super::GroupCheckpoint>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/tristream.v1.Raft/FetchCheckpoint",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tristream.v1.Raft", "FetchCheckpoint"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The same in pieces, as in InstallSnapshotInPieces.
+        /// It comes in pieces, as in InstallSnapshotInPieces.
         pub async fn fetch_checkpoint_in_pieces(
             &mut self,
             request: impl tonic::IntoRequest<super::GroupPosition>,
@@ -2725,18 +2695,14 @@ pub mod raft_server {
             &self,
             request: tonic::Request<super::GroupIndexes>,
         ) -> std::result::Result<tonic::Response<super::GroupEntries>, tonic::Status>;
-        /// A checkpoint for a replica that cannot read its log, when no replica must still hold the damaged entries.
-        async fn fetch_checkpoint(
-            &self,
-            request: tonic::Request<super::GroupPosition>,
-        ) -> std::result::Result<tonic::Response<super::GroupCheckpoint>, tonic::Status>;
         /// Server streaming response type for the FetchCheckpointInPieces method.
         type FetchCheckpointInPiecesStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::GroupCheckpoint, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
-        /// The same in pieces, as in InstallSnapshotInPieces.
+        /// A checkpoint for a replica that cannot read its log, when no replica must still hold the damaged entries.
+        /// It comes in pieces, as in InstallSnapshotInPieces.
         async fn fetch_checkpoint_in_pieces(
             &self,
             request: tonic::Request<super::GroupPosition>,
@@ -3161,49 +3127,6 @@ pub mod raft_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchEntriesSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/tristream.v1.Raft/FetchCheckpoint" => {
-                    #[allow(non_camel_case_types)]
-                    struct FetchCheckpointSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::GroupPosition>
-                    for FetchCheckpointSvc<T> {
-                        type Response = super::GroupCheckpoint;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GroupPosition>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::fetch_checkpoint(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = FetchCheckpointSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -7,7 +7,6 @@ use tokio_util::sync::CancellationToken;
 use tristream_cli::endpoints::connect;
 use tristream_client::domain::StreamName;
 use tristream_client::{Access, Client, Error, GroupOptions, Options, Start};
-use tristream_jobs::extras::Extras;
 use tristream_jobs::mapping::{Mapping, OnFailure};
 use tristream_jobs::{Job, Plan};
 
@@ -59,7 +58,6 @@ impl Order {
         let settings = &self.setup.settings;
         let unsupported = |why| Trouble::new("Worker.Unsupported", why);
         let plan = job.plan().map_err(unsupported)?;
-        let extras = job.extras().map_err(unsupported)?;
         if !plan.is_enabled() {
             stop.cancelled().await;
             return Ok(());
@@ -67,7 +65,7 @@ impl Order {
 
         settings
             .catalog
-            .check(&job.names().map_err(unsupported)?)
+            .check(&plan.names())
             .map_err(|why| Trouble::new("Worker.NotListed", why))?;
         if !self.denial.is_empty() {
             return Err(Trouble::new("Role.AccessDenied", &self.denial));
@@ -83,24 +81,18 @@ impl Order {
 
         let unlisted = || Trouble::new("Worker.NotListed", "a name is not listed");
         let work: Arc<dyn Work> = match plan {
-            Plan::Mapping(mapping) => Arc::new(
-                self.handler(mapping, extras, role, &client, &mut options).ok_or_else(unlisted)?,
-            ),
-            Plan::Delivery(delivery) => {
+            Plan::Mapping(mapping) => {
+                Arc::new(self.handler(mapping, role, &client, &mut options).ok_or_else(unlisted)?)
+            }
+            Plan::Delivery(mut delivery) => {
                 options.batch_bytes_max = delivery.buffer_bytes;
                 options.batch_window = delivery.buffer_time;
                 options.batch_records_max = usize::MAX;
-                if let Some(channel) = extras.channel {
-                    Arc::new(ChannelWork::new(
-                        job,
-                        *delivery,
-                        channel,
-                        extras.kms_key.as_deref(),
-                        settings,
-                    )?)
+                if let Some(channel) = delivery.channel.take() {
+                    Arc::new(ChannelWork::new(job, *delivery, channel, settings)?)
                 } else {
                     let mut firehose =
-                        Firehose::new(job, *delivery, extras, settings).ok_or_else(unlisted)?;
+                        Firehose::new(job, *delivery, settings).ok_or_else(unlisted)?;
                     firehose.prepare(settings).await?;
                     Arc::new(firehose)
                 }
@@ -146,22 +138,19 @@ impl Order {
     fn handler(
         &self,
         mapping: Mapping,
-        extras: Extras,
         role: Option<String>,
         client: &Client,
         options: &mut GroupOptions,
     ) -> Option<Handler> {
         let job = &self.job;
         let settings = &self.setup.settings;
-        let factor = extras.lanes.unwrap_or(1);
+        let factor = mapping.lanes;
         options.batch_records_max = mapping.batch_size * factor;
         options.batch_window = mapping.window;
         options.batch_bytes_max = mapping::BATCH_BYTES_MAX * factor;
         let sink = match mapping.on_failure {
-            None => match extras.failure_queue {
-                Some(arn) => Some(Sink::Queue(settings.queues.get(&arn)?.clone())),
-                None => None,
-            },
+            None => None,
+            Some(OnFailure::Queue(arn)) => Some(Sink::Queue(settings.queues.get(&arn)?.clone())),
             Some(OnFailure::Bucket(name)) => Some(Sink::Bucket(settings.bucket(&name)?)),
             Some(OnFailure::Stream(arn)) => {
                 let name = arn.split('/').nth(1)?.parse().ok()?;

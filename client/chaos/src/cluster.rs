@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tristream_checker::history::{Census, Replica};
 use tristream_checker::promises::three_copies_again::flaw;
@@ -55,7 +55,7 @@ pub(crate) struct Node {
 #[derive(Default, Deserialize)]
 pub(crate) struct Listing {
     pub(crate) faults: Vec<Value>,
-    /// `None` from a node that is starting, is embedded, or has an older version.
+    /// `None` from a node that is starting, or is embedded.
     pub(crate) process: Option<Life>,
 }
 
@@ -217,22 +217,6 @@ impl Cluster {
 
     pub(crate) async fn inject(&self, node: &Node, order: String) -> anyhow::Result<Response> {
         node.port.faults(Method::POST, "", self.token.as_deref(), order).await
-    }
-
-    /// Fails if a node's release lacks this fault. Every release refuses a fault of 0 ms, but looks
-    /// at its name first.
-    pub(crate) async fn ensure_known(&self, kind: tristream_faults::Kind) -> anyhow::Result<()> {
-        let order = json!({ "fault": kind, "for_ms": 0 });
-        for node in &self.nodes {
-            let refusal = self.inject(node, order.to_string()).await?.body;
-            let why = refusal["error"].as_str().unwrap_or_default();
-            ensure!(
-                !why.starts_with("unknown variant"),
-                "{} runs an older release, which lacks the fault {kind}: upgrade it",
-                node.name
-            );
-        }
-        Ok(())
     }
 
     pub(crate) async fn heal(&self, node: &Node, id: u64) -> anyhow::Result<Response> {

@@ -358,7 +358,6 @@ async fn check_plan(arguments: &Arguments, plan: &Plan, cluster: &Cluster) -> an
             cluster.has_archive || kind != Kind::ArchiveOutage,
             "{kind} needs an archive: start the cluster with --archive"
         );
-        cluster.ensure_known(kind).await?;
         warnings.extend(kind.warning());
     }
 

@@ -44,7 +44,7 @@ use tristream_cli::{NAME, screen};
 
 pub use cluster::Cluster;
 pub use command::minutes;
-pub use plan::fault::Kind;
+pub use plan::fault::Action;
 pub use plan::schedule::Plan;
 pub use plan::script::Script;
 pub use port::Port;

@@ -22,7 +22,7 @@ use tristream_checker::report::Costs;
 use tristream_client::domain::Durability;
 use tristream_client::recording::Finding;
 
-use crate::plan::fault::Kind;
+use crate::plan::fault::Action;
 use crate::plan::promises::{DURABLE, HEALS, SERVES, SURVIVE};
 use crate::run::injected::Injected;
 use crate::run::observations::{Death, Foreign};
@@ -91,7 +91,7 @@ pub struct Report {
     /// Whether a signal ended them early.
     pub interrupted: bool,
     /// Faults by kind.
-    pub faults: BTreeMap<Kind, Count>,
+    pub faults: BTreeMap<Action, Count>,
     /// Faults by time.
     pub events: Vec<Injected>,
     /// Splits and merges that were completed.
@@ -142,7 +142,7 @@ pub struct Report {
 
 impl Report {
     pub(crate) fn new(seed: u64, durability: Durability, events: Vec<Injected>) -> Report {
-        let mut faults = BTreeMap::<Kind, Count>::new();
+        let mut faults = BTreeMap::<Action, Count>::new();
         let mut failures = Vec::new();
         for Injected { kind, hit, what, interrupted, .. } in &events {
             let count = faults.entry(*kind).or_default();

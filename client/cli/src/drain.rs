@@ -9,10 +9,9 @@ use std::time::Duration;
 use anyhow::{anyhow, bail, ensure};
 use serde_json::json;
 use tristream_proto::domain::NodeId;
-use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
+use tristream_proto::wire::ClusterStatusResponse as Status;
 
 use crate::endpoints::{Endpoints, explain};
-use crate::moves::CLUSTER_VERSION_MIN;
 use crate::waiting::{Waiting, first_shortfall};
 use crate::{screen, when};
 
@@ -74,7 +73,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         others.await.map_err(not_drained)?;
     }
 
-    check_supported(&waiting.node(name)?, args.end)?;
+    ensure!(
+        waiting.node(name)?.alive,
+        "{name} does not respond: see `tristream status`. A stopped node has no drain"
+    );
     set(if args.end { Duration::ZERO } else { args.time }).await?;
 
     let mut seconds = 0;
@@ -117,20 +119,4 @@ fn obstacle(earlier: &Status, now: &Status, az: &str) -> anyhow::Result<Option<S
         );
     }
     Ok(first_shortfall(earlier, now, Some(az)))
-}
-
-fn check_supported(node: &NodeStatus, is_end: bool) -> anyhow::Result<()> {
-    let name = node.name();
-    let version = &node.version;
-    ensure!(
-        node.alive,
-        "{name} does not respond: see `tristream status`. A stopped node has no drain"
-    );
-    let advice = ". The other nodes have caught up, so stop it with SIGTERM, which also transfers its leaderships";
-    ensure!(
-        node.cluster_version_max >= CLUSTER_VERSION_MIN,
-        "{name} runs release {version}, which cannot be drained{}",
-        if is_end { "" } else { advice }
-    );
-    Ok(())
 }

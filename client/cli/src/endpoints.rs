@@ -79,9 +79,10 @@ pub fn connect(
 /// Adds advice to an error: what the user can do next.
 pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
     let advice = match &error {
-        error if error.is_untimely() => return anyhow!(error.clone()),
-        error if error.is_denied() || error.is_untrusted() => endpoints.access_advice(),
-        error if error.is_unreachable() => format!(
+        Error::Denied(_) | Error::Unreachable { is_untrusted: true, .. } => {
+            endpoints.access_advice()
+        }
+        Error::Unreachable { .. } => format!(
             "is a cluster running at {}? Start one with `tristream up`, or specify yours with \
              --endpoint",
             endpoints.endpoints.join(", ")
@@ -100,7 +101,7 @@ pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
         Error::Throttled(_) => "send more slowly, or use more shards".to_owned(),
         Error::Protocol(_) => "do the nodes run the same version as this binary?".to_owned(),
         Error::Unknown(_) => "check whether it took effect before you repeat it".to_owned(),
-        Error::Invalid(_) | Error::NotLeader { .. } | Error::StaleMap(_) => {
+        Error::Invalid(_) | Error::Untimely(_) | Error::NotLeader { .. } | Error::StaleMap(_) => {
             return anyhow!(error);
         }
     };
@@ -110,7 +111,7 @@ pub fn explain(error: Error, endpoints: &Endpoints) -> anyhow::Error {
 /// Like [`explain`], for `tristream status`, which must not refer to itself.
 pub(super) fn explain_status(error: Error, endpoints: &Endpoints) -> anyhow::Error {
     match error {
-        Error::Unavailable(_) if !error.is_unreachable() && !error.is_untrusted() => {
+        Error::Unavailable(_) => {
             anyhow!("{error} (see /readyz on each node's Kinesis port, and its log)")
         }
         error => explain(error, endpoints),

@@ -123,7 +123,6 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         _ => args.endpoints.patient_client(CHANGE_TIME_MAX)?,
     };
     match execute(&client, args.command).await.map_err(anyhow::Error::downcast::<Error>) {
-        Err(Ok(error)) if error.is_denied() => Err(explain(error, &args.endpoints)),
         Ok(()) => Ok(ExitCode::SUCCESS),
         // These contain their own advice.
         Err(Ok(Error::Invalid(why))) => Err(anyhow!(screen::harmless(&why))),

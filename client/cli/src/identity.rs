@@ -77,7 +77,6 @@ impl Session {
     /// The usual advice for these kinds of error is about streams.
     fn explain(&self, error: Error) -> anyhow::Error {
         match error {
-            _ if error.is_denied() => explain(error, &self.flags.endpoints),
             Error::Invalid(why) | Error::AlreadyExists(why) | Error::LimitExceeded(why) => {
                 anyhow!(screen::harmless(&why))
             }

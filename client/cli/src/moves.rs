@@ -7,7 +7,6 @@ use std::num::NonZeroU64;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::ensure;
 use bytesize::ByteSize;
 use serde_json::json;
 use tristream_proto::wire::{ClusterStatusResponse as Status, MoveRoute, MoveStatus};
@@ -17,8 +16,6 @@ use crate::status::size;
 use crate::waiting::{Waiting, first_shortfall, has_grown, with_causes};
 use crate::{screen, when};
 
-/// The cluster version that introduced joins, moves and drains.
-pub(super) const CLUSTER_VERSION_MIN: u32 = 4;
 /// How many routes are listed in text.
 const ROUTES_MAX: usize = 12;
 const RATE_MIN: u64 = 1 << 20;
@@ -79,12 +76,6 @@ fn rate(text: &str) -> Result<Rate, String> {
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut waiting = Waiting::begin(&args.endpoints, args.timeout).await?;
     if let Some(Rate(rate)) = args.rate {
-        let version = waiting.status.cluster_version;
-        ensure!(
-            version >= CLUSTER_VERSION_MIN,
-            "--rate needs cluster version {CLUSTER_VERSION_MIN}, and this cluster has version {version}: upgrade \
-             all nodes first"
-        );
         let set = waiting.client.set_move_rate(rate).await;
         set.map_err(|error| waiting.explain(error, &args.endpoints))?;
         waiting.status.move_bytes_per_second = rate.map_or(0, NonZeroU64::get);

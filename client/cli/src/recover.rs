@@ -58,6 +58,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (address, client) = survivor(&args).await?;
     let failed = |error: Error| match error {
         Error::Invalid(why) | Error::Unavailable(why) => anyhow!("{why}. Nothing was changed"),
+        Error::Unreachable { .. } | Error::Denied(_) | Error::Untimely(_) => {
+            anyhow!("{error}. Nothing was changed")
+        }
         error => explain(error, &args.endpoints),
     };
     screen::say(format!("Asking the survivors through {address}"));

@@ -16,8 +16,6 @@ use crate::endpoints::Endpoints;
 use crate::waiting::Waiting;
 use crate::{moves, screen, when};
 
-/// The cluster version that introduced several nodes in a zone.
-const CLUSTER_VERSION_MIN: u32 = 7;
 /// A status may come from a node that has not heard of the removal yet, so it counts as cancelled
 /// only after this many in a row show the node as staying.
 const DENIALS_MAX: u32 = 10;
@@ -61,13 +59,7 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut waiting = Waiting::begin(&args.endpoints, args.timeout).await?;
     let node = waiting.node(&args.node)?;
-    let version = waiting.status.cluster_version;
     let name = node.name();
-    ensure!(
-        version >= CLUSTER_VERSION_MIN,
-        "removing a node needs cluster version {CLUSTER_VERSION_MIN}, and this cluster has version {version}: \
-         upgrade all nodes first"
-    );
     let begun = waiting.client.remove_node(name, args.cancel).await;
     begun.map_err(|error| waiting.explain(error, &args.endpoints))?;
     let (state, words) = if args.cancel {

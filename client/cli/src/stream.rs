@@ -221,7 +221,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn meant(client: &Client, name: &StreamName) -> Result<StreamName, Error> {
     match client.describe_stream(name).await {
         Ok(stream) => Ok(stream.name.clone()),
-        Err(error @ Error::Unavailable(_)) => Err(error),
+        Err(error @ (Error::Unavailable(_) | Error::Unreachable { .. })) => Err(error),
         Err(_) => Ok(name.clone()),
     }
 }
@@ -246,9 +246,8 @@ async fn delete(client: &Client, name: &StreamName) -> anyhow::Result<()> {
 
 /// A list changes nothing, so its outcome is never unknown.
 fn explain_unconfirmed(error: Error) -> anyhow::Error {
-    let is_cluster_reached = !error.is_unreachable() && !error.is_untrusted();
     match error {
-        Error::Unavailable(why) | Error::Unknown(why) if is_cluster_reached => anyhow::anyhow!(
+        Error::Unavailable(why) | Error::Unknown(why) => anyhow::anyhow!(
             "no majority has confirmed the list: {why} (see `tristream status`, or add \
              --allow-stale to list what one node knows)"
         ),

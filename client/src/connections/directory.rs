@@ -14,7 +14,7 @@ pub(super) struct Identity {
     /// Empty until the node has joined a cluster.
     pub(super) cluster: String,
     pub(super) zone: String,
-    /// 0 until the node has joined a cluster, and in releases up to 0.4.0.
+    /// 0 until the node has joined a cluster.
     pub(super) id: NodeId,
 }
 

@@ -30,7 +30,7 @@ use tonic::body::Body;
 use tonic::codegen::StdError;
 use tonic::codegen::http::{Request, Response};
 use tonic::transport::Endpoint;
-use tonic::{Code, ConnectError, Status};
+use tonic::{ConnectError, Status};
 use tower::Service;
 use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
@@ -39,6 +39,7 @@ use tristream_proto::wire::peer_client::PeerClient;
 use super::directory::{Directory, Identity};
 use crate::access::{Access, NodeChannel};
 use crate::connector::{Connection, Connector};
+use crate::error::Untrusted;
 use crate::error::{Error, root_cause};
 
 /// The time limit for the TLS handshake, and again for the probe. A longer connect timeout takes
@@ -53,6 +54,8 @@ type Opening = Shared<BoxFuture<'static, Result<Arc<Session>, Failure>>>;
 #[derive(Clone)]
 pub(super) enum Failure {
     Unreachable(String),
+    /// The client refused the node's certificate.
+    Untrusted(String),
     /// The node refused the probe because of the client's key.
     Denied(Status),
 }
@@ -78,7 +81,7 @@ pub(super) struct Session {
     channel: NodeChannel,
     /// What the node said about itself. It is `None` behind a proxy that does not pass the probe
     /// on.
-    identity: Option<Identity>,
+    identity: Identity,
     is_closed: Arc<AtomicBool>,
 }
 
@@ -124,6 +127,7 @@ impl Service<Request<Body>> for Route {
                     session.channel.clone().call(request).await
                 }
                 Err(Failure::Unreachable(why)) => Err(ConnectError(why.into()).into()),
+                Err(Failure::Untrusted(why)) => Err(ConnectError(Untrusted(why).into()).into()),
                 Err(Failure::Denied(status)) => Err(status.into()),
             }
         })
@@ -141,8 +145,7 @@ impl Link {
         }
 
         let is_same_node = |session: &Arc<Session>| {
-            let identity = session.identity.as_ref();
-            identity.is_some_and(|node| self.directory.lock().advertises(node, &self.address))
+            self.directory.lock().advertises(&session.identity, &self.address)
         };
         if let Some(session) = aliases.iter().filter_map(|it| it.established()).find(is_same_node) {
             if self.last_opened.lock().is_none_or(|last| last.elapsed() >= ADVERTISED_RETRY) {
@@ -159,7 +162,7 @@ impl Link {
             tokio::select! {
                 biased;
                 result = &mut advertised, if failure.is_none() => match result {
-                    Err(Failure::Unreachable(why)) => failure = Some(why),
+                    Err(failed @ (Failure::Unreachable(_) | Failure::Untrusted(_))) => failure = Some(failed),
                     other => return other,
                 },
                 Some(result) = attempts.next() => match result {
@@ -170,8 +173,11 @@ impl Link {
             }
         }
 
-        let why = failure.unwrap_or_default();
-        Err(Failure::Unreachable(format!("{why}, and no given address leads to this node")))
+        let mut failure = failure.unwrap_or(Failure::Unreachable(String::new()));
+        if let Failure::Unreachable(why) | Failure::Untrusted(why) = &mut failure {
+            why.push_str(", and no given address leads to this node");
+        }
+        Err(failure)
     }
 
     /// The connection, if it is open now.
@@ -188,7 +194,7 @@ impl Link {
                 Err(Failure::Unreachable("timed out while resolving or connecting".to_owned()))
             }),
         }?;
-        let Some(identity) = &session.identity else { return Ok(session) };
+        let identity = &session.identity;
         let verdict = self.directory.lock().check(&self.address, identity);
         // Drop the connection if the node was rejected or has not joined a cluster yet. In the
         // latter case the node refuses this call, and must identify itself again before the next
@@ -213,7 +219,7 @@ impl Link {
             let link = self.clone();
             let opening = async move {
                 let session = link.open().await;
-                let identity = session.as_ref().ok().and_then(|session| session.identity.as_ref());
+                let identity = session.as_ref().ok().map(|session| &session.identity);
                 let mut directory = link.directory.lock();
                 directory.reached(&link.address, identity);
                 let is_right =
@@ -235,7 +241,10 @@ impl Link {
         let timed_out = || Failure::Unreachable("timed out".to_owned());
         if let Some(access) = &self.access {
             let encrypted = timeout(limit, access.encrypt(inner)).await.map_err(|_| timed_out())?;
-            inner = encrypted.map_err(|error| Failure::Unreachable(error.to_string()))?;
+            inner = encrypted.map_err(|error| match error.downcast() {
+                Ok(Untrusted(why)) => Failure::Untrusted(why),
+                Err(other) => Failure::Unreachable(other.to_string()),
+            })?;
         }
 
         let is_closed = Arc::new(AtomicBool::new(false));
@@ -257,9 +266,8 @@ impl Link {
         let identity = match timeout(limit, probe).await {
             Ok(Ok(response)) => {
                 let wire::ProbeResponse { cluster, az, node, .. } = response.into_inner();
-                Some(Identity { cluster, zone: az, id: NodeId(node) })
+                Identity { cluster, zone: az, id: NodeId(node) }
             }
-            Ok(Err(status)) if status.code() == Code::Unimplemented => None,
             Ok(Err(status)) if Error::from_status(&status).is_denied() => {
                 return Err(Failure::Denied(status));
             }

@@ -149,7 +149,7 @@ impl Driver {
                 }
             }
             // A single record may be the cause, so retry in halves to store the valid ones.
-            Ended::Refused(error @ Error::Invalid(_)) if items.len() > 1 && !error.is_denied() => {
+            Ended::Refused(Error::Invalid(_)) if items.len() > 1 => {
                 let half = items.len() / 2;
                 items.iter_mut().for_each(|item| item.company_max = half);
                 self.lanes.put_back(shard, items, false);

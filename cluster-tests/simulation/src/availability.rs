@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 
 use rand::seq::IndexedRandom;
 use tristream_client::domain::{GroupId, NodeId};
-use tristream_state::metadata::cluster_version::NEWEST;
 
 use super::cluster::Cluster;
 use super::names::{AZS, name};
@@ -31,20 +30,12 @@ const BEHIND_MAX_MS: u64 = 6_000;
 /// it.
 const HANDOVER_MAX_MS: u64 = 10_000;
 
-/// Runs the phase, unless an upgrade is unfinished: an older node cannot relay, and the cluster
-/// version, which the tables and queues need, rises only when all nodes respond. `step` runs one
-/// tick.
+/// Runs the phase. `step` runs one tick.
 pub(super) fn check(
     cluster: &mut Cluster,
     probes: &Probes,
-    began_older: bool,
     mut step: impl FnMut(&mut Cluster) -> Result<(), String>,
 ) -> Result<(), String> {
-    let mut views = cluster.places.iter().filter_map(|place| place.window().view());
-    if began_older && !views.any(|view| view.cluster_version == NEWEST) {
-        return Ok(());
-    }
-
     let zone = faulty_zone(cluster);
     cluster.mend_all_but(zone);
     let begun = cluster.now();

@@ -21,6 +21,7 @@ use tristream_client::wire::subscribe_request::From as WireFrom;
 use tristream_client::{
     Client, Connection, Connector, Error, Options, Start, StreamDescription, StreamStatus,
 };
+use tristream_state::metadata::cluster_version::NEWEST;
 
 use super::board::{Board, Outcome, Phase, explicit_hash};
 use super::names::{AZS, given, peer_address};
@@ -230,7 +231,7 @@ pub(super) async fn auditor(board: Arc<Board>, reads_max: usize) -> turmoil::Res
             Err(_) => sleep(PAUSE).await,
         }
     };
-    board.count("cluster_version_raised", u64::from(status.cluster_version > 1));
+    board.count("cluster_version_raised", u64::from(status.cluster_version == NEWEST));
     board.count("dormant_groups", status.dormant_groups.len() as u64);
     board.count("terms", status.groups.iter().map(|group| group.term).sum());
 

@@ -74,7 +74,7 @@ async fn register(
     let consumer = json!({ "StreamARN": stream, "ConsumerName": READER });
     while board.phase() < Phase::Audit {
         sleep(PAUSE).await;
-        // An older program refuses it, and a call of unknown outcome may have done it.
+        // A call of unknown outcome may have done it.
         let node = random.random_range(0..3);
         let _ = call(node, "RegisterStreamConsumer", &consumer, None).await;
         let Ok(found) = call(node, "DescribeStreamConsumer", &consumer, None).await else {

@@ -10,11 +10,12 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tristream_base::disk::{Damage, SimulatedDisk};
-use tristream_base::faults::{Faults, Host, LocalKind};
+use tristream_base::faults::{Faults, Host};
 use tristream_base::identity::Identity;
 use tristream_base::metrics::Metrics;
 use tristream_base::world::World;
 use tristream_client::domain::{Durability, NodeId};
+use tristream_faults::Kind;
 use tristream_server::config::{Config, Log, NodeAddress, Placement, Raft};
 use tristream_server::node::Window;
 use tristream_server::node::{self, Node};
@@ -287,7 +288,7 @@ impl Place {
         process.close();
 
         if let Some(last) = node.faults().and_then(Faults::downtime_after_failed_sync) {
-            let _ = process.halt(LocalKind::Kill, last).await;
+            let _ = process.halt(Kind::Kill, last).await;
         }
         match failure {
             Some(reason) => Ended::Failed(reason),
@@ -367,7 +368,7 @@ impl Place {
             audit_stream: None,
             kms_endpoint: None,
             cluster_version_max: if self.is_older() {
-                cluster_version::FIRST
+                cluster_version::NEWEST - 1
             } else {
                 cluster_version::NEWEST
             },

@@ -118,7 +118,7 @@ pub struct Settings {
 
 impl Settings {
     pub(super) fn has_queue(&self) -> bool {
-        self.workloads.contains(&Workload::Queue) && self.older.is_empty() && !self.recovers()
+        self.workloads.contains(&Workload::Queue) && !self.recovers()
     }
 
     fn is_scenario(&self) -> bool {
@@ -433,9 +433,7 @@ fn phases(
         return Err(FOUND.to_owned());
     }
     if let Some(probes) = probes {
-        availability::check(cluster, probes, !settings.older.is_empty(), |cluster| {
-            step(cluster, board)
-        })?;
+        availability::check(cluster, probes, |cluster| step(cluster, board))?;
     }
 
     cluster.mend();
@@ -461,10 +459,7 @@ fn phases(
         board.enter(Phase::Audit);
         let unread = |_: &Cluster| (board.phase() != Phase::Done).then(|| board.waits_for());
         hope(cluster, board, WHOLE, AUDIT_MAX_MS, unread)?;
-        // A cluster has no tables while one of its nodes runs an older program.
-        if (!settings.workloads.is_empty() || settings.recovers())
-            && !cluster.places.iter().any(|place| place.is_older())
-        {
+        if !settings.workloads.is_empty() || settings.recovers() {
             hope(cluster, board, SERVED, SERVED_MAX_MS, |_| board.owed())?;
         }
         if cluster.archive.is_some() {

@@ -87,7 +87,7 @@ pub enum Workload {
     Table,
     /// Members of a native consumer group.
     Group,
-    /// Receivers of a queue. They do not run beside older programs, or when a majority is lost.
+    /// Receivers of a queue. They do not run when a majority is lost.
     Queue,
     /// An operator who gives the nodes a secret, and starts, rotates and stops encryption.
     Encryption,

@@ -17,7 +17,9 @@ use tristream_cluster_tests::clusters::secured::{self, Policy};
 use tristream_cluster_tests::clusters::{admin, binary};
 use tristream_cluster_tests::command;
 use tristream_server::config::Config;
-use tristream_state::metadata::cluster_version::{CONDITIONS, GROWTH, NEWEST};
+use tristream_state::metadata::cluster_version::GROWTH;
+
+use super::older_releases::upgrade_by_full_stop;
 
 const DEFAULT: &str = "000000000000";
 const OURS: &str = "111111111111";
@@ -185,7 +187,8 @@ async fn nodes_that_disagree_at_an_upgrade_keep_serving_until_the_owner_is_clear
     })
     .await?;
     cluster.create_stream("orders", 1).await?;
-    restart(&mut cluster, &[0, 1, 2], |config| config.cluster_version_max = NEWEST).await?;
+    upgrade_by_full_stop(&mut cluster, &[0, 1, 2]).await?;
+    cluster.wait_ready(&[0, 1, 2]).await?;
     wait_for_text(cluster.kinesis(0), "/admin/v1/cluster", "the nodes disagree on who owns")
         .await?;
     for (seat, account) in [OURS, DEFAULT, DEFAULT].into_iter().enumerate() {
@@ -280,31 +283,4 @@ async fn a_delivery_leaves_an_ordinary_stream_of_its_name_alone() -> anyhow::Res
     ensure!(run(&cluster, reuse).await.is_err(), "the delivery would read this stream");
     call("DeleteDeliveryStream", "own", &json!({}), "200 ").await?;
     run(&cluster, reuse).await.map(drop)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn conditional_changes_work_beside_a_node_that_does_not_know_them() -> anyhow::Result<()> {
-    let cluster = in_process::Cluster::start_with(Storage::Simulated, |config| {
-        if config.az == ZONES[0] {
-            config.cluster_version_max = CONDITIONS - 1;
-        }
-    })
-    .await?;
-    cluster.create_stream("orders", 1).await?;
-    let arn = format!("arn:aws:kinesis:us-east-1:{DEFAULT}:stream/orders");
-    let period = |hours: u32| json!({"StreamARN": arn, "RetentionPeriodHours": hours});
-    let mode = |mode| json!({"StreamARN": arn, "StreamModeDetails": {"StreamMode": mode}});
-    for (operation, input, status) in [
-        ("IncreaseStreamRetentionPeriod", period(72), 200),
-        ("IncreaseStreamRetentionPeriod", period(48), 400),
-        ("DecreaseStreamRetentionPeriod", period(48), 200),
-        ("UpdateStreamMode", mode("ON_DEMAND"), 200),
-        ("UpdateStreamMode", mode("PROVISIONED"), 200),
-        ("DeleteStream", json!({"StreamARN": arn}), 200),
-    ] {
-        let response = kinesis(cluster.kinesis(1), operation, &input, PATIENCE).await?;
-        ensure!(response.status == status, "{operation}: {}", response.body);
-    }
-    let is_gone = async || Ok(listed(cluster.kinesis(0)).await?.is_empty().then_some(()));
-    admin::wait("the older node to apply the deletion", PATIENCE, is_gone).await
 }

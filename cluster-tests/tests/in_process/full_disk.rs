@@ -266,21 +266,6 @@ async fn one_full_node_hands_over_stores_no_records_serves_reads_and_catches_up(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_full_node_stops_puts_while_a_node_may_be_unable_to_decline() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(Storage::Simulated, |config| {
-        config.log.reserve_bytes = Some(RESERVE_BYTES);
-        config.cluster_version_max = 7;
-    })
-    .await?;
-    cluster.create_stream(PROBED, 1).await?;
-    let client = cluster.client(&[0, 1, 2], hasty())?;
-    let follower = (cluster.leader(&[0, 1, 2], PROBED).await? + 1) % 3;
-    cluster.disk(follower).set_capacity(RESERVE_BYTES - 1);
-    puts_are_refused(&cluster, &client, &[follower]).await?;
-    new_streams_are_refused(&client).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn records_expire_on_a_full_node_that_no_trim_reaches() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(Storage::Simulated, |config| {
         config.log.reserve_bytes = Some(RESERVE_BYTES);

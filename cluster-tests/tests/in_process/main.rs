@@ -19,6 +19,7 @@ mod large_records;
 mod lost_files;
 mod monitoring;
 mod old_folder;
+mod older_releases;
 mod overload;
 mod panics;
 mod partition;

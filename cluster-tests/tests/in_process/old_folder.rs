@@ -1,12 +1,12 @@
-//! A node of release 0.4.0 that is started from an older copy of its directory. Such a node reports
-//! no marks, so it is not refused (`stale_directories.rs`), and only the leaders' alarm shows the
-//! loss.
+//! A node whose log has lost synced writes, although its file of marks knows nothing of it. Such a
+//! node is not refused (`stale_directories.rs`), and only the leaders' alarm shows the loss.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
 use tokio::time::Instant;
+use tristream_base::witness;
 use tristream_client::Options;
 use tristream_cluster_tests::clusters::admin;
 use tristream_cluster_tests::clusters::in_process::load::Load;
@@ -32,6 +32,29 @@ pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Starts the node on the directory `past`, with marks that hide the loss from its peers.
+pub(super) async fn go_back_unnoticed(
+    cluster: &mut Cluster,
+    seat: usize,
+    past: &Path,
+) -> anyhow::Result<()> {
+    // This start notes that the log had every block of which the peers were told.
+    cluster.stop(seat).await?;
+    cluster.wires().isolate(seat);
+    cluster.run(seat).await?;
+    let ready = cluster.node(seat).readiness();
+    let runs = async || ready.borrow().as_ref().is_err_and(|why| !why.contains("starting"));
+    wait_until("the node has opened its groups", runs).await?;
+    cluster.stop(seat).await?;
+    cluster.wires().rejoin(seat);
+
+    let dir = cluster.data_dir(seat);
+    std::fs::copy(dir.join(witness::FILE), past.join(witness::FILE))?;
+    std::fs::remove_dir_all(&dir)?;
+    std::fs::rename(past, &dir)?;
+    cluster.run(seat).await
 }
 
 /// Waits until these nodes have everything, as `tristream status` shows by its column LAG.
@@ -67,8 +90,7 @@ async fn is_whole(cluster: &Cluster) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_from_the_past_is_noticed_and_made_whole_by_new_leaders() -> anyhow::Result<()> {
-    let mut cluster =
-        Cluster::start_with(Storage::Real, |config| config.cluster_version_max = 3).await?;
+    let mut cluster = Cluster::start_with(Storage::Real, |_| {}).await?;
     cluster.create_stream(STREAM, 3).await?;
     let client = cluster.client(&[0, 1, 2], Options::default())?;
     let load = Load::start(&client, STREAM, "before", 4);
@@ -86,10 +108,7 @@ async fn a_folder_from_the_past_is_noticed_and_made_whole_by_new_leaders() -> an
     in_step(&cluster, &[1, 2, 3]).await?;
     ensure!((0..3).all(|seat| !warns(&cluster, seat)), "a restart is no loss of memory");
 
-    cluster.stop(PAST).await?;
-    std::fs::remove_dir_all(&dir)?;
-    std::fs::rename(&past, &dir)?;
-    cluster.run(PAST).await?;
+    go_back_unnoticed(&mut cluster, PAST, &past).await?;
     wait_until("a leader notices it", async || {
         counts(&cluster, 0).await || counts(&cluster, 1).await
     })

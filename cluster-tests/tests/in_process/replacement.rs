@@ -15,6 +15,8 @@ use tristream_cluster_tests::clusters::in_process::reading::{judge, read_whole};
 use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
 use tristream_server::config::Config;
 
+use super::older_releases::upgrade_by_full_stop;
+
 const STREAM: &str = "orders";
 
 fn stream() -> StreamName {
@@ -225,15 +227,7 @@ async fn a_cluster_that_lost_a_node_before_its_upgrade_is_repaired() -> anyhow::
     load.wait_acked(30).await?;
     let attempts = load.finish().await?;
     cluster.wipe(2).await?;
-    for seat in [2, 0, 1] {
-        cluster.stop(seat).await?;
-        cluster.config_mut(seat).cluster_version_max =
-            tristream_state::metadata::cluster_version::NEWEST;
-        cluster.run(seat).await?;
-        if seat == 0 {
-            waits_for(&cluster, 2, "support cluster version 4").await?;
-        }
-    }
+    upgrade_by_full_stop(&mut cluster, &[2, 0, 1]).await?;
     ensure!(cluster.wait_whole(2).await? == 4);
     judge_everywhere(&cluster, &attempts).await
 }

@@ -12,6 +12,8 @@ use tristream_cluster_tests::clients::raw_http::Answer;
 use tristream_cluster_tests::clusters::admin;
 use tristream_cluster_tests::clusters::in_process::{Cluster, PATIENCE, Storage, wait_until};
 
+use super::older_releases::upgrade_by_full_stop;
+
 fn is_error(answer: &Answer, status: u16, name: &str) -> anyhow::Result<()> {
     let body = answer.json()?;
     let is_named = body["__type"].as_str().is_some_and(|it| it.ends_with(name));
@@ -195,17 +197,15 @@ async fn full_tables_refuse_new_items_and_still_renew_leases() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tables_wait_until_every_node_is_upgraded() -> anyhow::Result<()> {
-    let mut cluster = Cluster::prepare(Storage::Simulated, |_| {})?;
-    cluster.config_mut(2).cluster_version_max = 3;
-    for seat in 0..3 {
-        cluster.run(seat).await?;
-    }
-    cluster.wait_ready(&[0, 1, 2]).await?;
+    let mut cluster =
+        Cluster::start_with(Storage::Simulated, |config| config.cluster_version_max = 3).await?;
+    cluster.create_stream("orders", 1).await?;
+    upgrade_by_full_stop(&mut cluster, &[0, 1]).await?;
+    cluster.wait_ready(&[0, 1]).await?;
     let refused = attempt(cluster.kinesis(0), "ListTables", &json!({}), &[]).await?;
     is_error(&refused, 503, "ServiceUnavailableException")?;
     ensure!(String::from_utf8(refused.body)?.contains("needs cluster version 5"));
 
-    cluster.stop(2).await?;
     cluster.config_mut(2).cluster_version_max = cluster.config(0).cluster_version_max;
     cluster.run(2).await?;
     leases::create(cluster.kinesis(0)).await

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tristream_api::http;
-use tristream_base::faults;
 use tristream_base::quotas::{Calls, Figures};
 use tristream_client::domain::limits;
+use tristream_faults::LAST_MAX;
 use tristream_raft as raft;
 use tristream_server::rpc;
 
@@ -176,7 +176,7 @@ fn other_figures_are_those_of_the_code() {
     }
     for (name, words) in [
         ("durability.md", format!("the newest {} entries", raft::RECEIPTS_MAX)),
-        ("faults.md", format!("{} at most)", faults::LAST_MAX.as_secs() / 60)),
+        ("faults.md", format!("{} at most)", LAST_MAX.as_secs() / 60)),
     ] {
         assert!(states(&page(name).text, &words), "{name} does not say {words:?}");
     }

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join_all;
 use serde_json::{Value, json};
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId, Shard, ShardId, StreamName};
@@ -82,26 +81,7 @@ impl Console {
             return Ok(self.family_here(&family));
         };
 
-        Ok(match self.account_at(place, family.path()).await {
-            Ok(account) => account,
-            Err(Absence::OldRelease) => self.family_at_old_node(place, &family).await,
-            Err(absence) => absence.into(),
-        })
-    }
-
-    /// An older release reports one log at a time, and no map, labels or votes.
-    async fn family_at_old_node(&self, place: usize, family: &Family) -> Value {
-        let view = self.parts.handles.router.view();
-        let mut requests = vec![];
-        for shard in family.shards_in(&view) {
-            requests.push(async move {
-                let log = self.log_tail_at(place, shard.group).await;
-                (shard.id.index(), log.unwrap_or_else(Value::from))
-            });
-        }
-
-        let logs = BTreeMap::from_iter(join_all(requests).await);
-        json!({ "cluster": self.parts.handles.router.members().cluster, "logs": logs })
+        Ok(self.account_at(place, family.path()).await.unwrap_or_else(Value::from))
     }
 
     fn family_here(&self, family: &Family) -> Value {

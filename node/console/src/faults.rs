@@ -12,9 +12,10 @@ use futures::future::join_all;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, StatusCode, request};
 use serde::Deserialize;
-use serde_json::{Value, json};
-use tristream_base::faults::{Halt, Host, LAST_MAX, Order, Processes};
+use serde_json::Value;
+use tristream_base::faults::{Halt, Host, Processes};
 use tristream_boxed::boxed;
+use tristream_faults::LAST_MAX;
 
 use super::{Console, Error};
 
@@ -25,12 +26,12 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 #[derive(Debug, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
 pub enum FaultOrder {
-    /// A fault of its messages.
-    Impose {
-        /// The zone.
-        az: String,
+    /// A fault of any kind, which the node injects itself.
+    Inject {
+        /// The zone. Without it, a fault of calls goes to all nodes.
+        az: Option<String>,
         /// The fault.
-        order: Order,
+        order: Value,
     },
     /// A fault of its process.
     Halt {
@@ -53,14 +54,6 @@ pub enum FaultOrder {
     },
 }
 
-/// A fault of any kind, which the node injects itself.
-#[derive(Deserialize)]
-#[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
-enum Injection {
-    /// Without `az`, into all nodes.
-    Inject { az: Option<String>, order: Value },
-}
-
 /// Why somebody may change faults.
 #[derive(Clone, Copy)]
 pub enum FaultRight<'a> {
@@ -71,20 +64,18 @@ pub enum FaultRight<'a> {
 }
 
 impl Console {
-    /// Carries out a [`FaultOrder`], or `{"do": "inject", "az": NAME, "order": FAULT}`.
-    #[boxed]
-    pub async fn any_fault(&self, order: Value, right: FaultRight<'_>) -> Result<(), Error> {
-        let invalid = |why: serde_json::Error| Error::Invalid(why.to_string());
-        if order["do"] != "inject" {
-            return self.fault(serde_json::from_value(order).map_err(invalid)?, right).await;
-        }
-        let Injection::Inject { az, order } = serde_json::from_value(order).map_err(invalid)?;
+    async fn inject(
+        &self,
+        az: Option<String>,
+        order: &Value,
+        right: FaultRight<'_>,
+    ) -> Result<(), Error> {
         let zones = match az {
             Some(az) => vec![self.place_of(&az)?],
             None if order.get("share").is_some() => (0..self.members().len()).collect(),
             None => return Err(Error::Invalid("this fault requires az".to_owned())),
         };
-        let all = zones.into_iter().map(|zone| self.impose(zone, &order, right));
+        let all = zones.into_iter().map(|zone| self.impose(zone, order, right));
         join_all(all).await.into_iter().collect()
     }
 
@@ -118,7 +109,7 @@ impl Console {
     pub async fn fault(&self, order: FaultOrder, right: FaultRight<'_>) -> Result<(), Error> {
         let zone = |az: &str| self.place_of(az);
         match order {
-            FaultOrder::Impose { az, order } => self.impose(zone(&az)?, &json!(order), right).await,
+            FaultOrder::Inject { az, order } => self.inject(az, &order, right).await,
             FaultOrder::Halt { az, how, for_ms } => {
                 self.halt(zone(&az)?, how, for_ms.map(Duration::from_millis)).await
             }

@@ -44,8 +44,6 @@ pub(super) enum Absence {
     NotOpen,
     #[error("does not respond")]
     Silent,
-    #[error("needs an upgrade to show its log")]
-    OldRelease,
     #[error("is starting or busy")]
     Busy,
     #[error("refuses to show its log")]
@@ -81,7 +79,6 @@ impl Console {
         };
         let account: Value = match response.await.map_err(|_| Absence::Silent)? {
             (StatusCode::OK, body) => serde_json::from_slice(&body).unwrap_or_default(),
-            (StatusCode::NOT_FOUND, _) => return Err(Absence::OldRelease),
             (StatusCode::SERVICE_UNAVAILABLE, _) => return Err(Absence::Busy),
             _ => return Err(Absence::Refused),
         };

@@ -48,10 +48,9 @@ impl Console {
         Some(Arc::new(report))
     }
 
-    /// Whether the places in a report mean the same nodes as here. An older release has three and
-    /// names none.
+    /// Whether the places in a report mean the same nodes as here.
     fn agrees_with(&self, report: &Report) -> bool {
-        report.names.is_empty() || report.names == self.names()
+        report.names == self.names()
     }
 
     /// Signs a request as a node, if this one has the secret.

@@ -46,8 +46,7 @@ pub(super) struct Health {
     pub(super) links: Vec<Option<Link>>,
     /// `None` unless it allows faults.
     pub(super) faults: Option<Vec<faults::Status>>,
-    /// The faults of its process, disk and calls, which an older release could not read among
-    /// `faults`.
+    /// The faults of its process, disk and calls.
     pub(super) local_faults: Vec<Value>,
     pub(super) warnings: Vec<String>,
     /// Its recent changes of health, newest first, each with its age in milliseconds.

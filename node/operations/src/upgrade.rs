@@ -39,23 +39,6 @@ fn awaits_first_rise(metadata: &metadata::Handle) -> bool {
     is_new && view.cluster_version == FIRST && metadata.cluster_version_max() > FIRST
 }
 
-/// Waits until a new cluster has its version, or turns out to have a node that speaks only the
-/// first.
-async fn await_version(router: &Router, metadata: &metadata::Handle) {
-    let mut views = metadata.watch();
-    while awaits_first_rise(metadata) {
-        let finds_older_node = async {
-            while !cluster_versions_max(router).await.contains(&Some(FIRST)) {
-                sleep(PAUSE_MIN * 4).await;
-            }
-        };
-        tokio::select! {
-            Ok(()) = views.changed() => {}
-            () = finds_older_node => break,
-        }
-    }
-}
-
 async fn run(handles: Arc<Handles>, metadata: metadata::Handle, agreement: Agreement) {
     let mut views = metadata.watch();
     let mut leader = metadata.watch_leader();
@@ -125,16 +108,8 @@ async fn versions_and_settings(
     router: &Router,
 ) -> Vec<(String, Option<u32>, Option<SharedSettings>)> {
     let row = |(member, found): (Member, Option<wire::ProbeResponse>)| {
-        let version = found.as_ref().map(|it| cluster_version::spoken(it.cluster_version_max));
+        let version = found.as_ref().map(|it| it.cluster_version_max);
         (member.name, version, found.and_then(|it| SharedSettings::from_json(&it.shared_settings)))
     };
     router.probe_others().await.into_iter().map(row).collect()
-}
-
-/// The newest cluster version that each other node speaks; `None` for one that does not answer
-/// as a node of this cluster.
-#[boxed]
-async fn cluster_versions_max(router: &Router) -> Vec<Option<u32>> {
-    let answers = router.probe_others().await.into_iter();
-    answers.map(|(_, answer)| Some(cluster_version::spoken(answer?.cluster_version_max))).collect()
 }

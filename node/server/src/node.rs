@@ -217,8 +217,7 @@ impl Node {
             copier.spawn(slots.handles.subscribe(), world.entropy.clone(), &tasks);
         }
         let recovery = services.recovery.clone();
-        let others: Vec<String> = config.others().map(|node| node.peer.clone()).collect();
-        rpc::serve(peer_acceptor, services, &others, faults.clone(), &tasks);
+        rpc::serve(peer_acceptor, services, faults.clone(), &tasks);
 
         let warn_of_loopback =
             loopback::warn(config.clone(), kinesis, peer, clients_net.clone(), metrics.clone());

@@ -14,10 +14,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
-use tristream_base::faults::{Declined, Faults, Halt, Host, LocalKind};
+use tristream_base::faults::{Declined, Faults, Halt, Host};
 use tristream_cli::own_halt::{self, Life, OwnProcess};
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{FaultToken, Siblings, pid_file};
+use tristream_faults::Kind;
 use tristream_server::config::Config;
 use tristream_server::node::Node;
 
@@ -110,35 +111,33 @@ impl Halts {
 }
 
 impl Host for Halts {
-    fn check(&self, kind: LocalKind) -> Result<(), Declined> {
+    fn check(&self, kind: Kind) -> Result<(), Declined> {
         if kind.destroys() && Siblings::of(&self.config.data_dir).is_some_and(|it| it.is_wiping()) {
             return Err(Declined::NotNow("another wipe is in progress".to_owned()));
         }
         Ok(())
     }
 
-    fn halt(&self, kind: LocalKind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>> {
+    fn halt(&self, kind: Kind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             Life::count_halt();
             let process = self.process();
             let is_marked = || match kind {
-                LocalKind::Kill | LocalKind::PowerLoss | LocalKind::TornWrite => {
-                    process.mark_down(last).is_ok()
-                }
-                LocalKind::Wipe => process.mark_wiped(last).is_ok(),
+                Kind::Kill | Kind::PowerLoss | Kind::TornWrite => process.mark_down(last).is_ok(),
+                Kind::Wipe => process.mark_wiped(last).is_ok(),
                 _ => false,
             };
             if !self.is_under_up() && is_marked() {
                 self.replace_process(restart::at_once);
             }
             match kind {
-                LocalKind::Kill => process.kill(last),
+                Kind::Kill => process.kill(last),
                 // Its disk is off, so the node must end even if it cannot be kept down.
-                LocalKind::PowerLoss | LocalKind::TornWrite => {
+                Kind::PowerLoss | Kind::TornWrite => {
                     process.kill(last).or_else(|_| std::process::exit(137))
                 }
-                LocalKind::Pause => process.pause(last).await,
-                LocalKind::Wipe => process.wipe(last).await,
+                Kind::Pause => process.pause(last).await,
+                Kind::Wipe => process.wipe(last).await,
                 _ => {
                     process.mark_down(last)?;
                     self.stop.notify_one();

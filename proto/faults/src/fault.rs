@@ -12,16 +12,12 @@ use tristream_proto::domain::StreamName;
 use crate::kind::{Kind, Scope};
 use crate::parameter::{DELAY_MAX, GRAY_BYTES_DEFAULT, LAST_DEFAULT, LAST_MAX};
 
-/// `tristream_base::faults` has released [`Kind`] under this name, and [`Fault`] as `LocalOrder`.
-type LocalKind = Kind;
-
-/// The request for a fault: a body of `POST /admin/v1/faults`. Absent members are not sent, because
-/// an older node refuses those that it does not know.
+/// The request for a fault: a body of `POST /admin/v1/faults`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fault {
     /// Which kind.
-    pub fault: LocalKind,
+    pub fault: Kind,
     /// The stream whose calls or records it affects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stream: Option<StreamName>,

@@ -180,7 +180,8 @@ impl Retries<'_> {
 
 impl Native {
     fn failure(&self, error: Error) -> Failure {
-        let lasts = matches!(error, Error::StreamNotFound(_) | Error::Invalid(_));
+        let lasts =
+            matches!(error, Error::StreamNotFound(_) | Error::Invalid(_)) || error.is_denied();
         let error = explain(error, &self.endpoints);
         if lasts { Failure::Lasting(error) } else { Failure::Passing(error) }
     }
@@ -237,7 +238,9 @@ async fn put(sink: &Native, unsent: &mut Vec<Record>) -> Result<Option<SequenceN
         let outcomes = client.put_batch(stream, unsent[..count].to_vec()).await;
 
         let next = match outcomes.iter().find_map(|it| it.as_ref().err()) {
-            Some(Error::Unknown(_) | Error::Unavailable(_)) => bytes.min(limit) / 8,
+            Some(Error::Unknown(_) | Error::Unavailable(_) | Error::Unreachable { .. }) => {
+                bytes.min(limit) / 8
+            }
             Some(_) => limit,
             // A retry has succeeded, perhaps only because an earlier attempt arrived late.
             None if begun.elapsed() > Options::default().attempt_timeout => limit / 2,

@@ -1,7 +1,7 @@
 //! Channels, the deliveries to S3 that the Kinesis API defines.
 //!
 //! A channel is stored as a delivery with a destination of its own, whose configuration is the
-//! input of CreateChannel with its defaults. Invariant: release 0.7.0 finds no plan in that.
+//! input of CreateChannel with its defaults.
 
 mod template;
 
@@ -12,9 +12,10 @@ use serde_json::{Value, json};
 use tristream_proto::domain::{Incarnation, Timestamp};
 
 pub use self::template::Template;
+use crate::delivery::kms_arn;
 use crate::delivery::{Bucket, Delivery, Target, bucket_name};
-use crate::extras::{Extras, kms_arn};
 use crate::prefix::Prefix;
+use crate::processing::Processing;
 use crate::{Fields, Invalid, Job, Kind, unsupported};
 
 pub(crate) const DESTINATION: &str = "Channel";
@@ -179,7 +180,7 @@ pub fn passes(job: &Job, filter: &Value) -> bool {
 }
 
 /// What a stored configuration means.
-pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid> {
+pub(crate) fn plan(configuration: &Value) -> Result<Delivery, Invalid> {
     let fields = Fields::new(configuration);
     let stream = Fields::new(&configuration[STREAMS][0]);
     let storage = fields.at(S3).at(STORAGE);
@@ -223,7 +224,7 @@ pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid>
     let kms_key = key.is_set().then(|| kms_arn(&key)).transpose()?;
 
     let prefix = Prefix::literal(channel.template.fixed_part());
-    let delivery = Delivery {
+    Ok(Delivery {
         source: Some((source.to_owned(), role.clone())),
         role,
         buffer_bytes: BUFFER_BYTES,
@@ -237,10 +238,12 @@ pub(crate) fn plan(configuration: &Value) -> Result<(Delivery, Extras), Invalid>
             prefix,
             is_gzip: compression == "GZIP",
             extension: None,
+            kms_key,
         },
         backup: None,
-    };
-    Ok((delivery, Extras { kms_key, channel: Some(channel), ..Extras::default() }))
+        processing: Processing::default(),
+        channel: Some(channel),
+    })
 }
 
 /// Sets the members of `changes`, at any depth, and keeps the others.

@@ -12,8 +12,9 @@ use serde_json::Value;
 use tristream_proto::domain::Timestamp;
 
 use crate::catalog::{Name, is_bucket, parse_url};
-use crate::extras::Extras;
+use crate::channel::Channel;
 use crate::prefix::{EXTENSION_BYTES_MAX, Prefix, utc};
+use crate::processing::Processing;
 use crate::{Fields, Invalid, copy, description, mapping, unsupported};
 
 const WEEKLY: &str = "-%G-w%V";
@@ -39,6 +40,10 @@ pub struct Delivery {
     pub bucket: Bucket,
     /// Where a copy of the source records goes.
     pub backup: Option<Bucket>,
+    /// How records are decompressed, split and partitioned.
+    pub processing: Processing,
+    /// The settings of a channel, which replace the keys, compression and error output above.
+    pub channel: Option<Channel>,
 }
 
 /// A Lambda processor.
@@ -65,6 +70,8 @@ pub struct Bucket {
     pub is_gzip: bool,
     /// Replaces `.gz` and `.parquet`.
     pub extension: Option<String>,
+    /// The KMS key under which the bucket encrypts the objects.
+    pub kms_key: Option<String>,
 }
 
 /// A destination.
@@ -183,9 +190,11 @@ impl Delivery {
             target,
             bucket,
             backup,
+            processing: Processing::new(kind, &fields)?,
+            channel: None,
         };
 
-        Extras::of_delivery(kind, &fields)?.check(&delivery, &fields)?;
+        delivery.processing.check(&delivery, &fields)?;
         Ok(delivery)
     }
 
@@ -206,6 +215,7 @@ impl Delivery {
         names.extend(buckets.map(|bucket| Name::Bucket(bucket.name.clone())));
         names.extend(self.transform.iter().map(|it| Name::Function(it.function.clone())));
         names.extend(schema.map(Name::Schema));
+        names.extend(self.channel.iter().map(|it| Name::Bucket(it.error_bucket.clone())));
         names
     }
 }
@@ -233,7 +243,14 @@ impl Bucket {
                 "must be a dot and fewer than {EXTENSION_BYTES_MAX} of the characters a-z 0-9 !-_.*'()"
             )));
         }
-        Ok(Bucket { name, prefix, error_prefix, is_gzip, extension: extension.map(str::to_owned) })
+        Ok(Bucket {
+            name,
+            prefix,
+            error_prefix,
+            is_gzip,
+            extension: extension.map(str::to_owned),
+            kms_key: kms_key(fields)?,
+        })
     }
 }
 
@@ -410,7 +427,7 @@ fn processors(fields: &Fields<'_>) -> Result<(Option<Transform>, Vec<u8>), Inval
                     return Err(parameter("Delimiter").invalid("must have at most 16 bytes"));
                 }
             }
-            // `Extras` reads or refuses the others.
+            // `Processing` reads or refuses the others.
             _ => {}
         }
     }
@@ -450,4 +467,18 @@ fn url(field: &Fields<'_>, may_have_query: bool) -> Result<String, Invalid> {
 
 fn seconds(field: &Fields<'_>, max: i64, default: i64) -> Result<Duration, Invalid> {
     Ok(Duration::from_secs(field.number(0..=max, default)? as u64))
+}
+
+fn kms_key(bucket: &Fields<'_>) -> Result<Option<String>, Invalid> {
+    let settings = bucket.at("EncryptionConfiguration").at("KMSEncryptionConfig");
+    settings.is_set().then(|| kms_arn(&settings.at("AWSKMSKeyARN"))).transpose()
+}
+
+pub(crate) fn kms_arn(field: &Fields<'_>) -> Result<String, Invalid> {
+    field.arn("kms", "")?;
+    let arn = field.required()?;
+    if arn.len() > 512 || !arn.chars().all(|c| c.is_ascii_alphanumeric() || ":/_-".contains(c)) {
+        return Err(field.invalid("must be at most 512 of a-z A-Z 0-9 : / _ -"));
+    }
+    Ok(arn.to_owned())
 }

@@ -7,8 +7,7 @@ use serde_json::Value;
 use tristream_proto::domain::{Incarnation, StreamName, Timestamp};
 
 use crate::catalog::{Catalog, Name};
-use crate::delivery::{Delivery, Processor, role};
-use crate::extras::Extras;
+use crate::delivery::{Delivery, role};
 use crate::mapping::{Mapping, OnFailure};
 use crate::{Fields, Invalid, channel};
 
@@ -77,50 +76,13 @@ impl Job {
     pub fn plan(&self) -> Result<Plan, Invalid> {
         Ok(match &self.kind {
             Kind::Delivery { configuration, .. } if self.is_channel() => {
-                Plan::Delivery(Box::new(channel::plan(configuration)?.0))
+                Plan::Delivery(Box::new(channel::plan(configuration)?))
             }
             Kind::Delivery { source, destination, configuration, .. } => {
                 Plan::Delivery(Box::new(Delivery::new(source, destination, configuration)?))
             }
             Kind::Mapping { configuration } => Plan::Mapping(Mapping::new(configuration)?),
         })
-    }
-
-    /// The settings that are not in its plan.
-    pub fn extras(&self) -> Result<Extras, Invalid> {
-        match &self.kind {
-            Kind::Delivery { configuration, .. } if self.is_channel() => {
-                Ok(channel::plan(configuration)?.1)
-            }
-            Kind::Delivery { destination, configuration, .. } => {
-                Extras::of_delivery(destination, &Fields::new(configuration))
-            }
-            Kind::Mapping { configuration } => Extras::of_mapping(&Fields::new(configuration)),
-        }
-    }
-
-    /// All that its plan and its extras name.
-    pub fn names(&self) -> Result<Vec<Name>, Invalid> {
-        let mut names = self.plan()?.names();
-        let extras = self.extras()?;
-        names.extend(extras.failure_queue.map(Name::Domain));
-        names.extend(extras.channel.map(|it| Name::Bucket(it.error_bucket)));
-        Ok(names)
-    }
-
-    /// Whether it has a setting that release 0.7.0 refuses. A node of that release does not check
-    /// the role of such a job.
-    pub fn is_extended(&self) -> Result<bool, Invalid> {
-        let mut is_extended = self.extras()? != Extras::default();
-        if let (Plan::Delivery(it), Kind::Delivery { configuration, .. }) =
-            (self.plan()?, &self.kind)
-        {
-            let mut buckets = [&it.bucket].into_iter().chain(&it.backup);
-            is_extended |= buckets.any(|it| it.prefix.is_extended || it.error_prefix.is_extended);
-            is_extended |= (Processor::all(&Fields::new(configuration))?.iter())
-                .any(|it| !matches!(it.kind, "Lambda" | "AppendDelimiterToRecord"));
-        }
-        Ok(is_extended)
     }
 
     /// The roles that a delivery names for its bucket and for its backup, where they are not its
@@ -197,8 +159,7 @@ impl Job {
         }
     }
 
-    /// The JSON that workers get. A channel has a kind of its own in it, so workers of release
-    /// 0.7.0 skip it.
+    /// The JSON that workers get. A channel has a kind of its own in it.
     pub fn to_order(&self) -> String {
         let mut order = serde_json::to_value(self).unwrap_or_default();
         order["kind"] = self.kind_name().into();
@@ -276,7 +237,6 @@ impl Plan {
         let put = |role: &Option<String>, bucket: &str, prefix: &str| {
             (role.clone(), "s3:PutObject", job.arn_of("s3", &format!("{bucket}/{prefix}*")))
         };
-        let extras = job.extras().unwrap_or_default();
 
         match self {
             Plan::Delivery(delivery) => {
@@ -286,13 +246,13 @@ impl Plan {
                 } else {
                     [None, None]
                 };
-                let puts = buckets.zip(&roles).flat_map(|(it, role)| {
+                let puts = buckets.clone().zip(&roles).flat_map(|(it, role)| {
                     [&it.prefix, &it.error_prefix]
                         .map(|prefix| put(role, &it.name, prefix.fixed_part()))
                 });
-                let errors = extras
-                    .channel
-                    .map(|it| put(&None, &it.error_bucket, it.error_prefix.fixed_part()));
+                let channel = delivery.channel.as_ref();
+                let errors =
+                    channel.map(|it| put(&None, &it.error_bucket, it.error_prefix.fixed_part()));
                 let puts = puts.chain(errors);
 
                 let deliver = |resource: String| {
@@ -311,17 +271,18 @@ impl Plan {
                     Name::Bucket(_) | Name::Schema(_) => None,
                 });
 
-                let keys = [extras.kms_key, extras.backup_kms_key].into_iter().zip(roles.clone());
+                let keys = buckets.map(|it| it.kms_key.clone()).zip(roles.clone());
                 let keys = keys.filter_map(|(key, role)| Some((role, "kms:GenerateDataKey", key?)));
                 puts.chain(others.map(|(action, arn)| (None, action, arn))).chain(keys).collect()
             }
             Plan::Mapping(Mapping { on_failure: Some(OnFailure::Bucket(bucket)), .. }) => {
                 vec![put(&None, bucket, "aws/lambda/")]
             }
-            Plan::Mapping(_) => Vec::from_iter(extras.failure_queue.map(|arn| {
+            Plan::Mapping(Mapping { on_failure: Some(OnFailure::Queue(arn)), .. }) => {
                 let is_topic = arn.split(':').nth(2) == Some("sns");
-                (None, if is_topic { "sns:Publish" } else { "sqs:SendMessage" }, arn)
-            })),
+                vec![(None, if is_topic { "sns:Publish" } else { "sqs:SendMessage" }, arn.clone())]
+            }
+            Plan::Mapping(_) => Vec::new(),
         }
     }
 

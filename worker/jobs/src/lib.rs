@@ -10,7 +10,7 @@
 //!  description  the same configuration as the API describes and updates it
 //!  mapping      a mapping's configuration -> `Mapping`           filter
 //!  channel      a channel's configuration -> `Delivery` and `Channel`
-//!  extras       further settings of jobs -> `Extras`
+//!  processing   what a delivery does to records -> `Processing`
 //!  catalog      the names that a worker's operator allows
 //!  value        converts a record's values exactly, or refuses   json
 //! ```
@@ -20,11 +20,11 @@ pub mod channel;
 pub mod copy;
 pub mod delivery;
 pub mod description;
-pub mod extras;
 pub mod filter;
 pub mod json;
 pub mod mapping;
 pub mod prefix;
+pub mod processing;
 pub mod value;
 
 mod fields;

@@ -6,7 +6,6 @@ use serde_json::Value;
 use tristream_proto::domain::Timestamp;
 
 use crate::catalog::{Name, is_queue};
-use crate::extras::Extras;
 use crate::filter::Filter;
 use crate::{Fields, Invalid, delivery, unsupported};
 
@@ -36,11 +35,13 @@ pub struct Mapping {
     pub start: Option<Timestamp>,
     /// The most records in an invocation.
     pub batch_size: usize,
+    /// How many invocations may run at a time for one shard (`ParallelizationFactor`).
+    pub lanes: usize,
     /// How long records wait for their batch to fill.
     pub window: Duration,
     /// How records are selected and retried.
     pub rules: Rules,
-    /// Where records go that are given up on, unless that is [`Extras::failure_queue`].
+    /// Where records go that are given up on.
     pub on_failure: Option<OnFailure>,
 }
 
@@ -80,6 +81,8 @@ pub enum OnFailure {
     Bucket(String),
     /// A stream, by its ARN.
     Stream(String),
+    /// An SQS queue or an SNS topic, by its ARN.
+    Queue(String),
 }
 
 impl Mapping {
@@ -87,7 +90,7 @@ impl Mapping {
     pub fn new(configuration: &Value) -> Result<Mapping, Invalid> {
         let fields = Fields::new(configuration);
         refuse_unsupported(&fields, configuration)?;
-        Extras::of_mapping(&fields)?;
+        let lanes = fields.at("ParallelizationFactor").number(1..=10, 1)? as usize;
         let source = fields.at("EventSourceArn");
         let is_consumer = source.arn("kinesis", "stream/")?.contains("/consumer/");
         fields.at("StartingPosition").required()?;
@@ -109,6 +112,7 @@ impl Mapping {
             is_enabled: fields.at("Enabled").flag()?.unwrap_or(true),
             start,
             batch_size: fields.at("BatchSize").number(1..=10_000, 100)? as usize,
+            lanes,
             window: Duration::from_secs(window as u64),
             rules: Rules::new(&fields, is_consumer)?,
             on_failure: on_failure(
@@ -119,8 +123,10 @@ impl Mapping {
 
     pub(crate) fn names(&self) -> Vec<Name> {
         let mut names = vec![Name::Function(self.function.clone())];
-        if let Some(OnFailure::Bucket(bucket)) = &self.on_failure {
-            names.push(Name::Bucket(bucket.clone()));
+        match &self.on_failure {
+            Some(OnFailure::Bucket(bucket)) => names.push(Name::Bucket(bucket.clone())),
+            Some(OnFailure::Queue(arn)) => names.push(Name::Domain(arn.clone())),
+            Some(OnFailure::Stream(_)) | None => {}
         }
         names
     }
@@ -156,7 +162,7 @@ fn on_failure(arn: &Fields<'_>) -> Result<Option<OnFailure>, Invalid> {
     match text.split(':').nth(2) {
         Some("s3") => Ok(Some(OnFailure::Bucket(delivery::bucket_name(arn)?))),
         Some("kinesis") => Ok(Some(OnFailure::Stream(text.to_owned()))),
-        _ if is_queue(text) => Ok(None),
+        _ if is_queue(text) => Ok(Some(OnFailure::Queue(text.to_owned()))),
         _ => Err(arn.invalid(
             "must be the ARN of a bucket, a stream, or a standard SQS queue or SNS topic",
         )),

@@ -32,12 +32,12 @@ impl Plan {
         };
 
         let mut all = Vec::new();
-        match (self, job.extras().unwrap_or_default().channel) {
-            (Plan::Delivery(delivery), Some(channel)) => {
+        match self {
+            Plan::Delivery(delivery) if let Some(channel) = &delivery.channel => {
                 all.push(within(&delivery.bucket.name, channel.template.shape()));
                 all.extend(errors(&channel.error_bucket, &channel.error_prefix));
             }
-            (Plan::Delivery(delivery), None) => {
+            Plan::Delivery(delivery) => {
                 let parquet =
                     matches!(delivery.target, Target::Bucket(Some(_))).then_some(".parquet");
                 for it in [&delivery.bucket].into_iter().chain(&delivery.backup) {
@@ -48,11 +48,11 @@ impl Plan {
                     all.extend(errors(&it.name, &it.error_prefix));
                 }
             }
-            (Plan::Mapping(Mapping { on_failure: Some(OnFailure::Bucket(bucket)), .. }), _) => {
+            Plan::Mapping(Mapping { on_failure: Some(OnFailure::Bucket(bucket)), .. }) => {
                 let start = format!("aws/lambda/{}/shardId-", job.name);
                 all.push(within(bucket, vec![(start, "0123456789/-T."), ("-".into(), ID)]));
             }
-            (Plan::Mapping(_), _) => {}
+            Plan::Mapping(_) => {}
         }
 
         all

@@ -28,8 +28,6 @@ const SAMPLE_TIME: Timestamp = Timestamp(1_790_812_799_999);
 pub struct Prefix {
     pieces: Vec<Piece>,
     zone: Tz,
-    /// Whether release 0.7.0 refuses it.
-    pub(crate) is_extended: bool,
 }
 
 /// Where the value of a partition key comes from.
@@ -59,7 +57,7 @@ impl Prefix {
 
     /// Exactly this text, which the caller has checked.
     pub(crate) fn literal(text: &str) -> Prefix {
-        Prefix { pieces: vec![Piece::Text(text.to_owned())], zone: Tz::UTC, is_extended: true }
+        Prefix { pieces: vec![Piece::Text(text.to_owned())], zone: Tz::UTC }
     }
 
     pub(crate) fn pair_in(
@@ -166,7 +164,7 @@ impl Prefix {
         // These differ in the month, the weekday, the half of the day and daylight saving time.
         let samples = [0, 2_400, 2_412].map(|hours: u64| {
             let at = utc(Timestamp(SAMPLE_TIME.0 + hours * 3_600_000)).with_timezone(&self.zone);
-            time::format(pattern, &at).unwrap_or_default().0
+            time::format(pattern, &at).unwrap_or_default()
         });
         let is_digit = |c: char| c.is_ascii_digit();
         let mut shape = Shape::new();
@@ -194,7 +192,7 @@ impl Prefix {
         for piece in &self.pieces {
             match piece {
                 Piece::Text(text) => out += text,
-                Piece::Time(pattern) => out += &time::format(pattern, &time).unwrap_or_default().0,
+                Piece::Time(pattern) => out += &time::format(pattern, &time).unwrap_or_default(),
                 Piece::ErrorType => out += error_type,
                 Piece::Key(..) => push_value(&mut out, values.next().map_or("_", String::as_str)),
                 Piece::Random => {
@@ -210,23 +208,19 @@ impl Prefix {
         if !pieces.iter().any(|piece| matches!(piece, Piece::Time(_) | Piece::Key(..))) {
             pieces.push(Piece::Time(HOURLY.to_owned()));
         }
-        let mut is_extended = zone != Tz::UTC;
         let sample = utc(SAMPLE_TIME).with_timezone(&zone);
         for (at, piece) in pieces.iter_mut().enumerate() {
             match piece {
                 // Neither a directory nor the S3 client can represent an empty segment.
                 Piece::Text(text) => {
-                    let length = text.len();
                     let mut previous = (at == 0).then_some('/');
                     text.retain(|c| previous.replace(c) != Some('/') || c != '/');
-                    is_extended |= text.len() < length;
                 }
-                Piece::Time(pattern) => is_extended |= time::format(pattern, &sample)?.1,
-                Piece::Key(..) => is_extended = true,
+                Piece::Time(pattern) => drop(time::format(pattern, &sample)?),
                 _ => {}
             }
         }
-        let prefix = Prefix { pieces, zone, is_extended };
+        let prefix = Prefix { pieces, zone };
         check(&prefix.expand(SAMPLE_TIME, 0, "AmazonOpenSearchService-failed"), member)?;
         Ok(prefix)
     }

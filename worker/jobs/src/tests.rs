@@ -69,12 +69,12 @@ fn time_fields_are_those_of_java() {
         let pair =
             Prefix::pair_in(zone.parse().unwrap(), &format!("!{{timestamp:{pattern}}}"), "e/");
         let prefix = pair.unwrap().0;
-        assert_eq!((&*prefix.expand(TIME, 0, ""), prefix.is_extended), (expected, true));
+        assert_eq!(prefix.expand(TIME, 0, ""), expected);
     }
 }
 
 #[test]
-fn new_settings_are_recognized_and_need_their_permissions() {
+fn settings_need_their_permissions() {
     let job = |kind: &str, mut configuration: Value, more: Value| -> Job {
         description::update(&mut configuration, more);
         let stored = json!({"arn": "arn:aws:x:r:1:y", "name": "u", "stream": "s", "created": 1,
@@ -93,16 +93,16 @@ fn new_settings_are_recognized_and_need_their_permissions() {
         )
     };
     let key = json!({"KMSEncryptionConfig": {"AWSKMSKeyARN": "arn:aws:kms:r:1:key/k"}});
-    for (job, is_extended, action) in [
-        (delivery(json!({"Prefix": "a/", "CustomTimeZone": "UTC"})), false, "s3:PutObject"),
-        (delivery(json!({"ErrorOutputPrefix": "/a/"})), true, "s3:PutObject"),
-        (delivery(json!({"EncryptionConfiguration": key})), true, "kms:GenerateDataKey"),
-        (mapping("arn:aws:s3:::b"), false, "s3:PutObject"),
-        (mapping("arn:aws:sqs:r:1:q"), true, "sqs:SendMessage"),
-        (mapping("arn:aws:sns:r:1:t"), true, "sns:Publish"),
+    for (job, action) in [
+        (delivery(json!({"Prefix": "a/", "CustomTimeZone": "UTC"})), "s3:PutObject"),
+        (delivery(json!({"ErrorOutputPrefix": "/a/"})), "s3:PutObject"),
+        (delivery(json!({"EncryptionConfiguration": key})), "kms:GenerateDataKey"),
+        (mapping("arn:aws:s3:::b"), "s3:PutObject"),
+        (mapping("arn:aws:sqs:r:1:q"), "sqs:SendMessage"),
+        (mapping("arn:aws:sns:r:1:t"), "sns:Publish"),
     ] {
         let needed = job.plan().unwrap().permissions(&job, &Catalog::default()).pop().unwrap().0;
-        assert_eq!((job.is_extended(), needed), (Ok(is_extended), action), "{job:?}");
+        assert_eq!(needed, action, "{job:?}");
     }
 }
 

@@ -245,7 +245,7 @@ impl Source for Remote<'_> {
         let mut refusals = 0;
         loop {
             match self.attempt(shard, start).await {
-                Err(error @ Error::Invalid(_)) if !error.is_denied() && refusals < REFUSALS_MAX => {
+                Err(Error::Invalid(_)) if refusals < REFUSALS_MAX => {
                     let map = self.map().await?;
                     // A map that is merely too old for the shard has an open ancestor of it, with a
                     // lower ID.

@@ -36,13 +36,13 @@ impl ChannelWork {
         job: &Job,
         Delivery { bucket: form, delimiter, .. }: Delivery,
         channel: Channel,
-        kms_key: Option<&str>,
         settings: &Settings,
     ) -> Result<ChannelWork, Trouble> {
         let unlisted = || Trouble::new("Worker.NotListed", "a bucket is not listed");
+        let kms_key = form.kms_key.clone();
         let prepare = |bucket: Bucket, owner: &str, class| {
             let bucket = bucket.with_owner_and_class(owner, class)?;
-            match kms_key {
+            match &kms_key {
                 Some(key) if !settings.ignores_kms_keys => bucket.with_kms_key(key),
                 _ => Ok(bucket),
             }

@@ -8,8 +8,8 @@ use std::io::Read;
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
 use tristream_client::UserRecord;
-use tristream_jobs::extras::{Extras, Split};
 use tristream_jobs::json::{Json, Kind};
+use tristream_jobs::processing::{Processing, Split};
 
 use super::Rejected;
 use crate::progress::Trouble;
@@ -34,8 +34,11 @@ pub(super) struct Part {
 }
 
 /// Takes the records of the next part from `rest`.
-pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRecord>) -> Part {
-    if !extras.decompresses && extras.split.is_none() {
+pub(super) fn next_part(
+    processing: &Processing,
+    rest: &mut impl Iterator<Item = UserRecord>,
+) -> Part {
+    if !processing.decompresses && processing.split.is_none() {
         return Part { records: rest.collect(), ..Part::default() };
     }
 
@@ -45,7 +48,7 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
         && let Some(record) = rest.next()
     {
         let reject = |code, why: String| Rejected::new(&record, Trouble::new(code, why));
-        let texts = match decompress(extras, &record.data) {
+        let texts = match decompress(processing, &record.data) {
             Ok(texts) => texts,
             Err(why) => {
                 part.not_decompressed.push(reject("Decompression.Failed", why));
@@ -53,7 +56,7 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
             }
         };
 
-        match split(extras.split.as_ref(), &texts) {
+        match split(processing.split.as_ref(), &texts) {
             Err(why) => part.not_split.push(reject("DeAggregation.Failed", why)),
             Ok(pieces) => {
                 part.filtered += usize::from(pieces.is_empty());
@@ -73,8 +76,8 @@ pub(super) fn next_part(extras: &Extras, rest: &mut impl Iterator<Item = UserRec
 }
 
 /// The content of a record. Log messages stay separate if a query partitions them.
-fn decompress(extras: &Extras, data: &Bytes) -> Result<Vec<Bytes>, String> {
-    if !extras.decompresses {
+fn decompress(processing: &Processing, data: &Bytes) -> Result<Vec<Bytes>, String> {
+    if !processing.decompresses {
         return Ok(vec![data.clone()]);
     }
     let mut plain = Vec::new();
@@ -83,11 +86,11 @@ fn decompress(extras: &Extras, data: &Bytes) -> Result<Vec<Bytes>, String> {
     if read.map_err(|error| format!("the record is not GZIP: {error}"))? > RECORD_BYTES_MAX {
         return Err(format!("the record expands to more than {} MiB", RECORD_BYTES_MAX >> 20));
     }
-    if !extras.extracts_messages {
+    if !processing.extracts_messages {
         return Ok(vec![plain.into()]);
     }
     let lines = messages(&plain).ok_or("the record is not from CloudWatch Logs")?;
-    Ok(if extras.query.is_some() { lines } else { vec![lines.concat().into()] })
+    Ok(if processing.query.is_some() { lines } else { vec![lines.concat().into()] })
 }
 
 /// The messages in a record from CloudWatch Logs, each followed by a newline.

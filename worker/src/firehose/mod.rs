@@ -29,8 +29,8 @@ use tristream_client::{Batch, UserRecord};
 use tristream_jobs::Job;
 use tristream_jobs::catalog::Name;
 use tristream_jobs::delivery::{Delivery, Target};
-use tristream_jobs::extras::Extras;
 use tristream_jobs::prefix::KeySource;
+use tristream_jobs::processing::Processing;
 
 pub(crate) use self::channel::ChannelWork;
 use self::objects::{Objects, Place};
@@ -58,7 +58,7 @@ pub(crate) struct Firehose {
     objects: Objects,
     backup: Option<Objects>,
     transformer: Option<Transformer>,
-    extras: Arc<Extras>,
+    processing: Arc<Processing>,
     query: Option<Query>,
     turns: Semaphore,
     /// The epoch of each shard's last whole batch. The first batch of an epoch may be a repeat.
@@ -93,12 +93,7 @@ impl Work for Firehose {
 
 impl Firehose {
     /// `None` if the settings lack one of its names.
-    pub(crate) fn new(
-        job: &Job,
-        delivery: Delivery,
-        extras: Extras,
-        settings: &Settings,
-    ) -> Option<Firehose> {
+    pub(crate) fn new(job: &Job, delivery: Delivery, settings: &Settings) -> Option<Firehose> {
         let url = |url: &str| settings.urls.get(settings.catalog.url_for(url)?).cloned();
         let server = match &delivery.target {
             Target::Bucket(None) => Server::None,
@@ -121,7 +116,7 @@ impl Firehose {
         let source = delivery.source.map(|(arn, _)| arn);
         let keys = partitions::keys(&delivery.bucket.prefix, KeySource::Function);
         Some(Firehose {
-            extras: extras.into(),
+            processing: delivery.processing.into(),
             query: None,
             job: job.clone(),
             server,
@@ -148,15 +143,15 @@ impl Firehose {
     pub(crate) async fn prepare(&mut self, settings: &Settings) -> Result<(), Trouble> {
         self.objects.function_arn = self.transformer.as_ref().map(|it| it.function_arn.clone());
         let buckets = [&mut self.objects].into_iter().chain(&mut self.backup);
-        for (objects, key) in buckets.zip([&self.extras.kms_key, &self.extras.backup_kms_key]) {
-            if let Some(key) = key.as_ref()
+        for objects in buckets {
+            if let Some(key) = &objects.form.kms_key
                 && !settings.ignores_kms_keys
             {
                 objects.bucket = objects.bucket.clone().with_kms_key(key)?;
             }
         }
         let keys = partitions::keys(&self.objects.form.prefix, KeySource::Query);
-        if let Some(query) = self.extras.query.clone()
+        if let Some(query) = self.processing.query.clone()
             && !keys.is_empty()
         {
             self.query = Some(Query::new(query, keys).await?);
@@ -181,9 +176,9 @@ impl Firehose {
         let mut rest = records.into_iter();
         let mut number = 0;
         while !rest.as_slice().is_empty() {
-            let extras = self.extras.clone();
+            let processing = self.processing.clone();
             let part;
-            (part, rest) = compute(move || (decode::next_part(&extras, &mut rest), rest)).await;
+            (part, rest) = compute(move || (decode::next_part(&processing, &mut rest), rest)).await;
             self.deliver_part(batch, number, part, &mut counts, turn).await;
             number += 1;
         }

@@ -252,15 +252,18 @@ impl fmt::Display for Promise {
 
 #[cfg(test)]
 mod tests {
+    use tristream_faults::Kind;
+
     use tristream_checker::recording::{Case, Ruling};
 
     use super::*;
-    use crate::plan::fault::Kind;
+    use crate::plan::fault::Action;
     use crate::plan::promises::SURVIVE;
     use crate::run::injected::Injected;
 
     fn report(hits: [bool; 2], ruling: Ruling) -> Report {
-        let events = hits.map(|hit| Injected { hit, ..Injected::new(Kind::Kill, "", 0..0) });
+        let events =
+            hits.map(|hit| Injected { hit, ..Injected::new(Action::Fault(Kind::Kill), "", 0..0) });
         let case =
             Case { promise: SURVIVE, ruling, checked: 7, broken: 0, note: None, stories: vec![] };
         Report {
@@ -271,8 +274,11 @@ mod tests {
 
     #[test]
     fn an_interrupted_run_has_not_passed() {
-        let event =
-            Injected { hit: false, interrupted: true, ..Injected::new(Kind::Loss, "", 0..0) };
+        let event = Injected {
+            hit: false,
+            interrupted: true,
+            ..Injected::new(Action::Fault(Kind::Loss), "", 0..0)
+        };
         let report =
             Report { interrupted: true, ..Report::new(1, Default::default(), vec![event]) };
         assert!(report.is_clean());

@@ -1,109 +1,36 @@
-//! An event of a run, with the name under which the results count it. Pure.
+//! The events of a run, and the names under which the results count them. Pure.
 
 use serde::Serialize;
+use tristream_faults as faults;
 pub(crate) use tristream_faults::script::names;
 use tristream_faults::script::{Event, Member};
-use tristream_faults::{self as faults, Direction};
 
 use crate::cluster::Node;
 
-/// The name of a fault in the results. Some released names are finer than those of
-/// `tristream fault`.
+/// What an event does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
-    /// SIGKILL, then a restart.
-    Kill,
-    /// The process stands still, so a leader may not notice that another one was elected.
-    Pause,
-    /// A node is cut off from the other zones.
-    Isolate,
-    /// One direction between a node and other zones is cut.
-    OneWay,
-    /// A node is cut off from one zone.
-    Bridge,
-    /// Messages are slow.
-    Delay,
-    /// Messages and their connections are lost.
-    Loss,
-    /// A node loses its data, and a new one takes its place.
-    Wipe,
-    /// SIGKILL in two zones at once.
-    KillTwo,
-    /// A graceful stop, then a restart.
-    Terminate,
-    /// A disk is slow.
-    SlowDisk,
-    /// A disk completes nothing.
-    StalledDisk,
-    /// A disk has no space.
-    FullDisk,
-    /// A bit flips in a stored record of the run's stream.
-    FlipBit,
-    /// Not a fault: a shard of the run's stream is split.
+pub enum Action {
+    /// It splits a shard of the run's stream.
     Split,
-    /// No node can reach the archive.
-    ArchiveOutage,
-    /// SIGKILL, which also takes the writes that were not synced.
-    PowerLoss,
-    /// Links have a limited bandwidth.
-    NarrowLink,
-    /// Links pass only small messages.
-    GrayLink,
-    /// Any other fault, under its own name.
+    /// It injects a fault.
     #[serde(untagged)]
-    Other(faults::Kind),
+    Fault(faults::Kind),
 }
 
-impl Kind {
-    fn of(event: &Event) -> Kind {
-        let Some(fault) = event.fault() else { return Kind::Split };
-        let is_one_way = fault.direction.unwrap_or_default() != Direction::Both;
-        match fault.fault {
-            faults::Kind::Partition if is_one_way => Kind::OneWay,
-            faults::Kind::Partition if event.peer.is_some() => Kind::Bridge,
-            faults::Kind::Partition => Kind::Isolate,
-            faults::Kind::Stop => Kind::Terminate,
-            faults::Kind::Kill => Kind::Kill,
-            faults::Kind::Pause => Kind::Pause,
-            faults::Kind::Delay => Kind::Delay,
-            faults::Kind::Loss => Kind::Loss,
-            faults::Kind::Wipe => Kind::Wipe,
-            faults::Kind::SlowDisk => Kind::SlowDisk,
-            faults::Kind::StalledDisk => Kind::StalledDisk,
-            faults::Kind::FullDisk => Kind::FullDisk,
-            faults::Kind::FlipBit => Kind::FlipBit,
-            faults::Kind::ArchiveOutage => Kind::ArchiveOutage,
-            faults::Kind::PowerLoss => Kind::PowerLoss,
-            faults::Kind::NarrowLink => Kind::NarrowLink,
-            faults::Kind::GrayLink => Kind::GrayLink,
-            other => Kind::Other(other),
-        }
+impl Action {
+    pub(crate) fn of(event: &Event) -> Action {
+        event.kind().map_or(Action::Split, Action::Fault)
     }
 
     pub(crate) fn cuts_power(self) -> bool {
-        match self {
-            Kind::Other(kind) => kind.cuts_power(),
-            kind => kind == Kind::PowerLoss,
-        }
+        matches!(self, Action::Fault(kind) if kind.cuts_power())
     }
 }
 
-/// An event whose time counts from the start of its step.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Planned {
-    pub(crate) kind: Kind,
-    pub(crate) event: Event,
-}
-
-impl From<Event> for Planned {
-    fn from(event: Event) -> Planned {
-        Planned { kind: Kind::of(&event), event }
-    }
-}
-
-/// Faults that may overlap. The next step begins when all of them are over.
-pub(crate) type Step = Vec<Planned>;
+/// Events that may overlap, with times that count from the start of the step. The next step begins
+/// when all of them are over.
+pub(crate) type Step = Vec<Event>;
 
 pub(crate) type Part<'a> = faults::script::Part<'a, Node>;
 

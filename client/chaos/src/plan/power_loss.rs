@@ -10,28 +10,16 @@ use tristream_client::wire::ClusterStatusResponse as Status;
 use tristream_faults::script::{Event, Target};
 use tristream_faults::{Fault, Kind};
 
-use crate::plan::fault::Planned;
-
-/// The cluster version of the first release with the fault `power_loss`.
-const VERSION: u32 = 9;
-
 /// One zone returns late, so that a record on only its disk is lost too.
-pub(crate) fn fault(seed: u64) -> Planned {
+pub(crate) fn fault(seed: u64) -> Event {
     let lasts = |zone| Duration::from_secs(if seed % 3 == zone as u64 { 5 } else { 1 });
     let targets = (0..3).map(|zone| (Target::Zone(zone), lasts(zone))).collect();
     Event { at: Duration::from_secs(2), ..Event::inject(Fault::new(Kind::PowerLoss), targets) }
-        .into()
 }
 
 /// Why this cluster gets none.
 pub(crate) fn obstacle(status: &Status) -> Option<String> {
-    let version = status.cluster_version;
     let full = Durability::default().to_string();
-    if version < VERSION {
-        return Some(format!(
-            "a power loss needs cluster version {VERSION}, and this is {version}: upgrade every node"
-        ));
-    }
     // The level of the whole status also says `quorum-fsync` if the nodes disagree.
     let node = status.nodes.iter().find(|node| node.alive && node.durability != full)?;
     Some(format!(
@@ -48,9 +36,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_needs_full_durability_on_every_node_and_a_recent_version() {
+    fn it_needs_full_durability_on_every_node() {
         let levels = ["quorum-fsync", "quorum-memory", "leader-memory", ""];
-        for (case, cluster_version) in (0..64).flat_map(|it| [(it, 8), (it, 9), (it, 10)]) {
+        for case in 0..64 {
             let nodes = [case % 4, case / 4 % 4, case / 16].map(|level: usize| NodeStatus {
                 alive: true,
                 durability: levels[level].into(),
@@ -58,8 +46,8 @@ mod tests {
             });
             let nodes = nodes.into();
             let durability = levels[0].into();
-            let status = Status { nodes, cluster_version, durability, ..Default::default() };
-            assert_eq!(obstacle(&status).is_none(), case == 0 && cluster_version > 8, "{status:?}");
+            let status = Status { nodes, durability, ..Default::default() };
+            assert_eq!(obstacle(&status).is_none(), case == 0, "{status:?}");
         }
     }
 }

@@ -12,20 +12,41 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
 use tristream_faults::script::{Event, Target};
-use tristream_faults::{self as faults, Direction, Fault};
+use tristream_faults::{Direction, Fault, Kind};
 
 use crate::cluster::Node;
-use crate::plan::fault::{Kind, Planned, Step};
+use crate::plan::fault::Step;
 use crate::plan::script::Script;
 
-const OF_MESSAGES: [Kind; 5] = [Kind::OneWay, Kind::Isolate, Kind::Bridge, Kind::Delay, Kind::Loss];
-const OF_PROCESSES: [Kind; 4] = [Kind::Kill, Kind::Pause, Kind::KillTwo, Kind::Terminate];
+/// What a random run draws: a fault, and how it is aimed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
+    /// A node is cut off from the other zones.
+    Isolate,
+    /// One direction between a node and the other zones is cut.
+    OneWay,
+    /// A node is cut off from one zone.
+    Bridge,
+    Delay,
+    Loss,
+    Kill,
+    /// Nodes of two zones are killed at once.
+    KillTwo,
+    Pause,
+    Terminate,
+    Wipe,
+}
+
+const OF_MESSAGES: [Shape; 5] =
+    [Shape::OneWay, Shape::Isolate, Shape::Bridge, Shape::Delay, Shape::Loss];
+const OF_PROCESSES: [Shape; 4] = [Shape::Kill, Shape::Pause, Shape::KillTwo, Shape::Terminate];
 /// In the first round these hit a leader for long enough to depose it, so that even a short run has
 /// failovers.
-const AIMED: [Kind; 4] = [Kind::Isolate, Kind::OneWay, Kind::Kill, Kind::Pause];
+const AIMED: [Shape; 4] = [Shape::Isolate, Shape::OneWay, Shape::Kill, Shape::Pause];
 
 /// One of these outlasts the time in which clients must be served again, by this margin.
-const LASTING: [Kind; 5] = [Kind::Bridge, Kind::Isolate, Kind::OneWay, Kind::Kill, Kind::Pause];
+const LASTING: [Shape; 5] =
+    [Shape::Bridge, Shape::Isolate, Shape::OneWay, Shape::Kill, Shape::Pause];
 const MARGIN: Duration = Duration::from_secs(3);
 
 /// Where the faults of a run come from.
@@ -40,12 +61,12 @@ pub enum Plan {
     /// The user causes them, and the run only observes.
     LoadOnly,
     /// The seed draws faults of these kinds, one at a time.
-    Chosen(Vec<faults::Kind>),
+    Chosen(Vec<Kind>),
 }
 
 impl Plan {
     /// The kinds that the user has asked for.
-    pub(crate) fn named_kinds(&self) -> BTreeSet<faults::Kind> {
+    pub(crate) fn named_kinds(&self) -> BTreeSet<Kind> {
         match self {
             Plan::Script(script) => script.events().filter_map(Event::kind).collect(),
             Plan::Chosen(kinds) => kinds.iter().copied().collect(),
@@ -56,15 +77,15 @@ impl Plan {
     /// Whether it has a fault that small records would not notice.
     pub(crate) fn needs_large_records(&self) -> bool {
         let kinds = self.named_kinds();
-        kinds.contains(&faults::Kind::NarrowLink) || kinds.contains(&faults::Kind::GrayLink)
+        kinds.contains(&Kind::NarrowLink) || kinds.contains(&Kind::GrayLink)
     }
 
     /// The step that ends a round in a cluster with an archive.
     pub(crate) fn archive_outage(&self) -> Option<Step> {
         let is_random = matches!(self, Plan::Random | Plan::RandomWithWipes);
         let targets = Target::all_zones([Duration::from_secs(3); 3]);
-        let outage = Event::inject(Fault::new(faults::Kind::ArchiveOutage), targets);
-        is_random.then(|| vec![outage.into()])
+        let outage = Event::inject(Fault::new(Kind::ArchiveOutage), targets);
+        is_random.then(|| vec![outage])
     }
 
     /// The step of the first round that shows whether clients are served within `limit` while a
@@ -74,7 +95,7 @@ impl Plan {
         let kind = LASTING[rng.random_range(0..LASTING.len())];
         let mut fault = draw(rng, nodes, kind, Duration::from_secs(1), limit + MARGIN);
         if AIMED.contains(&kind) {
-            fault.event.targets[0].0 = Target::Leader;
+            fault.targets[0].0 = Target::Leader;
         }
         matches!(self, Plan::Random | Plan::RandomWithWipes).then(|| vec![fault])
     }
@@ -83,7 +104,7 @@ impl Plan {
         let mut kinds = [&OF_MESSAGES[..], &OF_PROCESSES].concat();
         match self {
             Plan::Script(script) => return script.steps.clone(),
-            Plan::RandomWithWipes => kinds.push(Kind::Wipe),
+            Plan::RandomWithWipes => kinds.push(Shape::Wipe),
             Plan::LoadOnly => return Vec::new(),
             Plan::Chosen(_) => {
                 let mut kinds = Vec::from_iter(self.named_kinds());
@@ -106,25 +127,24 @@ impl Plan {
     }
 }
 
-fn aimed(rng: &mut SmallRng, kind: Kind) -> Step {
+fn aimed(rng: &mut SmallRng, kind: Shape) -> Step {
     let lasts = Duration::from_millis(rng.random_range(2_500..3_500));
     let event = Event::inject(plain_fault(kind), vec![(Target::Leader, lasts)]);
-    vec![Event { at: Duration::from_millis(800), ..event }.into()]
+    vec![Event { at: Duration::from_millis(800), ..event }]
 }
 
 /// The fault behind a kind of the default run, without the parameters that are drawn.
-fn plain_fault(kind: Kind) -> Fault {
+fn plain_fault(kind: Shape) -> Fault {
     let mut fault = Fault::new(match kind {
-        Kind::OneWay | Kind::Isolate | Kind::Bridge => faults::Kind::Partition,
-        Kind::Delay => faults::Kind::Delay,
-        Kind::Loss => faults::Kind::Loss,
-        Kind::Kill | Kind::KillTwo => faults::Kind::Kill,
-        Kind::Pause => faults::Kind::Pause,
-        Kind::Terminate => faults::Kind::Stop,
-        Kind::Wipe => faults::Kind::Wipe,
-        _ => unreachable!("the default run has no {kind:?}"),
+        Shape::OneWay | Shape::Isolate | Shape::Bridge => Kind::Partition,
+        Shape::Delay => Kind::Delay,
+        Shape::Loss => Kind::Loss,
+        Shape::Kill | Shape::KillTwo => Kind::Kill,
+        Shape::Pause => Kind::Pause,
+        Shape::Terminate => Kind::Stop,
+        Shape::Wipe => Kind::Wipe,
     });
-    if kind == Kind::OneWay {
+    if kind == Shape::OneWay {
         fault.direction = Some(Direction::To);
     }
     fault
@@ -132,7 +152,7 @@ fn plain_fault(kind: Kind) -> Fault {
 
 /// A fault of a kind that the user has chosen, with usual parameters. The calm before it and the
 /// fault itself are long enough to be measured.
-fn chosen(rng: &mut SmallRng, nodes: &[Node], kind: faults::Kind) -> Step {
+fn chosen(rng: &mut SmallRng, nodes: &[Node], kind: Kind) -> Step {
     let mut members = json!({ "fault": kind });
     for parameter in kind.spec().parameters {
         let drawn = rng.random_range(parameter.usual.clone());
@@ -145,7 +165,7 @@ fn chosen(rng: &mut SmallRng, nodes: &[Node], kind: faults::Kind) -> Step {
     let any_node = Target::Name(nodes[rng.random_range(0..nodes.len())].name.clone());
 
     // Only a leader is certain to have the stream's records, and to read them.
-    let needs_records = matches!(kind, faults::Kind::FlipBit | faults::Kind::FailedReads);
+    let needs_records = matches!(kind, Kind::FlipBit | Kind::FailedReads);
     let targets = if kind.hits_all_by_default() {
         Target::all_zones([lasts; 3])
     } else if needs_records || rng.random() {
@@ -153,11 +173,11 @@ fn chosen(rng: &mut SmallRng, nodes: &[Node], kind: faults::Kind) -> Step {
     } else {
         vec![(any_node, lasts)]
     };
-    vec![Event { at, ..Event::inject(fault, targets) }.into()]
+    vec![Event { at, ..Event::inject(fault, targets) }]
 }
 
 /// A fault, and sometimes a fault of messages at another node.
-fn step(rng: &mut SmallRng, nodes: &[Node], kind: Kind) -> Step {
+fn step(rng: &mut SmallRng, nodes: &[Node], kind: Shape) -> Step {
     // A process may return before the others have elected new leaders.
     let shortest = if OF_PROCESSES.contains(&kind) { 400 } else { 800 };
     let at = Duration::from_millis(rng.random_range(200..1_200));
@@ -165,35 +185,35 @@ fn step(rng: &mut SmallRng, nodes: &[Node], kind: Kind) -> Step {
     let second = OF_MESSAGES[rng.random_range(0..OF_MESSAGES.len())];
     let [first, second] = [kind, second].map(|kind| draw(rng, nodes, kind, at, lasts));
     let may_overlap =
-        !matches!(kind, Kind::Wipe | Kind::KillTwo) && first.event.targets != second.event.targets;
+        !matches!(kind, Shape::Wipe | Shape::KillTwo) && first.targets != second.targets;
     if rng.random_bool(0.25) && may_overlap { vec![first, second] } else { vec![first] }
 }
 
-fn draw(rng: &mut SmallRng, nodes: &[Node], kind: Kind, at: Duration, lasts: Duration) -> Planned {
+fn draw(rng: &mut SmallRng, nodes: &[Node], kind: Shape, at: Duration, lasts: Duration) -> Event {
     let node = &nodes[rng.random_range(0..nodes.len())];
     let others: Vec<&Node> = nodes.iter().filter(|other| other.zone != node.zone).collect();
     let other = Target::Name(others[rng.random_range(0..others.len())].name.clone());
     let mut targets = vec![(Target::Name(node.name.clone()), lasts)];
-    targets.extend((kind == Kind::KillTwo).then(|| (other.clone(), lasts * 2 / 3)));
+    targets.extend((kind == Shape::KillTwo).then(|| (other.clone(), lasts * 2 / 3)));
 
-    // Every kind draws all of these, and released seeds depend on that.
+    // Every shape draws all of these, so that a seed keeps its meaning.
     let delay_ms: u64 = rng.random_range(10..400);
     let is_inbound = rng.random_bool(0.5);
     let percent: u64 = rng.random_range(10..50);
 
     let mut fault = plain_fault(kind);
     match kind {
-        Kind::OneWay if is_inbound => fault.direction = Some(Direction::From),
-        Kind::Delay => {
+        Shape::OneWay if is_inbound => fault.direction = Some(Direction::From),
+        Shape::Delay => {
             fault.delay_ms = Some(delay_ms);
             fault.random_ms = Some(delay_ms);
         }
-        Kind::Loss => fault.share = Some(percent as f64 / 100.0),
+        Shape::Loss => fault.share = Some(percent as f64 / 100.0),
         _ => {}
     }
 
-    let peer = (kind == Kind::Bridge).then_some(other);
-    Planned { kind, event: Event { at, peer, ..Event::inject(fault, targets) } }
+    let peer = (kind == Shape::Bridge).then_some(other);
+    Event { at, peer, ..Event::inject(fault, targets) }
 }
 
 #[cfg(test)]
@@ -216,13 +236,13 @@ mod tests {
         let nodes = nodes();
         let stream = "s".parse().unwrap();
         let zones = ["az-a", "az-b", "az-c"].map(str::to_owned);
-        for (seed, kinds) in (0..500).zip(faults::Kind::ALL.windows(3).cycle()) {
+        for (seed, kinds) in (0..500).zip(Kind::ALL.windows(3).cycle()) {
             let plan = Plan::Chosen(kinds.to_vec());
             let round = plan.round(&mut SmallRng::seed_from_u64(seed), &nodes, true).concat();
-            let drawn: BTreeSet<_> = round.iter().filter_map(|it| it.event.kind()).collect();
+            let drawn: BTreeSet<_> = round.iter().filter_map(|it| it.kind()).collect();
             assert_eq!(drawn, kinds.iter().copied().collect());
 
-            for Planned { event, .. } in round {
+            for event in round {
                 let part = &event.parts(&nodes, "az-a").unwrap()[0];
                 event.order(part, Some(&stream)).unwrap().check_at(&zones).unwrap();
             }
@@ -232,14 +252,14 @@ mod tests {
     #[test]
     fn a_round_has_every_kind_that_destroys_nothing() {
         for round in (0..100).map(round) {
-            let kinds: BTreeSet<Kind> = round.iter().flatten().map(|fault| fault.kind).collect();
-            assert_eq!(kinds.len(), 9);
-            assert!(kinds.is_disjoint(&[Kind::Wipe, Kind::FlipBit].into()));
+            let kinds: BTreeSet<Kind> = round.iter().flatten().filter_map(Event::kind).collect();
+            let expected =
+                [Kind::Partition, Kind::Delay, Kind::Loss, Kind::Kill, Kind::Pause, Kind::Stop];
+            assert_eq!(kinds, expected.into());
+            assert_eq!(round.len(), 9);
             for step in round {
-                assert!(step.iter().all(|fault| fault.event.parts(&nodes(), "az-a").is_ok()));
-                assert!(
-                    step[1..].iter().all(|second| second.event.targets != step[0].event.targets)
-                );
+                assert!(step.iter().all(|fault| fault.parts(&nodes(), "az-a").is_ok()));
+                assert!(step[1..].iter().all(|second| second.targets != step[0].targets));
             }
         }
     }

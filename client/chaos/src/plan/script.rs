@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use tristream_faults::script::{self, Action, Event, Expect};
 
 use crate::cluster::Node;
-use crate::plan::fault::{Planned, Step};
+use crate::plan::fault::Step;
 use crate::plan::promises::PROMISES;
 
 /// Faults at fixed times.
@@ -32,13 +32,12 @@ impl Script {
             ensure!(all.contains(&name.as_str()), "{name:?} is not one of {}", all.join(", "));
         }
 
-        let planned = |step: Vec<Event>| step.into_iter().map(Planned::from).collect();
-        let steps = script::steps(events).into_iter().map(planned).collect();
+        let steps = script::steps(events);
         Ok(Script { seed, steps, expect })
     }
 
     pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
-        self.steps.iter().flatten().map(|planned| &planned.event)
+        self.steps.iter().flatten()
     }
 
     /// Fails unless a run on these nodes can carry out every event, whichever of them leads.
@@ -64,7 +63,7 @@ impl Script {
     }
 }
 
-fn end(Planned { event, .. }: &Planned) -> Option<Duration> {
+fn end(event: &Event) -> Option<Duration> {
     event.targets.iter().map(|(_, lasts)| event.at + *lasts).max()
 }
 

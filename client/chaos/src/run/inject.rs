@@ -16,11 +16,12 @@ use tristream_checker::recording::FaultNote;
 use tristream_client::domain::{ShardId, StreamName};
 use tristream_client::recording::{FaultKind, Note};
 use tristream_faults as faults;
+use tristream_faults::script::Event;
 use tristream_faults::script::GRACE;
 
 use crate::cluster::{Node, RECOVERY_LIMIT, eventually, unstalled};
 use crate::load::reading;
-use crate::plan::fault::{Kind, Part, Planned, names};
+use crate::plan::fault::{Action, Part, names};
 use crate::port::{Health, Response};
 use crate::run::Run;
 use crate::run::injected::Injected;
@@ -37,16 +38,16 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 impl Run<'_> {
     /// Waits for the time of the fault, and returns when it is over.
-    pub(crate) async fn inject(&self, fault: &Planned) -> anyhow::Result<()> {
+    pub(crate) async fn inject(&self, fault: &Event) -> anyhow::Result<()> {
         let Some(parts) = self.stop.run_until_cancelled(self.prepare(fault)).await else {
             return Ok(());
         };
         let parts = parts?;
-        let what = fault.event.describe(&parts, self.affected_stream());
+        let what = fault.describe(&parts, self.affected_stream());
         let led = parts.iter().flat_map(|part| led_by(&self.leaders.borrow(), &part.node.name));
         let led: Vec<String> = led.collect();
-        let done = match fault.kind {
-            Kind::Split => self.split(fault, &led, &what).await,
+        let done = match Action::of(fault) {
+            Action::Split => self.split(fault, &led, &what).await,
             _ => self.carry_out(fault, &parts, &led, &what).await,
         };
         done.with_context(|| format!("\"{what}\" failed"))
@@ -57,8 +58,8 @@ impl Run<'_> {
     }
 
     /// Has a node do what the fault affects, if it may have no other reason to for minutes.
-    async fn provoke(&self, fault: &Planned, node: &Node) {
-        match (fault.event.kind(), self.affected_stream()) {
+    async fn provoke(&self, fault: &Event, node: &Node) {
+        match (fault.kind(), self.affected_stream()) {
             (Some(faults::Kind::ArchiveOutage), _) => {
                 let _ = self.cluster.write_point(node).await;
             }
@@ -72,17 +73,17 @@ impl Run<'_> {
         }
     }
 
-    async fn prepare(&self, fault: &Planned) -> anyhow::Result<Vec<Part<'_>>> {
-        sleep(fault.event.at.saturating_sub(fault.event.notice())).await;
+    async fn prepare(&self, fault: &Event) -> anyhow::Result<Vec<Part<'_>>> {
+        sleep(fault.at.saturating_sub(fault.notice())).await;
         let nodes = &self.cluster.nodes;
         let leader = eventually(async || {
             let count = |name| led_by(&self.leaders.borrow(), name).len();
             let most = nodes.iter().map(|node| (count(&node.name), &node.name)).max();
-            let most = most.filter(|(count, _)| *count > 0 || !fault.event.needs_leader());
+            let most = most.filter(|(count, _)| *count > 0 || !fault.needs_leader());
             most.context("no shard has a leader")
         });
-        let parts = fault.event.parts(nodes, leader.await?.1)?;
-        if fault.kind != Kind::Split {
+        let parts = fault.parts(nodes, leader.await?.1)?;
+        if Action::of(fault) != Action::Split {
             try_join_all(parts.iter().map(|part| part.node.wait_serving())).await?;
         }
         Ok(parts)
@@ -90,14 +91,14 @@ impl Run<'_> {
 
     async fn carry_out(
         &self,
-        fault: &Planned,
+        fault: &Event,
         parts: &[Part<'_>],
         led: &[String],
         what: &str,
     ) -> anyhow::Result<()> {
-        let kind = fault.kind;
+        let kind = Action::of(fault);
         let halts_before = self.count_halts(fault, parts).await;
-        let begins = Instant::now() + fault.event.notice();
+        let begins = Instant::now() + fault.notice();
         let ids = join_all(parts.iter().map(|part| self.begin(fault, part))).await;
 
         // If only some nodes have accepted it, it still has to end at those.
@@ -114,7 +115,7 @@ impl Run<'_> {
         let what = what.to_owned();
         let id = self.notes.borrow().len().to_string();
         let zones: Vec<String> = parts.iter().map(|part| part.node.name.clone()).collect();
-        let effect = fault.event.effect();
+        let effect = fault.effect();
         let hurt = zones.clone();
         let begins = Note::FaultBegins { id: id.clone(), kind: effect, zones, what: what.clone() };
         self.note(format!("begins: {what}"), begins);
@@ -141,7 +142,7 @@ impl Run<'_> {
         }
 
         let interrupted = self.stop.is_cancelled();
-        let expect = fault.event.expect.clone();
+        let expect = fault.expect.clone();
         let is_everywhere = accepted.len() == self.cluster.nodes.len();
         let event = Injected::new(kind, &what, at_ms..self.now_ms());
         self.events.borrow_mut().push(Injected {
@@ -156,9 +157,9 @@ impl Run<'_> {
 
         let end = match kind {
             _ if !hit => "was not seen to be affected",
-            Kind::Wipe => "joined as a new node",
-            Kind::FlipBit => "detected the corruption",
-            Kind::Pause => "resumed",
+            Action::Fault(faults::Kind::Wipe) => "joined as a new node",
+            Action::Fault(faults::Kind::FlipBit) => "detected the corruption",
+            Action::Fault(faults::Kind::Pause) => "resumed",
             _ if effect == FaultKind::Down => "restarted",
             _ => "healed",
         };
@@ -167,31 +168,25 @@ impl Run<'_> {
     }
 
     /// How often each node has been halted, if this kind of fault does that.
-    async fn count_halts(&self, fault: &Planned, parts: &[Part<'_>]) -> Option<Vec<u64>> {
-        let counts = fault
-            .event
-            .stops_nodes()
-            .then(|| parts.iter().map(|part| self.cluster.halts(part.node)))?;
+    async fn count_halts(&self, fault: &Event, parts: &[Part<'_>]) -> Option<Vec<u64>> {
+        let counts =
+            fault.stops_nodes().then(|| parts.iter().map(|part| self.cluster.halts(part.node)))?;
         join_all(counts).await.into_iter().collect()
     }
 
     /// Tells the monitor of a part, and requests it. Returns what [`Self::request`] does, with the
     /// part's place there.
-    async fn begin(
-        &self,
-        fault: &Planned,
-        part: &Part<'_>,
-    ) -> anyhow::Result<Option<(u64, usize)>> {
-        let zones = troubled_zones(part.node, &json!(fault.event.order(part, None)));
+    async fn begin(&self, fault: &Event, part: &Part<'_>) -> anyhow::Result<Option<(u64, usize)>> {
+        let zones = troubled_zones(part.node, &json!(fault.order(part, None)));
         let node = part.node.name.clone();
         let trouble = Trouble { span: self.now_ms()..OPEN, zones };
         let place = self.monitor.borrow().own.len();
-        let is_wipe = fault.kind == Kind::Wipe;
+        let is_wipe = Action::of(fault) == Action::Fault(faults::Kind::Wipe);
         self.monitor.borrow_mut().own.push(Own { node, id: None, trouble, is_wipe });
         let id = self.request(fault, part).await;
         let own = &mut self.monitor.borrow_mut().own[place];
         match id {
-            Ok(Some(id)) => own.id = (!fault.event.stops_nodes()).then_some(id),
+            Ok(Some(id)) => own.id = (!fault.stops_nodes()).then_some(id),
             _ => own.trouble.span.end = self.now_ms(),
         }
         Ok(id?.map(|id| (id, place)))
@@ -200,7 +195,7 @@ impl Run<'_> {
     /// Observes a part, and tells the monitor of its end.
     async fn outlast(
         &self,
-        fault: &Planned,
+        fault: &Event,
         part: &Part<'_>,
         (id, place): (u64, usize),
         has_hit: &Cell<bool>,
@@ -212,7 +207,7 @@ impl Run<'_> {
                 "  warning: a heal or a restart ended the fault at {} early",
                 part.node.name
             ));
-        } else if fault.kind.cuts_power() {
+        } else if Action::of(fault).cuts_power() {
             self.say(&format!("  {} has power again", part.node.name));
         }
         self.monitor.borrow_mut().own[place].trouble.span.end = self.now_ms();
@@ -221,10 +216,12 @@ impl Run<'_> {
 
     /// Returns the id of the fault, or for a wipe that of the node; `None` if the run was stopped
     /// first.
-    async fn request(&self, fault: &Planned, part: &Part<'_>) -> anyhow::Result<Option<u64>> {
-        let order = json!(fault.event.order(part, self.affected_stream()));
-        let wiped = match fault.kind {
-            Kind::Wipe => Some(eventually(async || self.cluster.id(part.node).await).await?),
+    async fn request(&self, fault: &Event, part: &Part<'_>) -> anyhow::Result<Option<u64>> {
+        let order = json!(fault.order(part, self.affected_stream()));
+        let wiped = match Action::of(fault) {
+            Action::Fault(faults::Kind::Wipe) => {
+                Some(eventually(async || self.cluster.id(part.node).await).await?)
+            }
             _ => None,
         };
         let mut spent = Duration::ZERO;
@@ -253,7 +250,7 @@ impl Run<'_> {
     /// whether it has done so at any of its nodes.
     async fn observe(
         &self,
-        fault: &Planned,
+        fault: &Event,
         part: &Part<'_>,
         id: u64,
         has_hit: &Cell<bool>,
@@ -262,7 +259,7 @@ impl Run<'_> {
         let end = Instant::now() + part.lasts;
         let mut hit = false;
 
-        let symptom = match fault.event.effect() {
+        let symptom = match fault.effect() {
             FaultKind::Down => Health::Gone,
             FaultKind::Paused => Health::Silent,
             _ => {
@@ -272,7 +269,7 @@ impl Run<'_> {
                         self.provoke(fault, node).await;
                         hit = self.cluster.has_hit(node, id).await;
                         has_hit.set(has_hit.get() || hit);
-                        hit |= fault.event.needs_one_hit() && has_hit.get();
+                        hit |= fault.needs_one_hit() && has_hit.get();
                     }
 
                     // The fault also ends with the node's process, or when somebody else heals it.
@@ -320,7 +317,7 @@ impl Run<'_> {
         }
 
         node.wait_serving().await?;
-        if fault.kind == Kind::Wipe {
+        if Action::of(fault) == Action::Fault(faults::Kind::Wipe) {
             eventually(async || {
                 ensure!(self.cluster.id(node).await? > id, "{} was not replaced", node.name);
                 Ok(())
@@ -345,7 +342,7 @@ impl Run<'_> {
         Some(took_ms)
     }
 
-    async fn split(&self, fault: &Planned, led: &[String], what: &str) -> anyhow::Result<()> {
+    async fn split(&self, fault: &Event, led: &[String], what: &str) -> anyhow::Result<()> {
         let (stream, shard) = self.stream.as_ref().zip(led.first()).context("there is no shard")?;
         let client = &self.cluster.client;
         let shard = ShardId::parse_lenient(shard).context("it has no ID")?;
@@ -363,8 +360,8 @@ impl Run<'_> {
         })
         .await?;
         self.say(&format!("  {shard} was split"));
-        let event = Injected::new(Kind::Split, what, at_ms..self.now_ms());
-        self.events.borrow_mut().push(Injected { expect: fault.event.expect.clone(), ..event });
+        let event = Injected::new(Action::Split, what, at_ms..self.now_ms());
+        self.events.borrow_mut().push(Injected { expect: fault.expect.clone(), ..event });
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use tristream_faults::script::Expect;
 
-use crate::plan::fault::Kind;
+use crate::plan::fault::Action;
 use crate::span::{OPEN, Span};
 
 /// A fault that was injected. Times are from the start of the run.
@@ -14,7 +14,7 @@ pub struct Injected {
     /// When it was over.
     pub until_ms: u64,
     /// Its kind.
-    pub kind: Kind,
+    pub kind: Action,
     /// Its description.
     pub what: String,
     /// Whether its effect was observed at each of its nodes.
@@ -51,7 +51,7 @@ impl Injected {
     }
 
     /// A fault that hit, and whose effects have yet to be measured.
-    pub(crate) fn new(kind: Kind, what: &str, span: Span) -> Injected {
+    pub(crate) fn new(kind: Action, what: &str, span: Span) -> Injected {
         Injected {
             at_ms: span.start,
             until_ms: span.end,

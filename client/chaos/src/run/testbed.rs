@@ -28,9 +28,6 @@ use crate::workloads::{
     Attempt, Link, Phase, Silence, Subscription, Testbed, iterators, leases, members,
 };
 
-/// The first released cluster version with tables and consumer groups.
-const TABLES_VERSION: u32 = 7;
-
 pub(crate) struct Real<'a> {
     run: &'a Run<'a>,
     stream: &'a StreamName,
@@ -78,18 +75,16 @@ impl<'a> Real<'a> {
     }
 
     async fn try_out(&self, name: &'static str, client: impl Future<Output = anyhow::Result<()>>) {
-        let is_supported = self.run.cluster.version >= TABLES_VERSION || name == ITERATORS;
-        let why = match if is_supported { Some(client.await) } else { None } {
-            Some(Ok(())) => return,
-            Some(Err(error)) if is_denied(&error) => format!("was skipped: {error:#}"),
-            Some(Err(error)) if self.run.lacks_majority() => {
+        let why = match client.await {
+            Ok(()) => return,
+            Err(error) if is_denied(&error) => format!("was skipped: {error:#}"),
+            Err(error) if self.run.lacks_majority() => {
                 format!("stopped while two zones were out: {error:#}")
             }
-            Some(Err(error)) => {
+            Err(error) => {
                 self.failures.borrow_mut().push(format!("the {name} failed: {error:#}"));
                 format!("failed: {error:#}")
             }
-            None => "was skipped: the nodes are older than version 0.7.0".to_owned(),
         };
         self.run.say(&format!("the {name} {why}"));
         self.run.skipped.borrow_mut().insert(name, format!("the {name} {why}"));

@@ -2,7 +2,7 @@
 
 use tristream_faults::script::Expect;
 
-use crate::plan::fault::Kind;
+use crate::plan::fault::Action;
 use crate::run::injected::{Injected, windows};
 use crate::run::observations::{Death, Foreign};
 use crate::span::{OPEN, Span, overlap, seconds};
@@ -43,7 +43,8 @@ impl Report {
             let mut note = noting(&mut of_event, self.is_disturbed(&window));
             let during = format!(" during \"{what}\" at {}", seconds(*at_ms));
 
-            let of_script = if event.kind != Kind::Split { script.new_leader_within } else { None };
+            let of_script =
+                if event.kind != Action::Split { script.new_leader_within } else { None };
             if let Some(limit) = expect.new_leader_within.or(of_script) {
                 let (met, observed) = match failover_ms.map(|ms| ms.saturating_sub(*stalled_ms)) {
                     Some(ms) => (ms <= limit, format!("{ms} ms")),
@@ -105,6 +106,8 @@ fn check_clients(
 
 #[cfg(test)]
 mod tests {
+    use tristream_faults::Kind;
+
     use serde_json::{Value, json};
 
     use super::*;
@@ -119,7 +122,7 @@ mod tests {
             failover_ms,
             wait_ms,
             failed_calls,
-            ..Injected::new(Kind::Kill, "", 0..1)
+            ..Injected::new(Action::Fault(Kind::Kill), "", 0..1)
         };
         let mut report = Report::new(1, Default::default(), vec![event]);
         report.wait_ms = Some(900);

@@ -12,7 +12,7 @@ use tristream_checker::report::SLOW_PERIOD;
 use tristream_client::recording::{FaultKind, Note};
 
 use crate::load::producers::Experience;
-use crate::plan::fault::Kind;
+use crate::plan::fault::Action;
 use crate::plan::promises::{DURABLE, HEALS, Needs, PROMISES};
 use crate::plan::schedule::Plan;
 use crate::port::Port;
@@ -138,7 +138,7 @@ impl Report {
             self.measure(&Pauses::of(history), &conditions, clients);
 
             let mut verdicts = losses::verdicts(history, level, of_history);
-            let hits = || self.events.iter().filter(|it| it.hit && it.kind != Kind::Split);
+            let hits = || self.events.iter().filter(|it| it.hit && it.kind != Action::Split);
             // A node that keeps its power may hide an early acknowledgment, so such a fault can
             // only show a violation.
             let [everywhere, anywhere] = [false, true].map(|takes_any| {

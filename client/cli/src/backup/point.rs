@@ -62,7 +62,7 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
                 Err(status) => status,
             };
             match status.code() {
-                Code::FailedPrecondition | Code::Unimplemented => {
+                Code::FailedPrecondition => {
                     bail!(
                         "the cluster has no archive, so name the directory of the backup: tristream backup DIR"
                     )

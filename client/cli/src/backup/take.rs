@@ -534,7 +534,6 @@ impl Nodes {
                     bail!(Denied(status.message().to_owned()))
                 }
                 Code::Aborted => no_majority.insert(status.message().to_owned()).as_str(),
-                Code::Unimplemented => "its version cannot be backed up, so upgrade it",
                 _ => status.message(),
             };
             reasons.insert(at, format!("{address}: {reason}"));

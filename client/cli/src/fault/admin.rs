@@ -131,7 +131,6 @@ impl Admin<'_> {
         let why = answer.body["error"].as_str().unwrap_or("no reason given");
         let advice = match answer.status {
             401 => format!(" ({})", self.endpoints.access_advice()),
-            400 if why.starts_with("unknown ") => " (does it run an older version?)".to_owned(),
             409 => return Err(NotNow(why.to_owned())).context(format!("node {name} refused")),
             _ => String::new(),
         };
@@ -141,9 +140,7 @@ impl Admin<'_> {
 
 /// Whether this response of the fault API says that the node runs without faults.
 pub fn are_faults_disabled(body: &Value) -> bool {
-    // Release 0.8.0 and older ones say so only in the text.
-    let by_text = || body["error"].as_str().is_some_and(|why| why.contains("faults are disabled"));
-    body["faults_enabled"].as_bool().map_or_else(by_text, |enabled| !enabled)
+    body["faults_enabled"] == false
 }
 
 /// The active faults of a node, as text. Empty if the node does not answer or refuses.

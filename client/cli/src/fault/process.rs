@@ -4,7 +4,6 @@
 //! Invariant: it signals only processes that a pid file in the cluster's directory names.
 
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
@@ -24,8 +23,6 @@ pub(super) const CHANGE_MAX: Duration = Duration::from_secs(60);
 const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
 /// The file in which `up` lists the nodes that have left its cluster, one name on each line.
 const REMOVED: &str = "up.removed";
-/// The last message of a node lies within so many bytes of the end of its log.
-const LAST_MESSAGE_BYTES: u64 = 1024;
 pub(super) const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The directory of a cluster.
@@ -109,23 +106,8 @@ impl UpDirectory {
 
     /// Whether a dead node has left the cluster, so that `up` does not restart it.
     fn is_removed(&self, name: &str) -> bool {
-        match std::fs::read_to_string(self.dir.join(REMOVED)) {
-            Ok(names) => names.lines().any(|removed| removed == name),
-            Err(_) => self.seems_removed(name),
-        }
-    }
-
-    /// The same under an `up` of release 0.8.0 or older, which lists none: the node's last message
-    /// says so, or its directory was deleted and its zone has another node.
-    fn seems_removed(&self, name: &str) -> bool {
-        let Ok(mut log) = File::open(self.dir.join(name).join("node.log")) else {
-            let is_beside = |other: &String| other != name && zone_of(other) == zone_of(name);
-            return !self.dir.join(name).exists() && self.names.iter().any(is_beside);
-        };
-        let from = log.metadata().map_or(0, |it| it.len().saturating_sub(LAST_MESSAGE_BYTES));
-        let mut end = Vec::new();
-        log.seek(SeekFrom::Start(from)).and_then(|_| log.read_to_end(&mut end)).is_ok()
-            && String::from_utf8_lossy(&end).contains("was removed from the cluster")
+        let names = std::fs::read_to_string(self.dir.join(REMOVED)).unwrap_or_default();
+        names.lines().any(|removed| removed == name)
     }
 
     /// Whether no process of the cluster runs.

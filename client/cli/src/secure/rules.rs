@@ -8,7 +8,6 @@ use anyhow::{bail, ensure};
 use tristream_proto::wire::{DescribeSecurityResponse as State, Posture, Stage};
 use tristream_security::Secrets;
 
-const CLUSTER_VERSION_MIN: u32 = 6;
 const NODES: usize = 3;
 
 /// The state that a run leads to.
@@ -31,13 +30,6 @@ pub(super) fn check(goal: Goal, state: &State, known: Option<&Secrets>) -> anyho
             bail!("{} does not respond, and all nodes must: start it, or upgrade it", node.az);
         }
     }
-
-    let version = state.cluster_version;
-    ensure!(
-        version >= CLUSTER_VERSION_MIN,
-        "this needs cluster version {CLUSTER_VERSION_MIN}, and the cluster has version {version}: \
-         upgrade all nodes first"
-    );
 
     let newest = state.nodes.iter().filter_map(|node| node.secret_ids.first());
     for id in newest.chain([&state.secret_id]).filter(|id| !id.is_empty()) {
@@ -125,7 +117,6 @@ mod tests {
             stage: if current.is_empty() { Stage::Open } else { Stage::Trial }.into(),
             secret_id: ids(current).concat(),
             nodes: ["x", "y", "z"].into_iter().zip(nodes).map(node).collect(),
-            cluster_version: CLUSTER_VERSION_MIN,
             ..State::default()
         }
     }

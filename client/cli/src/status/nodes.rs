@@ -48,7 +48,7 @@ fn unmoved(status: &wire::ClusterStatusResponse) -> Option<String> {
     let groups = status.running_groups().chain(&status.dormant_groups);
     let all = groups.clone().count();
     let unmoved = Vec::from_iter(groups.filter(|group| group.members.iter().any(is_replaced)));
-    // An older release reports no routes, and its successor has the highest id.
+    // Without a report of the routes, the successor is the node with the highest id.
     let routes = || status.moves.iter().flat_map(|moves| &moves.routes);
     let receives = |name| routes().any(|it| it.reason == "replacement" && it.to == name);
     if unmoved.is_empty() {

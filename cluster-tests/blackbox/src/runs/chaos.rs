@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-pub use tristream_chaos::{Count, Kind, Report};
+pub use tristream_chaos::{Count, Report};
 use tristream_chaos::{Load, Plan, Run};
 use tristream_client::Client;
 use tristream_client::domain::Durability;

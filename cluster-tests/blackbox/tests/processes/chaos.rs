@@ -45,7 +45,7 @@ async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report>
     println!("{report:#?}");
     ensure!(report.is_clean(), "TRISTREAM_SEED={seed}: {report:#?}");
     ensure!(report.acked > 200, "only {} acks", report.acked);
-    ensure!(report.faults.len() == 10, "some kinds of fault never came");
+    ensure!(report.faults.len() == 7, "some kinds of fault never came");
     Ok(report)
 }
 

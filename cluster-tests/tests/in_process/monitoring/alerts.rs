@@ -198,8 +198,7 @@ async fn a_lower_durability_on_one_node_and_on_all() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs promtool: .ci/run alerts"]
 async fn a_node_that_starts_from_a_stale_data_directory() -> anyhow::Result<()> {
-    // Newer nodes refuse such a directory before it can receive anything.
-    let (mut cluster, _) = start(Storage::Real, |config| config.cluster_version_max = 3).await?;
+    let (mut cluster, _) = start(Storage::Real, |_| {}).await?;
     let leader = cluster.leader(&[0, 1, 2], STREAM).await?;
     let seat = (leader + 1) % 3;
     let directory = cluster.data_dir(seat);
@@ -214,10 +213,7 @@ async fn a_node_that_starts_from_a_stale_data_directory() -> anyhow::Result<()> 
     load.finish().await?;
     admin::wait_caught_up(cluster.kinesis(leader), ZONES[seat], PATIENCE).await?;
 
-    cluster.stop(seat).await?;
-    std::fs::remove_dir_all(&directory)?;
-    std::fs::rename(&stale, &directory)?;
-    cluster.run(seat).await?;
+    crate::old_folder::go_back_unnoticed(&mut cluster, seat, &stale).await?;
     let leader = cluster.leader(&[leader], STREAM).await?;
     let mut prometheus = Prometheus::new(vec![cluster.kinesis(leader).to_owned()]);
     prometheus.wait(&[Fires("TristreamPeerLostMemory", JOB)]).await

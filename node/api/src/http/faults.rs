@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
-use tristream_base::faults::{Declined, Faults, LocalOrder, Refused};
+use tristream_base::faults::{Declined, Faults, Refused};
 use tristream_base::trust::Stage;
+use tristream_faults::Fault;
 use tristream_services::access::{Attempt, Call, Class, FAULTS};
 
 use super::access::{Head, TOKENS};
@@ -118,12 +119,12 @@ pub(super) fn parameters(body: &[u8]) -> Value {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let order = match body["do"].as_str() {
         None => body.clone(),
-        Some("inject" | "impose") => body["order"].clone(),
+        Some("inject") => body["order"].clone(),
         Some("halt") => json!({"fault": body["how"], "for_ms": body["for_ms"]}),
         Some(action) => json!({"fault": action}),
     };
 
-    let mut shown = match LocalOrder::deserialize(&order) {
+    let mut shown = match Fault::deserialize(&order) {
         Ok(fault) => json!(fault),
         Err(_) => json!({"fault": order["fault"].as_str()}),
     };

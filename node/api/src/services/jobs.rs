@@ -19,8 +19,6 @@ use super::kinesis::{self, Api};
 use super::{Caller, Context, Outcome};
 
 const TAGS_MAX: usize = 50;
-/// The cluster version from which every node can check the role of a job that [`Job::is_extended`].
-const EXTENDED_VERSION: u32 = 8;
 
 /// Why a call fails. Each service has its own names for the first three.
 pub(super) enum Failure {
@@ -137,13 +135,6 @@ impl<'a> JobCall<'a> {
     /// Checks a configuration, the caller's rights to its stream and its roles, and its names.
     pub(super) async fn check(&self, job: &Job) -> Result<Plan, Failure> {
         let plan = job.plan()?;
-        if job.is_extended()?
-            && self.jobs.router().confirmed_view().await?.cluster_version < EXTENDED_VERSION
-        {
-            let why =
-                "These settings require release 0.8.0 on all nodes. Try again after the upgrade.";
-            return Err(Failure::Invalid(why.to_owned()));
-        }
         self.check_source(job).await?;
         if let (Plan::Delivery(delivery), Some(call)) = (&plan, self.caller.call) {
             let of_buckets = job.bucket_roles();
@@ -159,7 +150,7 @@ impl<'a> JobCall<'a> {
         }
         // A mapping can be disabled although its function or its workers are gone.
         if plan.is_enabled() || job.version == 1 {
-            self.jobs.check_names(&job.names()?).await?;
+            self.jobs.check_names(&plan.names()).await?;
         }
         Ok(plan)
     }

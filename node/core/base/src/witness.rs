@@ -125,8 +125,7 @@ impl Witness {
         self.state.borrow().marks.encode()
     }
 
-    /// The id of this process. 0 where tests make a node pass for an older release, which reports
-    /// no marks.
+    /// The id of this process.
     pub fn start(&self) -> u64 {
         self.start
     }

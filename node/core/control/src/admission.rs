@@ -192,14 +192,10 @@ impl Admission {
         if current >= cluster_version::JOINS && applicant >= current {
             return Ok(());
         }
-        let mut versions =
-            vec![Some(metadata.cluster_version_max()), Some(cluster_version::spoken(applicant))];
+        let mut versions = vec![Some(metadata.cluster_version_max()), Some(applicant)];
         let others =
             self.router.probe_others().await.into_iter().filter(|(other, _)| other.node != lost);
-        versions.extend(
-            others
-                .map(|(_, response)| Some(cluster_version::spoken(response?.cluster_version_max))),
-        );
+        versions.extend(others.map(|(_, response)| Some(response?.cluster_version_max)));
         match cluster_version::next(current, &versions) {
             Some(to) if to >= cluster_version::JOINS => {
                 metadata.raise_cluster_version(to, DEADLINE).await.map(drop)

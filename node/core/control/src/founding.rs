@@ -9,6 +9,7 @@
 //! founds a cluster while a peer belongs to one. Must not know Raft.
 
 pub mod eligibility;
+mod older_peers;
 mod probe;
 mod refusal;
 
@@ -166,7 +167,8 @@ pub async fn join_or_found(
 
     let mut identity = loop {
         let probe = wire::ProbeRequest { az: me.az.clone(), ..Default::default() };
-        let (responses, mut missing) = probe_all(others, &probe).await;
+        let (responses, mut missing) =
+            older_peers::probe_without_older(others, &probe, probe_responder, &waits).await;
         match decide(&me, arrival, zones, &responses) {
             Step::Wait => {
                 missing.extend(responses.values().filter(|one| one.holds_data).map(|one| {
@@ -255,22 +257,19 @@ async fn apply(
     let mut why = "the metadata group has no leader, and a join needs both other nodes. If two nodes are gone for \
                    good, run `tristream recover`"
         .to_owned();
-    for (az, channel) in others {
+    for (_, channel) in others {
         let mut client = PeerClient::new(channel.open());
         match timeout(JOIN_TIMEOUT, client.join(request.clone())).await {
             Ok(Ok(response)) => match response.get_ref().refusal.clone() {
                 None => return Ok(()),
                 Some(refusal) if refusal.kind() == Kind::NotLeader => {
                     // That node may be the one that is cut off, so the others are still asked.
-                    if response.get_ref().is_without_majority() {
+                    if response.get_ref().lacks_majority() {
                         why = refusal.message;
                     }
                 }
                 Some(refusal) => return Err(refusal.message),
             },
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                why = format!("{az} runs a release that cannot admit nodes: upgrade it");
-            }
             Ok(Err(_)) | Err(_) => {}
         }
     }

@@ -78,7 +78,6 @@ async fn follow(Parts { router, metadata, groups, .. }: Parts) {
         let most_urgent = view.moves().filter(|it| it.to == groups.me()).map(|it| it.reason).min();
         let default = (most_urgent == Some(Reason::Balance)).then_some(BALANCE_BYTES_PER_SECOND);
         let voters_differ = !view.layout.is_empty() || view.moves().next().is_some();
-        groups.allow_declining(view.cluster_version >= metadata::cluster_version::AGREEMENT);
         groups.set_moves(voters_differ, view.move_bytes_per_second.or(default));
         if views.changed().await.is_err() {
             return;

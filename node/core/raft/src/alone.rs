@@ -55,7 +55,6 @@ impl Alone {
             heartbeat,
             election_timeout_min: heartbeat * 4,
             election_timeout_max: heartbeat * 6,
-            knows_pulses: true,
         };
         let groups =
             Groups::new(&config, log.clone(), &peers, &OsEntropy, tasks.clone(), metrics.clone());

@@ -29,8 +29,6 @@ pub struct Config {
     pub election_timeout_min: Duration,
     /// The lease: a leader considers its quorum lost after hearing nothing from it for this long.
     pub election_timeout_max: Duration,
-    /// Tests turn this off to imitate an older release, in which every group has its own timers.
-    pub knows_pulses: bool,
 }
 
 impl Config {
@@ -40,17 +38,6 @@ impl Config {
 
     pub(super) fn lease(&self) -> Duration {
         self.election_timeout_max
-    }
-
-    /// Whether a group has openraft's own heartbeats. Those of the metadata group tell each node
-    /// how far its view is behind.
-    pub(super) fn ticks(&self, id: GroupId) -> bool {
-        id.is_meta() || !self.knows_pulses
-    }
-
-    /// Whether openraft starts elections by its own timer, in addition to those of `takeover`.
-    pub(super) fn has_election_timers(&self) -> bool {
-        !self.knows_pulses
     }
 
     pub(super) fn openraft(&self, id: GroupId) -> anyhow::Result<Arc<openraft::Config>> {
@@ -76,17 +63,18 @@ impl Config {
             ..Default::default()
         };
 
-        if !self.ticks(id) {
+        // Only the metadata group has openraft's own heartbeats, which tell each node how far its
+        // view is behind.
+        if !id.is_meta() {
             config.enable_tick = false;
             // Without ticks, this is only the time that the response to a heartbeat may take.
             config.heartbeat_interval = config.election_timeout_max;
         }
 
-        if !self.has_election_timers() {
-            config.enable_elect = false;
-            config.election_timeout_min = ENDLESS_MS;
-            config.election_timeout_max = ENDLESS_MS + 1;
-        }
+        // Only `takeover` starts elections.
+        config.enable_elect = false;
+        config.election_timeout_min = ENDLESS_MS;
+        config.election_timeout_max = ENDLESS_MS + 1;
 
         Ok(Arc::new(config.validate().context("settings of Raft")?))
     }

@@ -192,9 +192,9 @@ pub(super) fn to_wire_log_entry(entry: Entry) -> wire::LogEntry {
 
 /// Omits a commit id that is from a later leader than the request's vote.
 ///
-/// A node of release 0.8.0 or older that is elected again may still send requests of its earlier
-/// term, with its current commit index. A follower would consider its own entries up to that index
-/// committed, although other leaders may have replaced them.
+/// A follower would consider its own entries up to that index committed, although other leaders may
+/// have replaced them. Releases up to 0.8.0 send such requests, and one can arrive before this node
+/// has recognized and refused its sender.
 pub(super) fn from_wire_append(
     request: wire::AppendRequest,
 ) -> io::Result<AppendEntriesRequest<Types>> {
@@ -238,7 +238,6 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         }
     };
     wire::AppendAnswer {
-        is_link_fast: None,
         gives_way: false,
         probe_micros: None,
         read_index: None,

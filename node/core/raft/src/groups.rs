@@ -275,7 +275,6 @@ impl Groups {
             has_ended: AtomicBool::new(false),
         });
 
-        inner.allow_candidacy(!inner.log.is_damaged());
         if !registry.register(&inner) {
             inner.shutdown().await;
             anyhow::bail!(NODE_STOPS);
@@ -352,13 +351,6 @@ impl Groups {
     /// Ids of the open groups.
     pub fn ids(&self) -> Vec<GroupId> {
         self.inner.open.read().keys().copied().collect()
-    }
-
-    /// Sets for each open group whether its replica here may start an election.
-    pub(super) fn allow_candidacy(&self, may: impl Fn(GroupId) -> bool) {
-        for (&id, group) in &*self.inner.open.read() {
-            group.allow_candidacy(may(id));
-        }
     }
 
     /// Sets for each open group whether its replica here may stay leader.
@@ -535,17 +527,6 @@ impl Groups {
     /// What an operator must know if the history of any group here differs from its leader's.
     pub fn divergence(&self) -> Option<String> {
         self.transport().diverged.warning()
-    }
-
-    /// Sets whether every node can decline records. Until then one nearly full voter stops a
-    /// shard's puts, because an older release would store them until its disk is full.
-    pub fn allow_declining(&self, may: bool) {
-        self.transport().may_decline.store(may, Ordering::Relaxed);
-    }
-
-    /// See [`Groups::allow_declining`].
-    pub fn may_decline(&self) -> bool {
-        self.transport().may_decline()
     }
 
     /// Whether this node is exempt from storing a group's records, so that it should not lead the

@@ -174,8 +174,7 @@ pub(crate) enum Observation {
 pub(crate) enum Signal {
     /// A request has arrived from it.
     Called,
-    /// Its pulse has arrived. `delivered` counts the bytes that it has received on the direct link,
-    /// unless it runs an older release.
+    /// Its pulse has arrived. `delivered` counts the bytes that it has received on the direct link.
     Pulse { delivered: Option<u64>, is_waiting: bool, is_queued: bool, is_starved: bool },
     /// It has responded to a pulse, with the nodes to which it can relay, and whether it is out of
     /// service: because of its links, or for any reason.

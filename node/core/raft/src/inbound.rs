@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use tristream_base::net::Peers;
+use tristream_base::net::{Mismatch, Peers, older_release};
 use tristream_base::planted;
 use tristream_base::tasks::Kind;
 use tristream_boxed::boxed;
@@ -131,11 +131,7 @@ impl Inbound {
         let session = frame.session;
         let voted = |response| wire::AppendAnswer { voted: Some(response), ..Default::default() };
         let response = match frame {
-            wire::ReplicateFrame { pulse: Some(pulse), .. }
-                if self.groups.config().knows_pulses =>
-            {
-                Ok(self.handle_pulse(from, pulse))
-            }
+            wire::ReplicateFrame { pulse: Some(pulse), .. } => Ok(self.handle_pulse(from, pulse)),
             wire::ReplicateFrame { test_link_to: 1.., .. } => {
                 Ok(Box::pin(health::driver::time_for_peer(&self.groups, &frame)).await)
             }
@@ -165,6 +161,7 @@ impl Inbound {
 
         wire::AppendAnswer {
             claims_version,
+            // Without it, a node of 0.9.2 would wake its dormant groups.
             knows_dormancy: true,
             mark: self.groups.mark(),
             drained_ms: self.groups.drained_for().as_millis() as u64,
@@ -277,15 +274,22 @@ impl Inbound {
         Ok(())
     }
 
-    /// A node that responded in place of another would count twice in a quorum. Older releases name
-    /// no addressee.
+    /// A node that responded in place of another would count twice in a quorum.
     fn check_addressee(&self, to: u64) -> Result<(), Status> {
         let me = self.groups.me();
-        if to != 0 && to != me.0 && !planted!(AddresseeUnchecked) {
+        if to != me.0 && !planted!(AddresseeUnchecked) {
             let why = format!(
                 "this is node {me}, not node {to}: the sender has a wrong address in its settings"
             );
             return Err(Status::failed_precondition(why));
+        }
+        Ok(())
+    }
+
+    /// A node to which this one refuses to connect must not lead it.
+    fn check_candidate(&self, node: NodeId) -> Result<(), Status> {
+        if self.peers().mismatch(node) == Some(Mismatch::OlderRelease) {
+            return Err(Status::failed_precondition(older_release::advice("the candidate")));
         }
         Ok(())
     }
@@ -301,11 +305,12 @@ impl Inbound {
     pub async fn vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
         self.check_addressee(message.to)?;
+        self.check_candidate(NodeId(message.node))?;
         self.groups.liveness().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
-        // An older release, or a leader that has restarted, sends an ordinary RequestVote. openraft
-        // would always reject that, because its lease never expires in a group without timers.
+        // A leader that has restarted sends an ordinary RequestVote. openraft would always reject
+        // that, because its lease never expires in a group without timers.
         let ignores_lease =
             message.leadership_transfer || pre_vote::has_lost_leader(&self.groups, &*group);
         let asked = request.vote;
@@ -328,6 +333,7 @@ impl Inbound {
     pub async fn pre_vote(&self, message: wire::GroupVote) -> Result<wire::VoteAnswer, Status> {
         self.check_cluster(&message.cluster)?;
         self.check_addressee(message.to)?;
+        self.check_candidate(NodeId(message.node))?;
         self.groups.liveness().called(NodeId(message.node));
         let request = convert::from_wire_vote_request(&message).map_err(bad)?;
         let group = self.group(message.group)?;
@@ -346,8 +352,6 @@ impl Inbound {
         message: wire::GroupTransfer,
     ) -> Result<wire::TransferAnswer, Status> {
         self.check_cluster(&message.cluster)?;
-        // A peer whose version does not know this question gets no leadership by transfer, only by
-        // elections.
         if message.only_asks {
             let needed = message.last.as_ref().map(convert::from_wire_id);
             let needed = needed.as_ref().map(convert::entry_id);
@@ -415,7 +419,7 @@ impl Inbound {
 
     /// Sends a checkpoint to a peer that cannot continue from its own log.
     #[boxed]
-    pub async fn fetch_checkpoint(
+    async fn fetch_checkpoint(
         &self,
         message: wire::GroupPosition,
     ) -> Result<wire::GroupCheckpoint, Status> {

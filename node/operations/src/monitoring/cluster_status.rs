@@ -11,7 +11,6 @@ use tristream_control::group_status::{all_groups, known_groups};
 use tristream_control::shard_load::{CLIENT_KEYS_MAX, thin_all};
 use tristream_proto::domain::{Durability, GroupId, NodeId, Shard};
 use tristream_proto::wire;
-use tristream_state::metadata::cluster_version;
 use tristream_state::shard::Summary;
 
 use super::Monitoring;
@@ -73,7 +72,7 @@ impl Monitoring {
                     answer => answer.and_then(|answer| answer.storage),
                 },
                 cluster_version_max: match answer {
-                    Some(answer) => cluster_version::spoken(answer.cluster_version_max),
+                    Some(answer) => answer.cluster_version_max,
                     None if is_me => self.router.metadata().cluster_version_max(),
                     None => 0,
                 },
@@ -224,10 +223,7 @@ fn warn_of_clocks(nodes: &mut [wire::NodeStatus], mut clocks: Vec<(u64, NodeId)>
             && let Some(node) = nodes.iter_mut().find(|it| it.id == id.0)
         {
             let way = if ms > median { "ahead of" } else { "behind" };
-            // The warnings of an older node have no kinds.
-            if node.warning_kinds.len() == node.warnings.len() {
-                node.warning_kinds.push(OTHER);
-            }
+            node.warning_kinds.push(OTHER);
             node.warnings.push(format!(
                 "the clock is {} {way} that of {owner}: beyond 5 minutes, signed requests and shard iterators are \
                  refused. Check NTP",

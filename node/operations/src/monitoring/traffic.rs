@@ -182,12 +182,9 @@ impl Monitoring {
         let ask = members.others().map(|member| async move {
             let share =
                 traffic_of(self.router.forward(), member.node, request.clone(), RESPONSE_TIME);
-            share.await.map_err(|_| {
-                Error::Unavailable(format!(
-                    "node {} is down, slow or of an older release",
-                    member.name
-                ))
-            })
+            share
+                .await
+                .map_err(|_| Error::Unavailable(format!("node {} is down or slow", member.name)))
         });
 
         let mut all = self.traffic_here(request);

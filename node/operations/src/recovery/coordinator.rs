@@ -11,8 +11,8 @@ use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 use tristream_base::members::Member;
 use tristream_base::net::{BULK_WINDOW_BYTES, peer_channel};
 use tristream_boxed::boxed;
@@ -238,9 +238,6 @@ impl Recovery {
         let mut client = SurvivorClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         match timeout(STEP_TIME, client.exchange(wire::SurvivorMessage { json })).await? {
             Ok(response) => Ok(response.into_inner().json.into()),
-            Err(status) if status.code() == Code::Unimplemented => {
-                bail!(Refused("its release cannot recover: restart it with this one".to_owned()))
-            }
             Err(status) => Err(anyhow!("{}", status.message())),
         }
     }

@@ -15,7 +15,7 @@ use tristream_router::Router;
 use tristream_state::metadata::cluster_version::AGREEMENT;
 use tristream_state::metadata::{self, SharedSettings, View};
 
-use super::{PAUSE_MIN, await_version, awaits_first_rise, cluster_versions_max, run};
+use super::{PAUSE_MIN, awaits_first_rise, run};
 use crate::Handles;
 
 /// The subjects of warnings.
@@ -103,14 +103,15 @@ impl Agreement {
 
     /// Waits until the node may serve even if its view has no settings.
     async fn catch_up(&self, router: &Router, metadata: &metadata::Handle) {
-        await_version(router, metadata).await;
-        let has_older_node = || async {
-            let others = cluster_versions_max(router).await.into_iter().flatten();
-            others.chain([metadata.cluster_version_max()]).any(|version| version < AGREEMENT)
-        };
-        while self.has_joined && !router.fresh_view().await.is_confirmed
-            || self.is_restored && !has_older_node().await
-        {
+        if self.is_restored {
+            // A restored cluster always stores settings, and they decide who owns its streams.
+            std::future::pending::<()>().await;
+        }
+
+        let mut views = metadata.watch();
+        while awaits_first_rise(metadata) && views.changed().await.is_ok() {}
+
+        while self.has_joined && !router.fresh_view().await.is_confirmed {
             sleep(PAUSE_MIN * 4).await;
         }
     }

@@ -192,7 +192,6 @@ impl Boot {
     async fn start_raft(&self, log: &Log, peers: &Peers) -> anyhow::Result<Groups> {
         let timing = &self.config.raft;
         let config = raft::Config {
-            knows_pulses: self.config.cluster_version_max >= metadata::cluster_version::PULSES,
             heartbeat: Duration::from_millis(timing.heartbeat_ms),
             election_timeout_min: Duration::from_millis(timing.election_timeout_ms_min),
             election_timeout_max: Duration::from_millis(timing.election_timeout_ms_max),

@@ -9,19 +9,19 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tristream_base::faults::{Claim, Data, Declined, Faults, LocalKind};
+use tristream_base::faults::{Claim, Data, Declined, Faults};
 use tristream_base::metrics::Metrics;
-use tristream_base::tasks::Kind;
+use tristream_base::tasks;
+use tristream_faults::Kind;
 use tristream_log::Log;
 use tristream_operations::Handles;
 use tristream_proto::domain::{Shard, StreamName};
 use tristream_proto::status::shortfall;
 use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus, WarningKind};
-use tristream_state::metadata::{Stream, cluster_version};
+use tristream_state::metadata::Stream;
 
 use super::boot::Boot;
 
-/// Release 0.8.0 recognizes this warning by its text, so it must not change.
 const ANNOUNCEMENT: &str = "an injected fault is about to destroy data on this node";
 /// The time in which the other replicas must receive what was committed.
 const CATCH_UP: Duration = Duration::from_millis(400);
@@ -51,7 +51,7 @@ pub(super) fn attach(boot: &Boot, faults: Option<Faults>) {
     let mut slot = boot.rpc.handles.subscribe();
     let layers = boot.layers.clone();
     let metrics = boot.metrics.clone();
-    boot.tasks.spawn(Kind::Helper, async move {
+    boot.tasks.spawn(tasks::Kind::Helper, async move {
         let handles = slot.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
         let (Some(handles), Some(layers)) = (handles, layers.get()) else { return };
         let log = layers.log.clone();
@@ -70,10 +70,7 @@ impl Damage {
         })
     }
 
-    async fn claim_for(&self, kind: LocalKind) -> Result<Claim, Declined> {
-        if self.handles.router.view().cluster_version < cluster_version::JOINS {
-            return Err(not_now("not all nodes run a version that can replace a lost node"));
-        }
+    async fn claim_for(&self, kind: Kind) -> Result<Claim, Declined> {
         let _turn = self.turn.clone().try_lock_owned().map_err(|_| not_now(ANNOUNCEMENT))?;
         self.metrics.warnings().set_as(
             ANNOUNCEMENT,
@@ -99,7 +96,7 @@ impl Data for Damage {
     }
 
     fn claim(&self) -> BoxFuture<'_, Result<Claim, Declined>> {
-        Box::pin(self.claim_for(LocalKind::Wipe))
+        Box::pin(self.claim_for(Kind::Wipe))
     }
 
     fn flip_bit<'a>(&'a self, name: &'a StreamName) -> BoxFuture<'a, Result<(), Declined>> {
@@ -109,7 +106,7 @@ impl Data for Damage {
                 Some((shard.group, last.position().index))
             };
             let entries = Vec::from_iter(self.stream(name).await?.map.open().filter_map(newest));
-            let _claim = self.claim_for(LocalKind::FlipBit).await?;
+            let _claim = self.claim_for(Kind::FlipBit).await?;
             for (group, index) in entries {
                 if self.log.group(group).flip_bit(index).await.map_err(not_now)? {
                     return Ok(());

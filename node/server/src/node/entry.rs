@@ -18,7 +18,6 @@ use tristream_control::founding::{self, Arrival, ProbeResponder, Stop, eligibili
 use tristream_log::{self as log, Log, Watermark};
 use tristream_operations::recovery::Recovery;
 use tristream_proto::domain::GroupId;
-use tristream_state::metadata;
 
 use super::boot::Boot;
 use super::readiness;
@@ -38,8 +37,7 @@ pub(super) async fn arrive(
     directory: &LockedDirectory,
     mut identity: Identity,
 ) -> anyhow::Result<(ProbeResponder, Arrival)> {
-    let has_marks = config.cluster_version_max >= metadata::cluster_version::JOINS;
-    let witness = Witness::new(if has_marks { world.entropy.u64() } else { 0 });
+    let witness = Witness::new(world.entropy.u64());
     let mut arrival = if config.join || config.rejoin { Arrival::Join } else { Arrival::Found };
     let is_rejoining = config.rejoin && identity.founding.is_some();
     if is_rejoining && planted!(ReturnsEmpty) {
@@ -124,13 +122,20 @@ impl Boot {
         }
         tracing::info!(node = %members.me, az = %self.config.az, cluster = %members.cluster, "starting");
 
+        let waits = |why: &str| {
+            let _ =
+                self.ready.send_replace(Err(format!("put=no read=no: waiting to start: {why}")));
+        };
         let responses =
-            eligibility::ask_peers(directory, probe_responder, &roster, &others).await?;
+            eligibility::ask_peers(directory, probe_responder, &roster, &others, &waits).await?;
+        let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
+
         let log = self.open_log().await?;
         eligibility::check_log(directory, probe_responder, log.durable_block(), &responses).await?;
 
-        let peers =
-            Peers::following(&world.net, roster.clone(), probe_responder.witness().clone())?;
+        let witness = probe_responder.witness().clone();
+        let newest_version = self.config.cluster_version_max;
+        let peers = Peers::following(&world.net, roster.clone(), witness, newest_version)?;
         let directory = directory.clone();
         let probe_responder = probe_responder.clone();
         let tasks = self.tasks.clone();
@@ -160,8 +165,7 @@ impl Boot {
             self.tasks.clone(),
         )
         .await?;
-        let is_known = self.config.cluster_version_max >= metadata::cluster_version::AGREEMENT;
-        self.recovery.0.get_or_init(|| is_known.then(|| recovery.clone()));
+        self.recovery.0.get_or_init(|| recovery.clone());
         recovery.finish(&self.ready).await;
         let _ = self.ready.send_replace(Err(readiness::STARTING.to_owned()));
         Ok(())

@@ -268,7 +268,7 @@ impl Tristream for ClientService {
         let asked = request.name;
         Ok(Response::new(match described {
             Ok((stream, nodes)) => {
-                // An older client accepts no other name than the one that it asked for.
+                // A client of 0.9.2 accepts no other name than the one that it asked for.
                 let stream = Some(wire::Stream { name: asked, ..stream });
                 wire::DescribeStreamResponse { stream, nodes, refusal: None }
             }

@@ -107,7 +107,7 @@ mod tests {
         let tasks = Tasks::new();
         let faults = Faults::new(peers, Arc::new(OsEntropy), metrics, tasks);
         let cut = r#"{"fault":"partition","az":["az-b"],"direction":"from"}"#;
-        faults.impose(serde_json::from_str(cut).expect("an order")).expect("imposed");
+        faults.inject(&serde_json::from_str(cut).expect("an order")).await.expect("imposed");
         let service = service_fn(|_: Request<()>| async { Ok::<_, Infallible>("answer") });
         let gated = Gate::new(faults.clone()).layer(service);
 

@@ -1,14 +1,10 @@
 //! Rejects requests that were not meant for the peer port of this node.
 //!
-//! A request that is not gRPC gets a 400 that names the right port. A call that is addressed to the
-//! host name of another node ends its connection: nodes and clients of release 0.4.0 do not check
-//! whom they have reached, and resolve a name again only when they reconnect. Must not look into a
-//! call.
+//! A request that is not gRPC gets a 400 that names the right port. Must not look into a call.
 //!
 //! A call with an `Origin` header comes from a web page, which must not use a port that is
 //! published on loopback.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -18,21 +14,13 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
-use tristream_base::net::{Caller, Protocol, Signpost, is_grpc, wrong_port_body};
+use tristream_base::net::{Protocol, Signpost, is_grpc, wrong_port_body};
 
 /// Passes on the requests that are meant for this port.
 #[derive(Clone)]
 pub(super) struct Screen<S> {
     pub(super) inner: S,
     pub(super) signpost: Arc<Signpost>,
-    /// The `host:port` of the other nodes, as far as they are host names.
-    pub(super) others: Arc<[String]>,
-}
-
-/// Whether `address` names its host in DNS. Literal and loopback addresses may mean different nodes
-/// to different callers, for example behind a tunnel, and resolving them again changes nothing.
-pub(super) fn is_host_name(address: &str) -> bool {
-    address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
 }
 
 impl<S> Screen<S> {
@@ -51,17 +39,7 @@ impl<S> Screen<S> {
             *response.status_mut() = StatusCode::FORBIDDEN;
             return Some(response);
         }
-        let dialed = request.uri().authority()?.as_str();
-        let other = self.others.iter().find(|other| *other == dialed)?;
-        // A probe is how a newer caller finds out whom it has reached.
-        if request.uri().path() == "/tristream.v1.Peer/Probe" {
-            return None;
-        }
-        if let Some(caller) = request.extensions().get::<Caller>() {
-            caller.dismiss();
-        }
-        let why = format!("{other} leads to the wrong node: its DNS record is out of date");
-        Some(Status::unavailable(why).into_http())
+        None
     }
 }
 

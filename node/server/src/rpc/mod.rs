@@ -69,7 +69,7 @@ use archive_service::ArchiveService;
 use backup_service::BackupService;
 use client_service::budget::Budgeted;
 use group_service::GroupService;
-use misdirected::{Screen, is_host_name};
+use misdirected::Screen;
 use operator_service::OperatorService;
 
 pub use client_service::ClientService;
@@ -173,19 +173,10 @@ pub fn services(
     (services, slots)
 }
 
-/// Serves until the node stops. `others` are the `host:port` of the other nodes. With `faults`,
-/// requests of a peer that is cut off are held.
-pub fn serve(
-    acceptor: Acceptor,
-    services: Services,
-    others: &[String],
-    faults: Option<Faults>,
-    tasks: &Tasks,
-) {
-    let others: Arc<[String]> =
-        others.iter().filter(|other| is_host_name(other)).cloned().collect();
+/// Serves until the node stops. With `faults`, requests of a peer that is cut off are held.
+pub fn serve(acceptor: Acceptor, services: Services, faults: Option<Faults>, tasks: &Tasks) {
     let signpost = acceptor.signpost();
-    let screen = move |inner| Screen { inner, signpost: signpost.clone(), others: others.clone() };
+    let screen = move |inner| Screen { inner, signpost: signpost.clone() };
 
     let Services { raft, peer, client, operator, groups, backup, guard, entropy, .. } = services;
     let trust = guard.parts.trust.clone();

@@ -10,15 +10,13 @@ use tristream_proto::wire;
 
 use super::access::{Grant, refusal_in};
 
-/// Both services. They refuse calls until the start has filled the cell, with `None` on a node that
-/// plays an older release.
+/// Both services. They refuse calls until the start has filled the cell.
 #[derive(Clone, Default)]
-pub(crate) struct RecoveryService(pub(crate) Arc<OnceLock<Option<Arc<Recovery>>>>);
+pub(crate) struct RecoveryService(pub(crate) Arc<OnceLock<Arc<Recovery>>>);
 
 impl RecoveryService {
     fn recovery(&self) -> Result<Arc<Recovery>, Status> {
-        let opened = self.0.get().ok_or_else(|| Status::unavailable("the node is starting"))?;
-        opened.clone().ok_or_else(|| Status::unimplemented("this version cannot recover"))
+        self.0.get().cloned().ok_or_else(|| Status::unavailable("the node is starting"))
     }
 }
 

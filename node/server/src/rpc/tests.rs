@@ -38,7 +38,7 @@ fn open(descriptors: usize, tasks: &Tasks) -> (MemoryPort, Arc<Metrics>) {
     let budget = tristream_base::memory::Budgets::default().responses;
     let (services, _) =
         services(ProbeResponder::new(identity, 1), HOUR, budget, &World::real(), tasks);
-    serve(acceptor, services, &["node-b:5567", "127.0.0.1:5568"].map(str::to_owned), None, tasks);
+    serve(acceptor, services, None, tasks);
     (port, metrics)
 }
 
@@ -65,18 +65,14 @@ async fn connect(port: &MemoryPort, tasks: &Tasks) -> Connection {
     caller
 }
 
-/// The status of a call of an unknown method, by a caller that has dialed `address`.
-async fn status(caller: &mut Connection, address: &str, agent: &str) -> String {
-    let question = http::Request::post(format!("http://{address}/no.Service/Call"));
-    let question = question.header("user-agent", agent).header("content-type", "application/grpc");
-    let answer = caller.send_request(question.body(Empty::new()).expect("a request")).await;
-    answer.expect("an answer").headers()["grpc-status"].to_str().expect("a number").to_owned()
-}
-
 /// Calls an unknown method. Gives the connection and the status.
 async fn call(port: &MemoryPort, agent: &str, tasks: &Tasks) -> (Connection, String) {
     let mut caller = connect(port, tasks).await;
-    let status = status(&mut caller, "node", agent).await;
+    let question = http::Request::post("http://node/no.Service/Call");
+    let question = question.header("user-agent", agent).header("content-type", "application/grpc");
+    let answer = caller.send_request(question.body(Empty::new()).expect("a request")).await;
+    let status =
+        answer.expect("an answer").headers()["grpc-status"].to_str().expect("a number").to_owned();
     (caller, status)
 }
 
@@ -131,22 +127,6 @@ async fn peers_get_through_when_clients_hold_all_connections() {
     assert_eq!(closed, [false, true, false]);
     let text = metrics.encode();
     assert!(text.contains(r#"tristream_refused_connections_total{port="peer"} 2"#), "{text}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_caller_that_dialed_the_name_of_another_node_is_disconnected() {
-    let tasks = Tasks::new();
-    let (port, _) = open(usize::MAX, &tasks);
-    for agent in ["tonic/0.14.9", "tristream-node/az-c tonic/0.14.9"] {
-        let (mut caller, _) = call(&port, agent, &tasks).await;
-        for address in ["node-a:5567", "balancer:5567", "127.0.0.1:5568"] {
-            assert_eq!(status(&mut caller, address, agent).await, "12", "{address} is served");
-        }
-        sleep(HOUR).await;
-        assert_eq!(status(&mut caller, "node-b:5567", agent).await, "14");
-        sleep(Duration::from_secs(1)).await;
-        assert!(caller.is_closed(), "so that it resolves the name again");
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use tristream_aws::signature::unknown_key;
 use tristream_boxed::boxed;
 use tristream_security::directory::User;
 use tristream_security::session::Session;
-use tristream_state::metadata::{View, cluster_version};
+use tristream_state::metadata::View;
 
 use super::authenticate::unconfirmed;
 use super::need::ASSUME;
@@ -77,10 +77,6 @@ impl Call {
         let name = &session.role;
         let need = Need::new(ASSUME, Resource::Other(guard.principal_arn(account, Some(name))));
         guard.decide(&view, (caller, self.remote), &need).map_err(|it| denied(it.message))?;
-        if view.cluster_version < cluster_version::AGREEMENT {
-            let why = "Older nodes refuse session tokens. Try again when all nodes are upgraded.";
-            return Err(Exception::unavailable().with_message(why));
-        }
         let role = view.security.directory.users.get(name).filter(|it| it.account == account);
         let role = role.ok_or_else(|| if is_confirmed {
 denied(format!(

@@ -354,10 +354,9 @@ impl StreamAdmin {
         StreamAdmin { attempt: Some(attempt), ..self.clone() }
     }
 
-    /// A change of the stream `name` as the cluster's version knows it, with its call, if any.
+    /// A change of the stream `name`, with its call, if the cluster can remember that.
     fn to_propose(&self, command: Command, name: &StreamName) -> Command {
         let version = self.router.view().cluster_version;
-        let command = command.for_version(version);
         match self.attempt {
             Some(attempt) if version >= metadata::cluster_version::RECENT => Command::OfCall {
                 attempt,

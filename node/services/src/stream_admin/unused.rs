@@ -10,8 +10,7 @@
 //!            --> else take it back
 //! ```
 //!
-//! Invariant: from cluster version 9 on, the creation of a job and a change that it prevents never
-//! both succeed.
+//! Invariant: the creation of a job and a change that it prevents never both succeed.
 
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use tokio::time::Instant;
 use tristream_boxed::boxed;
 use tristream_router::Error;
 use tristream_router::judge;
-use tristream_state::metadata::{Command, Outcome, Stream, cluster_version};
+use tristream_state::metadata::{Command, Outcome, Stream};
 
 use super::StreamAdmin;
 use crate::tables::job_table;
@@ -58,9 +57,6 @@ impl StreamAdmin {
     /// `StreamNotFound` or `NotActive` if such a change came first.
     #[boxed]
     pub(crate) async fn note_job(&self, stream: &Stream, deadline: Duration) -> Result<(), Error> {
-        if self.router.view().cluster_version < cluster_version::CONDITIONS {
-            return Ok(());
-        }
         let command =
             Command::NoteJob { name: stream.name.clone(), incarnation: stream.incarnation };
         self.change(command, stream.name.clone(), deadline).await

@@ -5,18 +5,13 @@ use chrono_tz::Tz;
 
 use crate::Invalid;
 
-/// The letters that release 0.7.0 knows.
-const BASIC: &str = "yyyy uuuu YYYY yy MMMM MMM MM M dd d DDD D ww HH H mm m ss s SSS";
-
-/// Formats a time, and says whether the pattern has letters beyond the basic ones. An error does
-/// not depend on the time.
-pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<(String, bool), Invalid> {
+/// Formats a time. An error does not depend on the time.
+pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<String, Invalid> {
     let invalid = |what: &str| Invalid(format!("The timestamp pattern {pattern:?} {what}."));
     let mut out = String::new();
     let mut rest = pattern;
     let mut padding = 0;
     let mut is_quoted = false;
-    let mut is_extended = false;
 
     while let Some(first) = rest.chars().next() {
         let mut length = first.len_utf8();
@@ -29,7 +24,6 @@ pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<(String, bool
             _ if first.is_ascii_alphabetic() && !is_quoted => {
                 length = rest.len() - rest.trim_start_matches(first).len();
                 let letters = &rest[..length];
-                is_extended |= !BASIC.split(' ').any(|it| it == letters);
                 if first == 'p' && length < 20 {
                     padding = length;
                 } else {
@@ -51,7 +45,7 @@ pub(super) fn format(pattern: &str, time: &DateTime<Tz>) -> Result<(String, bool
     if is_quoted || out.is_empty() || padding > 0 {
         return Err(invalid("is incomplete"));
     }
-    Ok((out, is_extended))
+    Ok(out)
 }
 
 fn field(letter: char, count: usize, time: &DateTime<Tz>) -> Option<String> {

@@ -15,10 +15,7 @@ const GROUPS: [&str; 8] = ["stream", "fault", "node", "policy", "key", "user", "
 /// Commands that only show something. They must exist, but they need no test of their own.
 const VIEWS: [&str; 4] = ["status", " list", "stream shards", "stream consumers"];
 /// The files that may decide by the text of an error, and why.
-const READ_TEXT: [(&str, &str); 12] = [
-    ("client/chaos/src/cluster.rs", "older nodes"),
-    ("client/cli/src/fault/admin.rs", "older nodes"),
-    ("proto/src/status/reasons.rs", "older nodes"),
+const READ_TEXT: [(&str, &str); 9] = [
     ("client/src/error.rs", "its own constants, because a released enum cannot grow"),
     (
         "node/core/state/src/metadata/size.rs",

@@ -173,10 +173,7 @@ impl Site {
             let call = control.admit(head, "ConsoleFault", body).await?;
             let right = fault_right(head, &call);
             let fault = async |console: &Arc<Console>| {
-                console
-                    .any_fault(parsed(body)?, right)
-                    .await
-                    .map(|()| told(StatusCode::OK, &json!({})))
+                console.fault(parsed(body)?, right).await.map(|()| told(StatusCode::OK, &json!({})))
             };
             let running = call.begin(|| super::faults::parameters(body));
             let response = self.work(fault).await;

@@ -8,7 +8,8 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tristream_base::faults::{CallFault, Faults, LocalKind};
+use tristream_base::faults::{CallFault, Faults};
+use tristream_faults::Kind;
 use tristream_proto::domain::{HashKey, Record, Timestamp};
 
 use super::access::Named;
@@ -72,7 +73,7 @@ impl<'a> Injected<'a> {
         work: BoxFuture<'_, Result<Reply, Error>>,
     ) -> Result<Reply, Error> {
         let reply = FAULTS.scope(self.faults.clone(), work).await;
-        if let Some(fault) = self.choose(LocalKind::SlowResponse) {
+        if let Some(fault) = self.choose(Kind::SlowResponse) {
             fault.count_hit();
             Box::pin(fault.delay()).await;
         }
@@ -83,7 +84,7 @@ impl<'a> Injected<'a> {
     /// the client will notice.
     pub(super) fn finish(&self, attempt: &Attempt, reply: &Result<Reply, Error>) -> Delivery {
         let may_be_lost = reply.is_ok() && is_put(self.operation);
-        if may_be_lost && let Some(fault) = self.choose(LocalKind::LostResponse) {
+        if may_be_lost && let Some(fault) = self.choose(Kind::LostResponse) {
             fault.count_hit();
             return Delivery::Lost;
         }
@@ -96,24 +97,24 @@ impl<'a> Injected<'a> {
         Delivery::Sent
     }
 
-    fn choose(&self, kind: LocalKind) -> Option<CallFault> {
+    fn choose(&self, kind: Kind) -> Option<CallFault> {
         self.stream.name.choose_fault(self.faults, kind, None)
     }
 
     fn error(&self) -> Option<(CallFault, Error)> {
-        if let Some(fault) = self.choose(LocalKind::Unavailable) {
+        if let Some(fault) = self.choose(Kind::Unavailable) {
             return Some((fault, Error::Unavailable(REASON.to_owned())));
         }
-        if let Some(fault) = self.choose(LocalKind::InternalError) {
+        if let Some(fault) = self.choose(Kind::InternalError) {
             return Some((fault, Error::Unknown(REASON.to_owned())));
         }
-        if let Some(fault) = self.choose(LocalKind::Throttle) {
+        if let Some(fault) = self.choose(Kind::Throttle) {
             return Some((fault, self.throttled()?));
         }
         if self.operation != "GetRecords" {
             return None;
         }
-        Some((self.choose(LocalKind::ExpiredIterator)?, self.expired()))
+        Some((self.choose(Kind::ExpiredIterator)?, self.expired()))
     }
 
     fn throttled(&self) -> Option<Error> {
@@ -145,7 +146,7 @@ pub(super) fn partial_put(stream: &Stream, records: &[Record]) -> Option<CallFau
     let choose = |faults: &Faults| {
         let draw = HashKey::spread(records.get(1)?.origin?).0 as u32;
         let draw = f64::from(draw) / (f64::from(u32::MAX) + 1.0);
-        stream.name.choose_fault(faults, LocalKind::PartialPut, Some(draw))
+        stream.name.choose_fault(faults, Kind::PartialPut, Some(draw))
     };
     FAULTS.try_with(choose).ok().flatten()
 }

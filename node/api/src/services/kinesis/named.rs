@@ -12,7 +12,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tristream_base::faults::{CallFault, Faults, LocalKind};
+use tristream_base::faults::{CallFault, Faults};
+use tristream_faults::Kind;
 use tristream_proto::domain::{
     RecordPosition, ShardId, ShardIterator, StreamName, Timestamp, is_account, is_region,
 };
@@ -107,7 +108,7 @@ impl Name {
     pub(super) fn choose_fault(
         &self,
         faults: &Faults,
-        kind: LocalKind,
+        kind: Kind,
         draw: Option<f64>,
     ) -> Option<CallFault> {
         faults.choose_for_call(kind, &self.0, draw)

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::RwLock;
+use tristream_faults::Kind;
 
-use super::{Faults, LocalKind};
+use super::Faults;
 use crate::disk::{Disk, File, FileId, Note, Open, RowStore, Space, Unsynced};
 
 type Done<'a> = BoxFuture<'a, io::Result<()>>;
@@ -31,13 +32,10 @@ pub(super) struct Power {
 impl Power {
     /// Waits for the calls that have reached the disk, blocks all others for good, and discards or
     /// tears the unsynced writes.
-    pub(super) async fn cut(&self, kind: LocalKind) {
+    pub(super) async fn cut(&self, kind: Kind) {
         std::mem::forget(self.on.write().await);
-        let undone = if kind == LocalKind::TornWrite {
-            self.unsynced.tear()
-        } else {
-            self.unsynced.discard()
-        };
+        let undone =
+            if kind == Kind::TornWrite { self.unsynced.tear() } else { self.unsynced.discard() };
         if let Err(error) = undone {
             tracing::error!(%error, "FAULT failed in part: some unsynced writes remain");
         }
@@ -61,7 +59,7 @@ impl<T: ?Sized + Send + Sync> Faulty<T> {
     }
 
     /// Waits until no fault of this kind is active.
-    async fn wait_out(&self, kind: LocalKind) {
+    async fn wait_out(&self, kind: Kind) {
         while let Some(stall) = self.1.meet(kind, |_| true) {
             // Nothing heals a fault once the node's tasks are ending.
             let stopping = self.1.inner.tasks.stopping();
@@ -73,7 +71,7 @@ impl<T: ?Sized + Send + Sync> Faulty<T> {
 
     fn writing<'a>(&'a self, call: impl FnOnce() -> Done<'a> + Send + 'a) -> Done<'a> {
         Box::pin(async move {
-            self.wait_out(LocalKind::StalledDisk).await;
+            self.wait_out(Kind::StalledDisk).await;
             let _on = self.1.inner.power.on.read().await;
             call().await
         })
@@ -81,11 +79,11 @@ impl<T: ?Sized + Send + Sync> Faulty<T> {
 
     fn syncing<'a>(&'a self, call: impl FnOnce() -> Done<'a> + Send + 'a) -> Done<'a> {
         Box::pin(async move {
-            if let Some(slow) = self.1.meet(LocalKind::SlowDisk, |_| true) {
+            if let Some(slow) = self.1.meet(Kind::SlowDisk, |_| true) {
                 slow.delay().await;
             }
-            self.wait_out(LocalKind::PowerLoss).await;
-            self.wait_out(LocalKind::TornWrite).await;
+            self.wait_out(Kind::PowerLoss).await;
+            self.wait_out(Kind::TornWrite).await;
             if self.1.fails_sync() {
                 return Err(injected_error());
             }
@@ -100,7 +98,7 @@ fn injected_error() -> io::Error {
 
 impl Faulty<dyn File> {
     fn fails_read(&self) -> bool {
-        self.1.meet(LocalKind::FailedReads, |_| true).is_some()
+        self.1.meet(Kind::FailedReads, |_| true).is_some()
     }
 
     /// Runs a `call` that writes and syncs in one step. If the write is about to be torn, it
@@ -112,7 +110,7 @@ impl Faulty<dyn File> {
         call: impl FnOnce(Vec<Bytes>) -> Done<'a> + Send + 'a,
     ) -> Done<'a> {
         Box::pin(async move {
-            if self.1.meet(LocalKind::TornWrite, |_| true).is_some() {
+            if self.1.meet(Kind::TornWrite, |_| true).is_some() {
                 self.write_at(offset, parts.clone()).await?;
             }
             self.syncing(|| self.keeping(call(parts))).await
@@ -153,7 +151,7 @@ impl Disk for Faulty<dyn Disk> {
     fn space<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Space>> {
         Box::pin(async move {
             let space = self.0.space(dir).await?;
-            let is_full = self.1.meet(LocalKind::FullDisk, |_| true).is_some();
+            let is_full = self.1.meet(Kind::FullDisk, |_| true).is_some();
             Ok(if is_full { Space { free_bytes: 0, ..space } } else { space })
         })
     }

@@ -16,10 +16,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tristream_boxed::boxed;
+use tristream_faults::{Fault, Kind};
 use tristream_proto::domain::StreamName;
 
 use super::width::Queues;
-use super::{FAULTS_MAX, Faults, Halt, Kind, LocalKind, LocalOrder, Order, Refused};
+use super::{FAULTS_MAX, Faults, Halt, OF_MESSAGES, Refused};
 use crate::tasks;
 
 /// The least time before a halt, in which the response reaches the caller.
@@ -28,10 +29,10 @@ const RESPONSE_MS: u64 = 100;
 /// The process that runs the node and nothing else.
 pub trait Host: Send + Sync + 'static {
     /// Why this process cannot have such a fault now, if it cannot.
-    fn check(&self, kind: LocalKind) -> Result<(), Declined>;
+    fn check(&self, kind: Kind) -> Result<(), Declined>;
 
     /// Halts the process for `last`. Returns after a pause, or with an error.
-    fn halt(&self, kind: LocalKind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>>;
+    fn halt(&self, kind: Kind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>>;
 
     /// How the node with this peer address has halted itself, if it has.
     fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halt>>;
@@ -92,7 +93,7 @@ pub(super) struct Local {
 
 pub(super) struct Active {
     id: u64,
-    pub(super) order: LocalOrder,
+    pub(super) order: Fault,
     until: Instant,
     hits: AtomicU64,
     pub(super) healed: CancellationToken,
@@ -141,17 +142,18 @@ impl Faults {
 
     /// Whether an outage hits a call to the archive.
     pub fn hits_archive(&self) -> bool {
-        self.meet(LocalKind::ArchiveOutage, |_| true).is_some()
+        self.meet(Kind::ArchiveOutage, |_| true).is_some()
     }
 
     /// Injects a fault of any kind, and returns its status.
     #[boxed]
     pub async fn inject(&self, order: &Value) -> Result<Value, Declined> {
-        if Kind::deserialize(&order["fault"]).is_ok() {
-            return Ok(json!(self.impose(Order::deserialize(order).map_err(Declined::invalid)?)?));
-        }
-        let order = LocalOrder::deserialize(order).map_err(Declined::invalid)?;
+        let order = Fault::deserialize(order).map_err(Declined::invalid)?;
         order.check_at(&self.inner.others).map_err(Declined::invalid)?;
+        if OF_MESSAGES.contains(&order.fault) {
+            return Ok(json!(self.impose(order)?));
+        }
+
         let faults = self.clone();
         let (respond, response) = oneshot::channel();
         // In a task, so that a caller who disconnects leaves no fault half done.
@@ -166,14 +168,14 @@ impl Faults {
         response.await.unwrap_or_else(|_| Err(Declined::NotNow("the node is stopping".to_owned())))
     }
 
-    async fn begin(&self, order: LocalOrder) -> Result<(Arc<Active>, Option<Claim>), Declined> {
+    async fn begin(&self, order: Fault) -> Result<(Arc<Active>, Option<Claim>), Declined> {
         let kind = order.fault;
         let local = &self.inner.local;
-        if kind.halts() || kind == LocalKind::FailedSync {
+        if kind.halts() || kind == Kind::FailedSync {
             let why = "this node is embedded in another program, whose process it never halts";
             self.host().ok_or_else(|| Declined::invalid(why))?.check(kind)?;
         }
-        if kind == LocalKind::ArchiveOutage && !local.has_archive.load(Ordering::Relaxed) {
+        if kind == Kind::ArchiveOutage && !local.has_archive.load(Ordering::Relaxed) {
             return Err(Declined::invalid("this node has no archive: start it with --archive"));
         }
 
@@ -182,13 +184,13 @@ impl Faults {
         let data = || data.as_deref().ok_or_else(starting);
         check_room(&local.active.lock(), kind)?;
 
-        let is_flip = kind == LocalKind::FlipBit;
+        let is_flip = kind == Kind::FlipBit;
         match &order.stream {
             Some(stream) if is_flip => data()?.flip_bit(stream).await?,
             Some(stream) => data()?.find(stream).await?,
             None => {}
         }
-        let claim = if kind == LocalKind::Wipe { Some(data()?.claim().await?) } else { None };
+        let claim = if kind == Kind::Wipe { Some(data()?.claim().await?) } else { None };
 
         let mut all = local.active.lock();
         if is_flip {
@@ -265,7 +267,7 @@ impl Faults {
         gone.iter().map(|it| it.status()).collect()
     }
 
-    fn count_local(&self, all: &[Arc<Active>], kind: LocalKind) {
+    fn count_local(&self, all: &[Arc<Active>], kind: Kind) {
         let count = all.iter().filter(|it| it.order.fault == kind).count();
         self.inner.metrics.set_faults(kind.name(), count);
     }
@@ -279,11 +281,11 @@ impl Faults {
     /// 1, replaces the random choice. No hit is counted yet.
     pub fn choose_for_call(
         &self,
-        kind: LocalKind,
+        kind: Kind,
         stream: &StreamName,
         draw: Option<f64>,
     ) -> Option<CallFault> {
-        let applies = |order: &LocalOrder| {
+        let applies = |order: &Fault| {
             order.fault == kind
                 && order.stream.as_ref() == Some(stream)
                 && draw.unwrap_or_else(|| self.chance()) < order.share()
@@ -300,7 +302,7 @@ impl Faults {
 
     /// Whether a fault fails a sync now.
     pub(super) fn fails_sync(&self) -> bool {
-        let Some(fault) = self.meet(LocalKind::FailedSync, |_| true) else { return false };
+        let Some(fault) = self.meet(Kind::FailedSync, |_| true) else { return false };
         self.inner.local.failed_sync_until.get_or_init(|| fault.until);
         true
     }
@@ -318,11 +320,7 @@ impl Faults {
     }
 
     /// Counts a hit of the newest fault of this kind that `hits` accepts, and returns it.
-    pub(super) fn meet(
-        &self,
-        kind: LocalKind,
-        hits: impl Fn(&LocalOrder) -> bool,
-    ) -> Option<Arc<Active>> {
+    pub(super) fn meet(&self, kind: Kind, hits: impl Fn(&Fault) -> bool) -> Option<Arc<Active>> {
         let all = self.inner.local.active.lock();
         let met = all.iter().rfind(|it| it.order.fault == kind && hits(&it.order))?;
         self.hit_local(met);
@@ -336,12 +334,12 @@ impl Faults {
 }
 
 /// The time until a fault begins.
-fn notice(order: &LocalOrder) -> Duration {
+fn notice(order: &Fault) -> Duration {
     let least = if order.fault.halts() { RESPONSE_MS } else { 0 };
     Duration::from_millis(order.after_ms.unwrap_or_default().max(least))
 }
 
-fn check_room(all: &[Arc<Active>], kind: LocalKind) -> Result<(), Declined> {
+fn check_room(all: &[Arc<Active>], kind: Kind) -> Result<(), Declined> {
     if kind.halts() && all.iter().any(|it| it.order.fault.halts()) {
         return Err(Declined::NotNow("another fault is about to halt this node".to_owned()));
     }

@@ -30,21 +30,23 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
+use tristream_faults::{Direction, Fault, Kind};
 
+use self::rule::covers;
 use crate::entropy::Entropy;
 use crate::metrics::Metrics;
 use crate::tasks::{self, Tasks};
 
 pub use faulty_net::FaultyNet;
 pub use local::{CallFault, Claim, Data, Declined, Host};
-pub use rule::{Fault, Flow, Kind, Order};
-pub use tristream_faults::{
-    DELAY_MAX, Direction, Fault as LocalOrder, Kind as LocalKind, LAST_DEFAULT, LAST_MAX,
-};
+pub use rule::Flow;
 pub use tristream_proto::processes::{Halt, Processes};
 
 /// Most faults that are active at a time.
 pub const FAULTS_MAX: usize = 32;
+
+/// The faults that hold, delay or lose single messages. All others are `local`.
+const OF_MESSAGES: [Kind; 3] = [Kind::Partition, Kind::Delay, Kind::Loss];
 
 /// The faults of one node. Clones share them.
 #[derive(Clone)]
@@ -143,12 +145,11 @@ impl Faults {
         Faults { inner: Arc::new(inner), zone_delay: Duration::ZERO }
     }
 
-    /// Imposes a fault at once. It ends by itself when its time is over.
-    pub fn impose(&self, order: Order) -> Result<Status, Refused> {
-        let fault = Fault::of(order, &self.inner.others).map_err(Refused::Invalid)?;
+    /// Imposes a checked fault of messages at once. It ends by itself when its time is over.
+    fn impose(&self, fault: Fault) -> Result<Status, Refused> {
         let on = On {
             id: self.inner.made.fetch_add(1, Ordering::Relaxed) + 1,
-            until: Instant::now() + fault.order.last(),
+            until: Instant::now() + fault.last(),
             fault: Arc::new(fault),
             hits: Arc::default(),
             healed: CancellationToken::new(),
@@ -166,9 +167,9 @@ impl Faults {
             return Err(Refused::TooMany);
         }
 
-        let seconds = on.fault.order.last().as_secs_f64();
+        let seconds = on.fault.last().as_secs_f64();
         tracing::warn!(id = on.id, seconds, "FAULT injected: {}", status.words);
-        self.inner.metrics.observe_fault(on.fault.kind.name());
+        self.inner.metrics.observe_fault(on.fault.fault.name());
         self.count();
 
         let faults = self.clone();
@@ -218,8 +219,8 @@ impl Faults {
 
     fn count(&self) {
         let on = self.inner.on.borrow().clone();
-        for kind in Kind::ALL {
-            let count = on.iter().filter(|one| one.fault.kind == kind).count();
+        for kind in OF_MESSAGES {
+            let count = on.iter().filter(|one| one.fault.fault == kind).count();
             self.inner.metrics.set_faults(kind.name(), count);
         }
     }
@@ -257,7 +258,7 @@ impl Faults {
     /// Waits until the peer port is open to `zone`.
     pub async fn wait_port_open(&self, zone: &str) {
         let is_other_zone = self.inner.others.iter().any(|other| other == zone);
-        while let Some(block) = self.meet(LocalKind::BlockedPort, |_| is_other_zone) {
+        while let Some(block) = self.meet(Kind::BlockedPort, |_| is_other_zone) {
             block.healed.cancelled().await;
         }
     }
@@ -266,21 +267,20 @@ impl Faults {
     fn message_delay(&self, zone: &str, flow: Flow) -> Option<Duration> {
         let on = self.inner.on.borrow().clone();
         let mut delay = Duration::ZERO;
-        for one in on.iter().filter(|one| one.fault.covers(zone, flow)) {
+        for one in on.iter().filter(|one| covers(&one.fault, zone, flow)) {
             let fault = &one.fault;
-            match fault.kind {
-                Kind::Partition => {}
+            match fault.fault {
                 Kind::Delay => {
-                    let fixed = Duration::from_millis(fault.order.delay_ms.unwrap_or_default());
-                    let random = Duration::from_millis(fault.order.random_ms.unwrap_or_default());
+                    let fixed = Duration::from_millis(fault.delay_ms.unwrap_or_default());
+                    let random = Duration::from_millis(fault.random_ms.unwrap_or_default());
                     delay += fixed + random.mul_f64(self.chance());
                     self.hit(one);
                 }
-                Kind::Loss if self.chance() < fault.order.share() => {
+                Kind::Loss if self.chance() < fault.share() => {
                     self.hit(one);
                     return None;
                 }
-                Kind::Loss => {}
+                _ => {}
             }
         }
         Some(delay)
@@ -293,27 +293,27 @@ impl Faults {
 
     fn hit(&self, one: &On) {
         one.hits.fetch_add(1, Ordering::Relaxed);
-        self.inner.metrics.observe_fault_hit(one.fault.kind.name());
+        self.inner.metrics.observe_fault_hit(one.fault.fault.name());
     }
 }
 
 impl On {
     fn cuts(&self, zone: &str, flow: Flow) -> bool {
-        self.fault.kind == Kind::Partition && self.fault.covers(zone, flow)
+        self.fault.fault == Kind::Partition && covers(&self.fault, zone, flow)
     }
 
     fn status(&self) -> Status {
         let fault = &self.fault;
-        let is = |kind| fault.kind == kind;
+        let is = |kind| fault.fault == kind;
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Status {
             id: self.id,
-            fault: fault.kind,
-            az: fault.order.zones().to_vec(),
-            direction: fault.order.direction.unwrap_or_default(),
-            delay_ms: is(Kind::Delay).then(|| fault.order.delay_ms.unwrap_or_default()),
-            random_ms: is(Kind::Delay).then(|| fault.order.random_ms.unwrap_or_default()),
-            share: fault.order.share,
+            fault: fault.fault,
+            az: fault.zones().to_vec(),
+            direction: fault.direction.unwrap_or_default(),
+            delay_ms: is(Kind::Delay).then(|| fault.delay_ms.unwrap_or_default()),
+            random_ms: is(Kind::Delay).then(|| fault.random_ms.unwrap_or_default()),
+            share: fault.share,
             heals_in_ms: ms(self.until.saturating_duration_since(Instant::now())),
             hits: self.hits.load(Ordering::Relaxed),
             words: fault.words(),

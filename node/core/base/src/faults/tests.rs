@@ -24,7 +24,7 @@ pub(super) fn faults_of(peer: &str) -> (Faults, Arc<Metrics>) {
     (Faults::new(peers, Arc::new(OsEntropy), metrics.clone(), Tasks::new()), metrics)
 }
 
-fn order(json: &str) -> Order {
+fn order(json: &str) -> Fault {
     serde_json::from_str(json).expect("an order")
 }
 
@@ -236,10 +236,10 @@ async fn a_sync_waits_for_a_slow_disk_and_for_the_end_of_a_stall() {
 struct Doomed(CancellationToken);
 
 impl Host for Doomed {
-    fn check(&self, _: LocalKind) -> Result<(), Declined> {
+    fn check(&self, _: Kind) -> Result<(), Declined> {
         Ok(())
     }
-    fn halt(&self, _: LocalKind, _: Duration) -> BoxFuture<'_, anyhow::Result<()>> {
+    fn halt(&self, _: Kind, _: Duration) -> BoxFuture<'_, anyhow::Result<()>> {
         self.0.cancel();
         Box::pin(async { Ok(()) })
     }

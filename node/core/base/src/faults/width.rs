@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
+use tristream_faults::{Fault, Kind};
 
 use super::rule::covers;
-use super::{Faults, Flow, LocalKind, LocalOrder};
+use super::{Faults, Flow};
 
 const PACKET_BYTES: usize = 1_500;
 /// A link may make up for this much idle time, because timers are coarser than packets.
@@ -34,16 +35,15 @@ impl Queues {
 impl Faults {
     /// Waits until no gray link holds a message of this size.
     pub(super) async fn wait_fits(&self, zone: &str, flow: Flow, bytes: usize) {
-        let holds =
-            |order: &LocalOrder| covers(order, zone, flow) && bytes as u64 > order.bytes_max();
-        while let Some(gray) = self.meet(LocalKind::GrayLink, holds) {
+        let holds = |order: &Fault| covers(order, zone, flow) && bytes as u64 > order.bytes_max();
+        while let Some(gray) = self.meet(Kind::GrayLink, holds) {
             gray.healed.cancelled().await;
         }
     }
 
     /// Waits for as long as a narrow link needs to send so many bytes.
     pub(super) async fn wait_sent(&self, zone: &str, flow: Flow, bytes: usize) {
-        let Some(narrow) = self.meet(LocalKind::NarrowLink, |it| covers(it, zone, flow)) else {
+        let Some(narrow) = self.meet(Kind::NarrowLink, |it| covers(it, zone, flow)) else {
             return;
         };
         let Some(kbits) = narrow.order.kbits else { return };

@@ -77,7 +77,7 @@ pub(super) fn agent(zone: &str, node: Option<NodeId>) -> String {
     node.map_or_else(|| format!("{AGENT}{zone}"), |node| format!("{AGENT}{zone}{ID}{}", node.0))
 }
 
-/// The id in a node's user agent. Older releases name none.
+/// The id in a node's user agent. It has none before it belongs to a cluster.
 pub(super) fn node_of_agent(agent: &str) -> Option<NodeId> {
     agent.split_once(ID)?.1.split(' ').next()?.parse().ok().map(NodeId)
 }

@@ -26,7 +26,7 @@ use tristream_proto::wire::peer_client::PeerClient;
 
 use super::name::Name;
 use super::repeated::Repeated;
-use super::{Net, Stream, secure};
+use super::{Net, Stream, older_release, secure};
 use crate::members::Roster;
 use crate::trust::{Posture, Stage, Trust};
 use crate::witness::Witness;
@@ -42,6 +42,8 @@ pub(super) struct Addressee {
     pub(super) az: String,
     pub(super) roster: Roster,
     pub(super) witness: Witness,
+    /// The newest cluster version that this node speaks.
+    pub(super) cluster_version_max: u32,
 }
 
 /// Why the node at a peer's address was not accepted as that peer.
@@ -51,6 +53,8 @@ pub enum Mismatch {
     Node(String),
     /// It has another cluster secret, or only one of the two nodes has one.
     Secret,
+    /// Its release is too old to run beside this one.
+    OlderRelease,
 }
 
 /// The error of a connection that was dropped for a mismatch.
@@ -168,6 +172,7 @@ impl Dialer {
                 Err(status) => return Err(io::Error::other(status.message())),
             };
         let Some(stranger) = addressee.mismatch(&found) else {
+            self.check_release(addressee, &found)?;
             return addressee.check(&found).map(|()| stream);
         };
         let why = format!("{} leads to {stranger}", self.name.as_str());
@@ -180,6 +185,19 @@ impl Dialer {
             );
         }
         Err(io::Error::other(Dropped(Mismatch::Node(stranger), why)))
+    }
+
+    fn check_release(&self, addressee: &Addressee, found: &wire::ProbeResponse) -> io::Result<()> {
+        let own = addressee.cluster_version_max;
+        if !older_release::by_cluster_version(found.cluster_version_max, own) {
+            return Ok(());
+        }
+
+        let why = older_release::advice(&addressee.roster.now().name_of(addressee.node));
+        if let Some(times) = self.mismatches.lock().again(Instant::now()) {
+            tracing::warn!(times, "{why}");
+        }
+        Err(io::Error::other(Dropped(Mismatch::OlderRelease, why)))
     }
 }
 
@@ -216,11 +234,9 @@ impl Addressee {
         // up.
         self.roster.learn_from(found);
         self.check_not_replaced()?;
-        // Releases up to 0.4.0 name no id, and only founders run them.
-        let is_founder = found.node == 0 && !self.roster.now().is_successor(self.node);
         let why = if self.witness.hear(found).is_err() {
             "this node is stopping"
-        } else if found.node != self.node.0 && !is_founder && !planted!(AddresseeUnchecked) {
+        } else if found.node != self.node.0 && !planted!(AddresseeUnchecked) {
             "another node of its zone, or one that was replaced, responds at its address"
         } else if found.is_opening {
             "it has not opened its log yet"
@@ -259,8 +275,7 @@ impl Probe {
         Probe { client: client(stream, endpoint), _end: end.drop_guard() }
     }
 
-    /// Times so many bytes to the peer, or from it. An older release returns an upload, and sends
-    /// nothing otherwise.
+    /// Times so many bytes to the peer, or from it.
     #[boxed]
     pub async fn carry(&self, is_upload: bool, bytes: u64) -> io::Result<Duration> {
         let (up, down) = if is_upload { (bytes, 0) } else { (0, bytes) };

@@ -12,6 +12,7 @@ mod memory;
 mod meter;
 mod moving;
 mod name;
+pub mod older_release;
 mod peers;
 mod proxy_name;
 mod relay;

@@ -43,6 +43,7 @@ pub struct Peers {
     net: Arc<dyn Net>,
     roster: Roster,
     witness: Witness,
+    cluster_version_max: u32,
     channels: Arc<PerPeer<Lanes>>,
 }
 
@@ -50,7 +51,7 @@ pub struct Peers {
 const CONTROL: usize = 0;
 const BULK: usize = 1;
 const REQUESTS: usize = 2;
-/// Older relays do not know this number, so they are asked for `BULK`.
+/// Relays do not know this number, so they are asked for `BULK`.
 const BACKLOG: usize = 3;
 const LANES: usize = 4;
 const WINDOW_BYTES: [u32; LANES] =
@@ -77,17 +78,19 @@ impl Route {
 }
 
 impl Peers {
-    /// Channels to the other `members`, for a node that remembers nothing of them.
+    /// Channels to the other `members`, for a node that remembers nothing of them, and accepts
+    /// any release.
     pub fn new(net: &Arc<dyn Net>, members: &Members) -> anyhow::Result<Peers> {
-        Peers::following(net, Roster::new(members.clone()), Witness::default())
+        Peers::following(net, Roster::new(members.clone()), Witness::default(), 0)
     }
 
     /// Channels to all other nodes of `roster`, also to later ones. They connect when they are
-    /// first used.
+    /// first used, and only to a release that can run beside one with `cluster_version_max`.
     pub fn following(
         net: &Arc<dyn Net>,
         roster: Roster,
         witness: Witness,
+        cluster_version_max: u32,
     ) -> anyhow::Result<Peers> {
         let members = roster.now();
         // The metadata leader checks the address of a later node before it admits the node.
@@ -97,7 +100,9 @@ impl Peers {
         let channels = PerPeer::new(&roster, move |member: &Member| {
             let (net, roster, witness) = of_lanes.clone();
             net.introduce(&member.peer, &member.az);
-            let addressee = Addressee { node: member.node, az: member.az.clone(), roster, witness };
+            let az = member.az.clone();
+            let addressee =
+                Addressee { node: member.node, az, roster, witness, cluster_version_max };
             let direct = Arc::new(Dialer::new(&net, &member.peer, Some(addressee)));
             let endpoint = peer_endpoint(&zone, Some(members.me), &member.peer).ok()?;
             let route = watch::Sender::new(Route::direct(&direct));
@@ -108,7 +113,13 @@ impl Peers {
             });
             Some(Lanes { endpoint, direct, route, channels, waits })
         });
-        Ok(Peers { net: net.clone(), roster, witness, channels: Arc::new(channels) })
+        Ok(Peers {
+            net: net.clone(),
+            roster,
+            witness,
+            cluster_version_max,
+            channels: Arc::new(channels),
+        })
     }
 
     /// The nodes of the cluster.
@@ -239,7 +250,9 @@ impl Peers {
                 Arc::new(TunnelNet { channel, to: node, lane, trust: self.net.trust() });
             let roster = self.roster.clone();
             let witness = self.witness.clone();
-            let addressee = Addressee { node, az: member.az.clone(), roster, witness };
+            let az = member.az.clone();
+            let cluster_version_max = self.cluster_version_max;
+            let addressee = Addressee { node, az, roster, witness, cluster_version_max };
             Arc::new(Dialer::new(&net, &member.peer, Some(addressee)))
         });
         Some(Route { via, dialers })

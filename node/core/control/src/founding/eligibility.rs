@@ -16,8 +16,9 @@ use tristream_boxed::boxed;
 use tristream_log::Shortened;
 use tristream_proto::wire;
 
+use super::older_peers::probe_without_older;
 use super::refusal::{REJOIN, Refusal, restore_advice};
-use super::{Others, ProbeResponder, Stop, probe_all};
+use super::{Others, ProbeResponder, Stop};
 
 /// How often the marks of peers are saved, if they have changed.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
@@ -39,14 +40,14 @@ pub fn check_not_stale(directory: &LockedDirectory, identity: &Identity) -> anyh
     if identity.is_stale { Err(stale(directory)) } else { Ok(()) }
 }
 
-/// Asks the peers once what they know of this node, before its log is opened. Returns their
-/// responses.
-#[boxed]
+/// Asks the peers what they know of this node, before its log is opened. Returns their responses.
+/// While one runs too old a release, it passes that to `waits`, and asks again.
 pub async fn ask_peers(
     directory: &LockedDirectory,
     probe_responder: &ProbeResponder,
     roster: &Roster,
     others: &Others,
+    waits: &impl Fn(&str),
 ) -> anyhow::Result<Vec<wire::ProbeResponse>> {
     let members = roster.now();
     check_member(directory, probe_responder, &members).await?;
@@ -57,7 +58,8 @@ pub async fn ask_peers(
         start: probe_responder.witness().start(),
         ..Default::default()
     };
-    let mut responses: Vec<_> = probe_all(others, &request).await.0.into_values().collect();
+    let (responses, _) = probe_without_older(others, &request, probe_responder, waits).await;
+    let mut responses = Vec::from_iter(responses.into_values());
     responses.retain(|response| response.cluster == members.cluster);
     for response in &responses {
         roster.learn_from(response);

@@ -157,9 +157,8 @@ pub(crate) async fn handle_pre_vote(
         response.vote_granted = is_up_to_date && acquire_lock();
         refusal = if is_up_to_date { Decision::SupportsOther } else { Decision::LogBehind };
 
-        // A request without a last entry may come from a leader of release 0.8.0 or older that only
-        // confirms a read. In a retired group it comes from an empty replica, and this one may
-        // become dormant again before its turn.
+        // An empty replica can wait for this one's turn, unless the group is retired: then this one
+        // may become dormant again before that.
         let needs_leader = || candidate_last.is_some() || group.is_retired();
         // This replica has the more up-to-date log, so it starts an election without waiting for
         // its turn.

@@ -100,7 +100,6 @@ impl Scanner {
         if has_health_changed {
             self.peers = peers;
             to_check.extend(groups.ids());
-            wake_for_older_peers(groups, &to_check);
         }
 
         to_check.retain(|id| !self.examine(groups, *id, now));
@@ -184,17 +183,5 @@ impl Scanner {
         renewing
             .filter_map(|(node, _)| groups.liveness().get(*node))
             .any(|peer| peer.claim_renewed_at(id, term).is_some())
-    }
-}
-
-/// Wakes the dormant replicas if a peer runs an older release, which needs a leader in every group
-/// but does not request pre-votes in one of which it has no entry.
-fn wake_for_older_peers(groups: &Groups, ids: &BTreeSet<GroupId>) {
-    if !groups.liveness().iter().any(|(_, peer)| peer.needs_every_leader()) {
-        return;
-    }
-
-    for group in ids.iter().filter_map(|id| groups.replica(*id)) {
-        group.wake();
     }
 }

@@ -78,7 +78,7 @@ impl<M: Machine> Group<M> {
     pub fn retire(&self) {
         let inner = &self.inner;
         let mut dormancy = inner.dormancy.lock();
-        if dormancy.stage != Stage::Active || inner.config.ticks(inner.id) {
+        if dormancy.stage != Stage::Active || inner.id.is_meta() {
             return;
         }
         dormancy.stage = Stage::Retired;
@@ -162,9 +162,7 @@ impl Inner {
         let is_unneeded = self.dormancy.lock().is_unneeded(self.config.lease());
         let last = || self.log.state().last.map(|id| id.index);
         let applied = || *self.shared.applied.borrow();
-        is_unneeded
-            && applied() >= last()
-            && !self.transport.liveness.iter().any(|(_, peer)| peer.needs_every_leader())
+        is_unneeded && applied() >= last()
     }
 
     /// Takes the next step towards dormancy, if one is due.

@@ -34,10 +34,6 @@ const RESERVE_DIVISOR_UNCOMMITTED: u64 = 16;
 type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
 impl Transport {
-    pub(crate) fn may_decline(&self) -> bool {
-        self.may_decline.load(Ordering::Relaxed)
-    }
-
     fn has_room(&self, node: NodeId) -> bool {
         if node == self.me {
             !self.room.is_low()
@@ -47,7 +43,7 @@ impl Transport {
     }
 
     pub(crate) fn is_exempt(&self, voters: &Voters) -> bool {
-        self.room.is_low() && self.may_decline() && voters.is_quorum(|node| self.has_room(node))
+        self.room.is_low() && voters.is_quorum(|node| self.has_room(node))
     }
 
     /// Whether a group that this node leads commits without its nearly full replicas.
@@ -67,9 +63,6 @@ impl<M: Machine> Group<M> {
     pub fn no_room(&self) -> Option<String> {
         let Inner { room, raft, transport, .. } = &*self.inner;
         let why = room.refusal(|node| is_voter(raft, node))?;
-        if !transport.may_decline() {
-            return Some(why);
-        }
         if !self.inner.voters().is_quorum(|node| transport.has_room(node)) {
             return Some(format!(
                 "{why}, and a second replica is nearly full or does not respond; free disk space and retry"
@@ -130,7 +123,7 @@ impl Inner {
         };
         let takes = move |request: &AppendEntriesRequest<Types>| {
             let last = request.entries.last().map(|entry| entry.log_id);
-            let is_low = transport.room.is_low() && transport.may_decline();
+            let is_low = transport.room.is_low();
             if is_low && request.entries.iter().any(&has_new_records) {
                 let voters = Voters::of(server.borrow_watched().membership_config.membership());
                 let is_committed = last <= request.leader_commit;

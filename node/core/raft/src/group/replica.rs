@@ -90,8 +90,6 @@ pub(crate) trait Replica: Send + Sync {
     /// The RequestVote that this node would send if it started an election now.
     fn pre_vote_request(&self) -> VoteRequest<Types>;
     fn pre_vote_lock(&self) -> &Mutex<PreVoteLock>;
-    /// Sets whether this replica may start an election.
-    fn allow_candidacy(&self, may: bool);
     /// Sets whether this replica may stay leader.
     fn allow_leading(&self, may: bool);
     /// A checkpoint that covers `index`, for a replica that cannot continue without one.
@@ -203,10 +201,6 @@ impl Replica for Inner {
             response.last_log_id = response.last_log_id.max(floor);
             Ok(response)
         })
-    }
-
-    fn allow_candidacy(&self, may: bool) {
-        self.raft.runtime_config().elect(may && self.config.has_election_timers());
     }
 
     /// openraft has no call by which a leader steps down without naming a successor. The leader

@@ -40,14 +40,11 @@ pub(super) async fn run(repair: Arc<Repair>, tasks: Tasks, groups: impl Fn() -> 
         let is_sound = damaged.is_empty() && unreadable.is_empty();
         let Some(here) = groups() else { return };
 
-        // Skip the pass over all groups. Only groups with timers need it, because they may have
-        // been damaged when they opened.
-        if is_sound && !has_restrictions && here.config().knows_pulses {
-            here.replica(GroupId::META).inspect(|metadata| metadata.allow_candidacy(true));
+        // Skip the pass over all groups.
+        if is_sound && !has_restrictions {
             continue;
         }
         has_restrictions = !is_sound;
-        here.allow_candidacy(|group| !damaged.contains_key(&group) && !unreadable.contains(&group));
 
         for (group, indexes) in fetch_all(&repair, damaged, round).await {
             purged.entry(group).or_default().extend(indexes);
@@ -97,8 +94,6 @@ fn restrict_leadership(
     purged: &Indexes,
     unreadable: &BTreeSet<GroupId>,
 ) -> BTreeSet<GroupId> {
-    here.allow_candidacy(|group| !damaged.contains_key(&group) && !unreadable.contains(&group));
-
     let mut stepping_down = unreadable.clone();
     for (&group, indexes) in damaged {
         let last_purged = purged.get(&group).and_then(|indexes| indexes.last());

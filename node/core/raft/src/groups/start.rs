@@ -102,7 +102,6 @@ impl Groups {
             log: log.clone(),
             metrics: self.inner.metrics.clone(),
             tasks: tasks.clone(),
-            sends_probes: config.knows_pulses,
         };
         tasks.spawn(Kind::Failover, health.run());
         tasks.spawn(

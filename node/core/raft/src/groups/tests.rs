@@ -89,7 +89,6 @@ async fn groups_of(
         heartbeat: Duration::from_millis(50),
         election_timeout_min: Duration::from_millis(1_000),
         election_timeout_max: Duration::from_millis(1_500),
-        knows_pulses: true,
     };
     let log = log.expect("an empty log opens");
     Groups::new(&config, log, &peers, &OsEntropy, tasks.clone(), metrics).expect("groups")

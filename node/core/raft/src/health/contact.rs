@@ -224,7 +224,7 @@ impl Contact {
         self.has_responded(limits.late, now) && !self.is_slow()
     }
 
-    /// Whether the counters are complete. They are not with a peer of an older release.
+    /// Whether the counters are complete. They are not before the peer's first pulse.
     pub(crate) fn is_metered(&self) -> bool {
         self.delivered.is_some()
     }

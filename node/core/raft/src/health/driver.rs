@@ -25,9 +25,6 @@ use super::{Action, Observation, Path, ProbeResult, Signal, Thresholds};
 use crate::groups::Groups;
 use crate::replication::network::Transport;
 
-/// The size of the small probe that older releases ask for.
-const SMALL_PROBE_BYTES: u64 = 12 << 10;
-
 /// The one loop that drives the machine.
 pub(crate) struct Driver {
     pub(crate) peers: Peers,
@@ -35,8 +32,6 @@ pub(crate) struct Driver {
     pub(crate) log: Log,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) tasks: Tasks,
-    /// Tests turn this off to imitate an older release.
-    pub(crate) sends_probes: bool,
 }
 
 impl Driver {
@@ -91,10 +86,6 @@ impl Driver {
     }
 
     fn act<'a>(&'a self, action: Action, probes: &mut Vec<(NodeId, BoxFuture<'a, ()>)>) {
-        if !self.sends_probes {
-            return;
-        }
-
         match action {
             Action::Load { peer, enough } => {
                 let both = join(self.load(peer, true, enough), self.load(peer, false, enough));
@@ -178,11 +169,7 @@ impl Driver {
             Path::Between(from, to) => {
                 let request = self.transport.test_link(from, to, within);
                 let response = timeout(within + limits.lasting, request).await.ok()??;
-
-                // An older release says only whether the probe went there and back within a third
-                // of `down`.
-                let older = (response.is_link_fast == Some(true)).then_some(limits.down / 6);
-                response.probe_micros.map(Duration::from_micros).or(older)
+                response.probe_micros.map(Duration::from_micros)
             }
         }
     }
@@ -223,18 +210,10 @@ pub(crate) async fn time_for_peer(
 ) -> wire::AppendAnswer {
     let to = NodeId(request.test_link_to);
     let monitor = &groups.liveness().monitor;
-    let round_trip = monitor.machine().contact(to).map(|it| it.round_trip).unwrap_or_default();
-    let down = monitor.limits.down;
-    let warm_up = Thresholds::WARM_UP_TRIPS * round_trip;
-
-    // An older release names no time, and expects these.
-    let (bytes, within) = match request.test_micros_max {
-        0 if request.is_small_test => (SMALL_PROBE_BYTES, down * 2 / 3 + warm_up),
-        0 => (Thresholds::PROBE_BYTES, down / 6 + warm_up),
-        micros => (Thresholds::PROBE_BYTES, Duration::from_micros(micros).min(monitor.limits.lost)),
-    };
+    let bytes = Thresholds::PROBE_BYTES;
+    let within = Duration::from_micros(request.test_micros_max).min(monitor.limits.lost);
 
     let time = time_route(groups.peers(), to, None, bytes, within, monitor.limits.late).await;
     let probe_micros = time.map(|time| time.as_micros() as u64);
-    wire::AppendAnswer { is_link_fast: Some(time.is_some()), probe_micros, ..Default::default() }
+    wire::AppendAnswer { probe_micros, ..Default::default() }
 }

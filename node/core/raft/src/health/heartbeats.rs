@@ -1,5 +1,4 @@
-//! The few heartbeats that shards' groups send: after a request was lost, and to peers that run an
-//! older release.
+//! The few heartbeats that shards' groups send, after a request was lost.
 //!
 //! Invariant: none is sent to a peer that does not respond to pulses. Must not know what a
 //! heartbeat carries.
@@ -18,21 +17,6 @@ pub(crate) async fn run(config: Config, tasks: Tasks, groups: impl Fn() -> Optio
         tasks.tick(config.heartbeat).await;
         let Some(groups) = groups() else { return };
         send_pending(&groups);
-        if groups.liveness().iter().any(|(_, peer)| peer.needs_heartbeats()) {
-            send_in_all_groups(&groups, &config);
-        }
-    }
-}
-
-/// Sends a heartbeat in each group that this node leads and that has no timer of its own, because
-/// an older release does not know pulses.
-fn send_in_all_groups(groups: &Groups, config: &Config) {
-    for id in groups.transport().claims.groups() {
-        if !config.ticks(id)
-            && let Some(group) = groups.replica(id)
-        {
-            group.heartbeat();
-        }
     }
 }
 

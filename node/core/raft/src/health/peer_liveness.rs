@@ -45,9 +45,8 @@ struct PeerState {
     renewed: Option<Instant>,
     /// When its drain ends, according to its last response.
     drained_until: Option<Instant>,
-    /// Whether it supports pulses, according to its last response. An older release does not.
-    knows_pulses: bool,
-    knows_dormancy: bool,
+    /// Whether it has ever responded to a pulse.
+    was_reached: bool,
     claims_version: u64,
     /// The groups that it leads, and in which terms.
     claims: BTreeSet<(GroupId, u64)>,
@@ -266,8 +265,7 @@ impl PeerLiveness {
     /// The peer has responded to a pulse.
     pub(crate) fn record_response(&self, response: wire::AppendAnswer, round_trip: Duration) {
         let mut state = self.state.lock();
-        state.knows_pulses = response.claims_version.is_some();
-        state.knows_dormancy = response.knows_dormancy;
+        state.was_reached = true;
         state.drained_until =
             Instant::now().checked_add(Duration::from_millis(response.drained_ms));
         drop(state);
@@ -281,8 +279,8 @@ impl PeerLiveness {
         }
     }
 
-    /// How long a read waits for the peer's sample. `None` if the peer is late, is out of service,
-    /// or runs an older release.
+    /// How long a read waits for the peer's sample. `None` if the peer is late, or is out of
+    /// service.
     pub(crate) fn patience_for_sample(&self) -> Option<Duration> {
         let Thresholds { pulse, late, .. } = self.monitor.limits;
         self.contact(|it| {
@@ -330,17 +328,8 @@ impl PeerLiveness {
         is_within(self.last_response(), within)
     }
 
-    pub(crate) fn knows_pulses(&self) -> bool {
-        self.state.lock().knows_pulses
-    }
-
-    pub(crate) fn needs_heartbeats(&self) -> bool {
-        self.responds() && !self.knows_pulses()
-    }
-
-    /// Whether it runs an older release, which elects leaders for closed shards too.
-    pub(crate) fn needs_every_leader(&self) -> bool {
-        self.responds() && !self.state.lock().knows_dormancy
+    pub(crate) fn was_ever_reached(&self) -> bool {
+        self.state.lock().was_reached
     }
 
     /// When the peer last renewed its claim to lead `group` in `term`.

@@ -92,7 +92,7 @@ fn may_renew_claims(transport: &Transport, log: &Log, config: &Config) -> bool {
     // Unlike an outage, this knows no leniency: another leader is better whatever the cause.
     let is_disk_stalled = log.stalled_for() >= liveness.monitor.limits.stalled;
 
-    config.knows_pulses && has_quorum_contact && !is_disk_stalled
+    has_quorum_contact && !is_disk_stalled
 }
 
 /// Checks whether the process of `node` has died, after one of its streams broke. If so, its port

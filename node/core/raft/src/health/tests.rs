@@ -21,12 +21,7 @@ impl Thresholds {
     pub(crate) fn usual() -> Thresholds {
         let [heartbeat, election_timeout_min, election_timeout_max] =
             [200, 600, 1_000].map(Duration::from_millis);
-        Thresholds::of(&Config {
-            heartbeat,
-            election_timeout_min,
-            election_timeout_max,
-            knows_pulses: true,
-        })
+        Thresholds::of(&Config { heartbeat, election_timeout_min, election_timeout_max })
     }
 }
 

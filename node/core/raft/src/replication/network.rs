@@ -113,7 +113,7 @@ impl Connection {
         self.ask_vote(request, true, deadline).await
     }
 
-    /// Uses a stream if the peer's release supports that. A separate call costs more, and HTTP/2
+    /// Uses a stream once the peer has responded to a pulse. A separate call costs more, and HTTP/2
     /// closes a connection on which many calls are canceled, as they are once a quorum has
     /// responded.
     async fn ask_vote(
@@ -125,12 +125,8 @@ impl Connection {
         self.transport.ballots.record(self.group, Ballot::of(request, is_pre_vote));
 
         let message = self.vote_message(request);
-        let response = if self
-            .transport
-            .liveness
-            .get(self.to)
-            .is_some_and(|peer| peer.knows_pulses())
-        {
+        let peer = self.transport.liveness.get(self.to);
+        let response = if peer.is_some_and(|peer| peer.was_ever_reached()) {
             let (vote, pre_vote) =
                 if is_pre_vote { (None, Some(message)) } else { (Some(message), None) };
             let frame =

@@ -37,7 +37,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Version of the stream's format, sent in its Hello.
 pub(crate) const FORMAT: u32 = 1;
-/// No session has this id, so an older release ignores a response with it.
+/// No session has this id, so it marks a response that belongs to none.
 pub(crate) const NO_SESSION: u64 = u64::MAX;
 
 /// What a stream carries.

@@ -102,7 +102,7 @@ impl Puts {
         } else {
             recall_at(self.router.forward(), id.node, ask, ANSWER_TIME).await
         };
-        let silent = |_| format!("{leader} does not answer, or runs an older program");
+        let silent = |_| format!("{leader} does not answer");
         answer.map_err(silent)?.ack.ok_or_else(|| {
             format!(
                 "{leader} remembers its acks of a shard's newest {RECEIPTS_MAX} entries, until it \

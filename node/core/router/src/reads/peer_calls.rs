@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::pending;
 use tokio::time::timeout;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
@@ -55,11 +54,6 @@ impl Forward {
 
         let (first, mut answers) = match timeout(left, ask).await {
             Ok(Ok(answers)) => answers,
-            // The leader runs an older release that does not track subscriptions, so the claim is
-            // never lost.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                return Ok(Some(pending().boxed()));
-            }
             Ok(Err(status)) => {
                 return Err(AttemptError::retry(describe_failure(self.zone(node), &status)));
             }

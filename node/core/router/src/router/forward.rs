@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired};

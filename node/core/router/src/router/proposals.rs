@@ -73,8 +73,8 @@ impl Router {
             |Turn { route, left, .. }| -> BoxFuture<'_, Result<(u64, Outcome), AttemptError>> {
                 let json = json.clone();
                 Box::pin(async move {
-                    // Check here, because a metadata leader on an older release cannot distinguish
-                    // an unknown command from an invalid one.
+                    // Check here, because a metadata leader of the previous release cannot tell an
+                    // unknown command from an invalid one.
                     self.inner.metadata.check_known(command)?;
                     match route {
                         Route::Here => {
@@ -110,7 +110,7 @@ impl Router {
         let is_full =
             |zone: &str| members.members.iter().all(|it| it.az != zone || is_low(it.node));
         let full_zones = members.zones().into_iter().filter(|zone| is_full(zone)).count();
-        let tolerated = if self.inner.groups.may_decline() { members.zones().len() / 2 } else { 0 };
+        let tolerated = members.zones().len() / 2;
         let lacks_room = full_zones > tolerated;
         match (command.change(), room.refusal(|_| true)) {
             (Command::CreateStream { .. }, Some(why)) if lacks_room => Err(Error::StorageFull(why)),

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tristream_base::members::{Member, Members};
-use tristream_base::net::Mismatch;
+use tristream_base::net::{Mismatch, older_release};
 use tristream_boxed::boxed;
 use tristream_proto::domain::NodeId;
 
@@ -56,6 +56,7 @@ impl Absent {
             Some(Mismatch::Secret) => Some(format!(
                 "{peer} has another cluster secret, or is not {name}: correct the secret or `nodes`"
             )),
+            Some(Mismatch::OlderRelease) => Some(older_release::advice(name)),
             None => self.reaches_us.then(|| {
                 format!("{name} is running: correct its address {peer}, or check what blocks it")
             }),

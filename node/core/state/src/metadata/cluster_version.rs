@@ -4,7 +4,7 @@
 //! speaks this version. So a node of an older program meets no command that it does not know. Pure.
 //! Must not know how nodes are asked.
 
-/// The cluster version before any was committed, and the one that a node speaks which names none.
+/// The cluster version before any was committed.
 pub const FIRST: u32 = 1;
 
 /// The newest cluster version that this program speaks.
@@ -92,12 +92,6 @@ pub(super) fn check_spoken(version: u32, newest: u32) -> Result<(), String> {
         "the cluster has version {version}, but this binary supports only versions up to \
          {newest}: start the newer binary"
     ))
-}
-
-/// The newest cluster version that a node supports, given the value in its response. Older releases
-/// report none.
-pub fn spoken(cluster_version_max: u32) -> u32 {
-    cluster_version_max.max(FIRST)
 }
 
 #[cfg(test)]

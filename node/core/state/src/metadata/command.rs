@@ -369,29 +369,6 @@ impl Command {
         serde_json::from_slice(json)
     }
 
-    /// The command for a cluster of this version. An older one gets the same change without its
-    /// condition.
-    pub fn for_version(mut self, version: u32) -> Command {
-        match self {
-            _ if version >= cluster_version::CONDITIONS => self,
-            Command::DeleteUnusedStream { name, incarnation, .. } => {
-                Command::DeleteStream { name, incarnation: Some(incarnation) }
-            }
-            Command::ProvisionUnusedStream { name, incarnation, now, limited, .. } => {
-                Command::SetMode { name, incarnation, mode: StreamMode::Provisioned, now, limited }
-            }
-            Command::ChangeStream { ref mut change, .. } => {
-                if let Change::IncreaseRetention { hours } | Change::DecreaseRetention { hours } =
-                    *change
-                {
-                    *change = Change::Retention { hours };
-                }
-                self
-            }
-            _ => self,
-        }
-    }
-
     /// The first cluster version whose nodes know the command.
     pub fn since(&self) -> u32 {
         match self {

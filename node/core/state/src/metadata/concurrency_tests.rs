@@ -9,10 +9,10 @@ use tristream_log::EntryId;
 use tristream_proto::domain::NodeId;
 use tristream_raft::Machine as _;
 
-use super::cluster_version::{CONDITIONS, NEWEST};
+use super::cluster_version::NEWEST;
 use super::machine::Machine;
 use super::testing::{START, activate, create, name, set_mode};
-use super::{Change, Command, Outcome, Stream, StreamMode, StreamStatus, View, apply};
+use super::{Change, Command, Outcome, Stream, StreamMode, StreamStatus, View};
 
 #[derive(Clone, Copy, Debug)]
 enum Call {
@@ -116,7 +116,11 @@ impl Cluster {
 
     /// Runs calls, of which each step begins or commits one. Returns the first whose outcome is
     /// wrong.
-    fn run(calls: &[Call], steps: &[usize], version: u32) -> Option<(Call, Outcome)> {
+    fn run(
+        calls: &[Call],
+        steps: &[usize],
+        proposed: fn(Command) -> Command,
+    ) -> Option<(Call, Outcome)> {
         let mut cluster = Cluster::new();
         let mut begun = BTreeMap::new();
         for number in steps.iter().map(|step| step % calls.len()) {
@@ -126,7 +130,7 @@ impl Cluster {
                 continue;
             };
             let is_legal = cluster.allows(call, cluster.has_channel);
-            let outcome = cluster.commit(&command.for_version(version));
+            let outcome = cluster.commit(&proposed(command));
             let is_done = outcome == Outcome::Done;
             // A stale check is repeated, and only a new channel makes one stale.
             let is_repeated = outcome == Outcome::StaleMap && cluster.has_channel;
@@ -140,6 +144,27 @@ impl Cluster {
             }
         }
         None
+    }
+}
+
+/// The same change as the logs of earlier versions hold it.
+fn without_condition(mut command: Command) -> Command {
+    match command {
+        Command::DeleteUnusedStream { name, incarnation, .. } => {
+            Command::DeleteStream { name, incarnation: Some(incarnation) }
+        }
+        Command::ProvisionUnusedStream { name, incarnation, now, limited, .. } => {
+            Command::SetMode { name, incarnation, mode: StreamMode::Provisioned, now, limited }
+        }
+        Command::ChangeStream { ref mut change, .. } => {
+            if let Change::IncreaseRetention { hours } | Change::DecreaseRetention { hours } =
+                *change
+            {
+                *change = Change::Retention { hours };
+            }
+            command
+        }
+        _ => command,
     }
 }
 
@@ -168,19 +193,8 @@ proptest! {
         calls in prop::collection::vec(call(), 2..6),
         steps in prop::collection::vec(0..60_usize, 4..24),
     ) {
-        let wrong = Cluster::run(&calls, &steps, CONDITIONS);
+        let wrong = Cluster::run(&calls, &steps, std::convert::identity);
         prop_assert!(wrong.is_none(), "{wrong:?}");
-    }
-
-    #[test]
-    fn an_older_cluster_gets_a_command_that_it_knows_and_that_does_the_same(call in call()) {
-        let mut cluster = Cluster::new();
-        let command = cluster.begin(0, call).filter(|it| !matches!(it, Command::NoteJob { .. }));
-        if let Some(command) = command {
-            let older = command.clone().for_version(CONDITIONS - 1);
-            prop_assert!(older.since() < CONDITIONS);
-            prop_assert_eq!(apply(&cluster.view(), &older), apply(&cluster.view(), &command));
-        }
     }
 }
 
@@ -194,13 +208,13 @@ fn races_that_the_older_commands_lose_are_refused() {
         [Call::Increase(8_760), Call::Decrease(24), Call::Decrease(48)],
         [Call::MakeOnDemand, Call::Register, delete],
     ] {
-        assert!(Cluster::run(&calls, &steps, CONDITIONS - 1).is_some(), "{calls:?}");
-        assert!(Cluster::run(&calls, &steps, CONDITIONS).is_none(), "{calls:?}");
+        assert!(Cluster::run(&calls, &steps, without_condition).is_some(), "{calls:?}");
+        assert!(Cluster::run(&calls, &steps, std::convert::identity).is_none(), "{calls:?}");
     }
     for late in [delete, Call::Provision] {
         let calls = [late, Call::CreateChannel];
         let steps = [0, 1, 1, 0];
-        assert!(Cluster::run(&calls, &steps, CONDITIONS - 1).is_some(), "{calls:?}");
-        assert!(Cluster::run(&calls, &steps, CONDITIONS).is_none(), "{calls:?}");
+        assert!(Cluster::run(&calls, &steps, without_condition).is_some(), "{calls:?}");
+        assert!(Cluster::run(&calls, &steps, std::convert::identity).is_none(), "{calls:?}");
     }
 }

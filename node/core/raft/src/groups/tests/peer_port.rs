@@ -156,13 +156,6 @@ impl Raft for PeerPort {
         Ok(Response::new(self.inbound()?.fetch_entries(request.into_inner()).await?))
     }
 
-    async fn fetch_checkpoint(
-        &self,
-        request: Request<wire::GroupPosition>,
-    ) -> Result<Response<wire::GroupCheckpoint>, Status> {
-        Ok(Response::new(self.inbound()?.fetch_checkpoint(request.into_inner()).await?))
-    }
-
     async fn install_snapshot_in_pieces(
         &self,
         request: Request<Streaming<wire::GroupSnapshot>>,

@@ -111,7 +111,7 @@ impl<S> Drop for AppendStream<'_, S> {
 /// send a snapshot.
 async fn skips_full_peer(to: &Connection) -> bool {
     let Connection { transport, retry: Some(retry), group, to, .. } = to else { return false };
-    let is_full = || transport.may_decline() && transport.room.is_low_at(*to);
+    let is_full = || transport.room.is_low_at(*to);
     if !group.is_shard() || retry.failed.lock().is_none() || !is_full() {
         return false;
     }

@@ -1,7 +1,7 @@
 //! Sends checkpoints to a peer and fetches them from one, over the `bulk` connection.
 //!
-//! Invariant: a checkpoint of any size that the log can store arrives. A peer of release 0.4.0 or
-//! older accepts only whole messages, so that is the fallback. Must not know what is in a state.
+//! Invariant: a checkpoint of any size that the log can store arrives. Must not know what is in a
+//! state.
 
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use bytes::Bytes;
 use openraft::raft::SnapshotResponse;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
-use tonic::{Code, Response};
 use tristream_log::EntryId;
 use tristream_proto::domain::limits::GRPC_MESSAGE_BYTES_MAX;
 use tristream_proto::wire;
@@ -70,12 +69,10 @@ impl Connection {
         let mut client = self.bulk_client()?;
         let install = async {
             if more_pieces > 0 {
-                match client.install_snapshot_in_pieces(pieces::split(message.clone())).await {
-                    Err(status) if status.code() == Code::Unimplemented => {}
-                    outcome => return outcome,
-                }
+                client.install_snapshot_in_pieces(pieces::split(message.clone())).await
+            } else {
+                client.install_snapshot(message.clone()).await
             }
-            client.install_snapshot(message.clone()).await
         };
 
         let deadline = (deadline + TIME_PER_PIECE * more_pieces) * (1 << self.snapshot_timeouts);
@@ -110,24 +107,15 @@ impl Connection {
         let cluster = self.transport.cluster.clone();
         let position = wire::GroupPosition { group: self.group.0, cluster, index };
         let mut client = self.bulk_client()?;
-        let begun = timeout(deadline, client.fetch_checkpoint_in_pieces(position.clone())).await;
-        let response = match begun.map_err(unreachable)?.map(Response::into_inner) {
-            Ok(stream) => {
-                let stream = tokio_stream::StreamExt::timeout(stream, deadline);
-                let stream = futures::StreamExt::map(stream, |piece| {
-                    piece.unwrap_or_else(|_| {
-                        Err(tonic::Status::deadline_exceeded(
-                            "timed out waiting for the next piece of the checkpoint",
-                        ))
-                    })
-                });
-                pieces::join(std::pin::pin!(stream)).await.map_err(unreachable)?
-            }
-            Err(status) if status.code() == Code::Unimplemented => {
-                call(deadline, client.fetch_checkpoint(position)).await?
-            }
-            Err(status) => return Err(unreachable(status)),
-        };
+        let begun = timeout(deadline, client.fetch_checkpoint_in_pieces(position)).await;
+        let stream = begun.map_err(unreachable)?.map_err(unreachable)?.into_inner();
+
+        let why = "timed out waiting for the next piece of the checkpoint";
+        let late = |_| Err(tonic::Status::deadline_exceeded(why));
+        let stream = tokio_stream::StreamExt::timeout(stream, deadline);
+        let stream = futures::StreamExt::map(stream, |piece| piece.unwrap_or_else(late));
+        let response = pieces::join(std::pin::pin!(stream)).await.map_err(unreachable)?;
+
         let last = response.last.as_ref().map(convert::from_wire_id);
         Ok(last.map(|last| (convert::entry_id(&last), response.state)))
     }

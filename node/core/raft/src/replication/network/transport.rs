@@ -4,7 +4,6 @@
 //! entries wait behind a backlog. Must not know openraft.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tonic::transport::Channel;
@@ -49,8 +48,6 @@ pub(crate) struct Transport {
     pub(crate) claims: Claims,
     pub(crate) ack_tracker: Arc<AckTracker>,
     pub(crate) room: FreeSpace,
-    /// See [`crate::Groups::allow_declining`].
-    pub(crate) may_decline: AtomicBool,
 }
 
 /// The connections to one peer: `bulk` carries large messages, so that small ones on `control` need
@@ -192,7 +189,6 @@ impl Transport {
             claims: Claims::new(incarnation),
             ack_tracker,
             room: room.clone(),
-            may_decline: AtomicBool::new(false),
         }
     }
 

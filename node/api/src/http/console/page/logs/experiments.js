@@ -29,7 +29,7 @@ const zoneOf = (node) => cluster.zones.find(({ id }) => id === node).az;
 const otherZones = (node) => cluster.firsts.map(({ az }) => az).filter((az) => az !== zoneOf(node));
 
 /** @type {(az: string, from?: string[]) => Promise<unknown>} */
-export const cut = (az, from = otherZones(az)) => fault({ do: 'impose', az, order: { fault: 'partition', az: from, for_ms: FAULT_MS } });
+export const cut = (az, from = otherZones(az)) => fault({ do: 'inject', az, order: { fault: 'partition', az: from, for_ms: FAULT_MS } });
 /** @type {(az: string) => Promise<unknown>} */
 export const slow = (az) => fault({ do: 'inject', az, order: { fault: 'slow_disk', delay_ms: SYNC_MS, for_ms: FAULT_MS } });
 /** @type {(az?: string) => Promise<unknown>} */
@@ -49,7 +49,7 @@ async function slowDown(producer) {
   // The slow motion of the previous reshard must neither add to this one, nor end in its middle.
   await producer.until(() => present().every(isPrompt), SLOW_MOTION.for_ms);
   if (producer.isStopped) return;
-  await Promise.all(present().filter(isPrompt).map(({ node }) => fault({ do: 'impose', az: node, order: { ...SLOW_MOTION, az: otherZones(node) } })));
+  await Promise.all(present().filter(isPrompt).map(({ node }) => fault({ do: 'inject', az: node, order: { ...SLOW_MOTION, az: otherZones(node) } })));
 }
 
 /**

@@ -163,8 +163,7 @@ export class Producer {
     if (!target) throw new Error('The shard has no leader. Wait for the election, or heal the nodes.');
 
     const put = { id, number, shard: shard.id, node: target.node };
-    // An older node refuses a hash key, so the default is left out.
-    const body = { ...put, stream, cut_off_ms: cutsOff ? FAULT_MS : null, hash_key: family.key === shard.first ? undefined : family.key };
+    const body = { ...put, stream, cut_off_ms: cutsOff ? FAULT_MS : null, hash_key: family.key };
     const error = await insist('probe', body, cutsOff ? faultToken() : '').then(() => null, (failure) => failure);
 
     const mayBeSent = !error?.status || error.status >= 500;

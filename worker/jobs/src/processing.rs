@@ -1,14 +1,8 @@
-//! The settings of a job that are not in its `Plan`, whose types cannot grow. Whoever runs a job
-//! must obey both.
-//!
-//! Invariant: release 0.7.0 refuses every configuration with such a setting, so its workers never
-//! ignore one.
+//! The processors of a delivery that a worker runs itself: all but Lambda's.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::catalog::is_queue;
-use crate::channel::Channel;
 use crate::delivery::{Delivery, Processor, Target};
 use crate::prefix::KeySource;
 use crate::{Fields, Invalid, unsupported};
@@ -16,9 +10,9 @@ use crate::{Fields, Invalid, unsupported};
 /// The longest parameter of a processor, as at AWS.
 const QUERY_BYTES_MAX: usize = 5120;
 
-/// Further settings of a delivery or a mapping. The default changes nothing.
+/// What a delivery does to its records before it transforms them. The default changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Extras {
+pub struct Processing {
     /// Whether records are decompressed with GZIP.
     pub decompresses: bool,
     /// Whether a record from CloudWatch Logs is replaced by its messages.
@@ -27,17 +21,6 @@ pub struct Extras {
     pub split: Option<Split>,
     /// The jq query that gives the partition keys of a record.
     pub query: Option<String>,
-    /// The KMS key for the delivery's bucket.
-    pub kms_key: Option<String>,
-    /// The KMS key for its backup.
-    pub backup_kms_key: Option<String>,
-    /// A mapping's `ParallelizationFactor`, if it is above 1.
-    pub lanes: Option<usize>,
-    /// The ARN of the SQS queue or SNS topic that is a mapping's failure destination.
-    pub failure_queue: Option<String>,
-    /// The settings of a channel, which replace the keys, compression and error output of its
-    /// delivery.
-    pub channel: Option<Channel>,
 }
 
 /// How a record is split.
@@ -49,25 +32,9 @@ pub enum Split {
     Delimited(Vec<u8>),
 }
 
-impl Extras {
-    pub(crate) fn of_mapping(fields: &Fields<'_>) -> Result<Extras, Invalid> {
-        let factor = fields.at("ParallelizationFactor").number(1..=10, 1)? as usize;
-        let destination = fields.at("DestinationConfig").at("OnFailure").at("Destination");
-        let queue = destination.text()?.filter(|arn| is_queue(arn));
-        Ok(Extras {
-            lanes: (factor > 1).then_some(factor),
-            failure_queue: queue.map(str::to_owned),
-            ..Extras::default()
-        })
-    }
-
-    pub(crate) fn of_delivery(kind: &str, fields: &Fields<'_>) -> Result<Extras, Invalid> {
-        let own = if kind == "ExtendedS3" { fields.clone() } else { fields.at("S3Configuration") };
-        let mut extras = Extras { kms_key: kms_key(&own)?, ..Extras::default() };
-        extras.backup_kms_key = match fields.at("S3BackupMode").text()? {
-            Some("Enabled") => kms_key(&fields.at("S3BackupConfiguration"))?,
-            _ => extras.kms_key.clone(),
-        };
+impl Processing {
+    pub(crate) fn new(kind: &str, fields: &Fields<'_>) -> Result<Processing, Invalid> {
+        let mut processing = Processing::default();
         let mut seen = Vec::new();
         for processor in Processor::all(fields)? {
             match processor.kind {
@@ -80,11 +47,11 @@ impl Extras {
                 other if kind == "Redshift" => {
                     return unsupported(format!("the processor {other} for Redshift"));
                 }
-                _ => extras.add(&processor)?,
+                _ => processing.add(&processor)?,
             }
             seen.push(processor.kind);
         }
-        Ok(extras)
+        Ok(processing)
     }
 
     fn add(&mut self, processor: &Processor<'_>) -> Result<(), Invalid> {
@@ -152,18 +119,4 @@ impl Extras {
         };
         Err(Invalid(why.to_owned()))
     }
-}
-
-fn kms_key(bucket: &Fields<'_>) -> Result<Option<String>, Invalid> {
-    let settings = bucket.at("EncryptionConfiguration").at("KMSEncryptionConfig");
-    settings.is_set().then(|| kms_arn(&settings.at("AWSKMSKeyARN"))).transpose()
-}
-
-pub(crate) fn kms_arn(field: &Fields<'_>) -> Result<String, Invalid> {
-    field.arn("kms", "")?;
-    let arn = field.required()?;
-    if arn.len() > 512 || !arn.chars().all(|c| c.is_ascii_alphanumeric() || ":/_-".contains(c)) {
-        return Err(field.invalid("must be at most 512 of a-z A-Z 0-9 : / _ -"));
-    }
-    Ok(arn.to_owned())
 }
