@@ -51,6 +51,21 @@ fn code(text: &str) -> String {
     text.lines().map(|line| line.split("//").next().unwrap_or("")).collect::<Vec<_>>().join("\n")
 }
 
+/// A thread that the simulation does not control makes a seed's history a matter of chance.
+#[test]
+fn a_node_leaves_its_runtime_through_offload() {
+    let not_simulated = [
+        "node/benches/bench/disk.rs",
+        "node/core/base/src/disk/real.rs",
+        "node/core/base/src/faults/zone_delay.rs",
+        "node/core/base/src/offload.rs",
+        "node/services/src/audit/file.rs",
+    ];
+    let mut files = sources("rs");
+    files.retain(|it| it.path.starts_with("node/") && code(&it.text).contains("spawn_blocking"));
+    assert_eq!(Vec::from_iter(files.iter().map(|file| file.path.as_str())), not_simulated);
+}
+
 #[test]
 fn only_raft_says_openraft() {
     let mut wrong = Vec::new();

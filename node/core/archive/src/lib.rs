@@ -32,9 +32,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
+use tristream_base::offload;
 use tristream_base::tasks::Tasks;
 use tristream_boxed::boxed;
 use tristream_http::s3::STALL_TIME;
@@ -368,15 +368,9 @@ fn marker(prefix: &str) -> String {
     format!("{prefix}/marker")
 }
 
-/// Runs blocking work outside the runtime's threads. The simulation has only one, and must stay
-/// deterministic.
+/// Runs blocking work outside the runtime's threads.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return work();
-    }
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| Error::Unavailable(error.to_string()))?
+    offload::run(work).await.map_err(|error| Error::Unavailable(error.to_string()))?
 }

@@ -20,6 +20,7 @@ pub mod members;
 pub mod memory;
 pub mod metrics;
 pub mod net;
+pub mod offload;
 pub mod opaque;
 pub mod quotas;
 pub mod tasks;

@@ -7,6 +7,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use tristream_aws::signature::{Signature, unknown_key};
 use tristream_aws::{Exception, partition, request};
+use tristream_base::offload;
 use tristream_proto::sigv4::{self, SigningKey};
 use tristream_security::directory::{Key, ROLE_PREFIX};
 use tristream_security::policy::{Fact, Facts, Policy};
@@ -293,6 +294,6 @@ async fn hash(body: &Bytes) -> Result<String, Exception> {
         return Ok(sigv4::payload_hash(body));
     }
     let body = body.clone();
-    let hashed = tokio::task::spawn_blocking(move || sigv4::payload_hash(&body)).await;
+    let hashed = offload::run(move || sigv4::payload_hash(&body)).await;
     hashed.map_err(|_| Exception::unavailable())
 }

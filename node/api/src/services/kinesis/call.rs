@@ -6,6 +6,7 @@
 //! body are the same; a request without an invocation id gets a random one. Must not know HTTP.
 
 use bytes::Bytes;
+use tristream_base::offload;
 use tristream_proto::domain::{CallId, FirstAttempt, Incarnation, Origin, Record};
 
 use super::Api;
@@ -59,7 +60,7 @@ impl Call {
         if is_small {
             return hash();
         }
-        tokio::task::spawn_blocking(hash).await.unwrap_or_else(|_| mint())
+        offload::run(hash).await.unwrap_or_else(|_| mint())
     }
 
     /// The ID of a call that changes a stream, if its retries are to be recognized.
