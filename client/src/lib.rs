@@ -111,7 +111,9 @@ mod successor;
 mod tests;
 mod walker;
 
-pub use access::{Access, NodeChannel};
+pub use access::Access;
+#[doc(hidden)]
+pub use access::NodeChannel;
 pub use aggregate::{Aggregate, InvalidAggregate, UnpackedEvent, UserRecord};
 pub use client::{Client, StreamSummary};
 pub use connector::{Connection, Connector};
@@ -121,14 +123,17 @@ pub use error::Error;
 pub use gap::Gap;
 pub use group::{Batch, BatchId, Commit, GroupOptions, Member};
 pub use map_cache::{StreamDescription, StreamStatus};
+#[doc(hidden)]
 pub use onlooker::{Look, Onlooker};
 pub use options::Options;
 pub use producer::{Producer, Receipt};
 #[doc(hidden)]
 pub use signer::Signer;
 pub use subscription::{End, Event, Start, Subscription};
+pub use tristream_proto::domain;
 pub use tristream_proto::domain::{Record, StreamName};
 pub use tristream_proto::sigv4::Credentials;
-pub use tristream_proto::{domain, recording, status, wire};
+#[doc(hidden)]
+pub use tristream_proto::{recording, status, wire};
 #[doc(hidden)]
 pub use walker::Walker;

@@ -33,7 +33,8 @@ use tristream_client::domain::{HashKey, HashKeyRange, Shard};
 
 pub use copies::Copy;
 pub use liveness::Hope;
-pub use notes::{Aside, CLIENTS, LAB};
+pub(crate) use notes::LAB;
+pub use notes::{Aside, CLIENTS};
 pub use recovery::Recovery;
 pub use replicas::{Census, Promotion, Replica, Replicas};
 
@@ -354,7 +355,7 @@ impl History {
     }
 
     /// A reader begins: what was acked before this is there to be read. Of recordings only.
-    pub fn reading_begins(&mut self, reader: &'static str, at: Duration) {
+    pub(crate) fn reading_begins(&mut self, reader: &'static str, at: Duration) {
         let place = self.events.len();
         if let Some(recorded) = &mut self.recorded {
             recorded.begun.insert(reader, (place, at));
@@ -375,13 +376,13 @@ impl History {
     }
 
     /// Whether it was put together from recordings.
-    pub fn is_recorded(&self) -> bool {
+    pub(crate) fn is_recorded(&self) -> bool {
         self.recorded.is_some()
     }
 
     /// Whether a record that was acked as the event of this place may be gone by the time a reader
     /// began.
-    pub fn may_be_gone(&self, place: usize, reader: &'static str) -> bool {
+    pub(crate) fn may_be_gone(&self, place: usize, reader: &'static str) -> bool {
         self.recorded.as_ref().is_some_and(|recorded| {
             let begun = recorded.begun.get(reader);
             begun.is_some_and(|(_, begun)| self.events[place].at + recorded.retention < *begun)
@@ -451,7 +452,7 @@ impl History {
     }
 
     /// The same, with who saw it.
-    pub fn sourced(&self) -> impl Iterator<Item = (Source, &Event)> {
+    pub(crate) fn sourced(&self) -> impl Iterator<Item = (Source, &Event)> {
         self.events.iter().map(|noted| (noted.source, &noted.event))
     }
 
@@ -556,7 +557,7 @@ pub struct Reading<'a> {
 impl Reading<'_> {
     /// The event that shows that the reader, which began at the oldest record, has passed this
     /// number; none if none does.
-    pub fn passed_at(&self, number: &SequenceNumber) -> Option<usize> {
+    pub(crate) fn passed_at(&self, number: &SequenceNumber) -> Option<usize> {
         let next = self.records.partition_point(|stored| stored.position.number <= *number);
         self.places.get(next).copied().or(self.complete.then_some(self.ended))
     }

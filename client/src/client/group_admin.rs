@@ -1,7 +1,6 @@
 //! Calls that inspect and maintain consumer groups: KCL applications and native groups alike.
 //!
-//! A node of release 0.4.0 supports none of them, which gives `Error::Protocol`. A name that
-//! selects no group, or several where one is needed, gives `Error::Invalid`.
+//! A name that selects no group, or several where one is needed, gives `Error::Invalid`.
 
 use tonic::{Response, Status};
 use tristream_proto::domain::ShardId;
@@ -16,6 +15,7 @@ use crate::error::{Error, accepted};
 use crate::retry::Policy;
 use crate::subscription::Start;
 
+#[doc(hidden)]
 impl Client {
     /// The lag of every group in all accounts and regions, without the details of each shard.
     pub async fn group_lags(&self) -> Result<Vec<GroupLag>, Error> {

@@ -1,8 +1,7 @@
 //! Calls by which an operator maintains the cluster: drains, removals, recoveries, and the rate at
 //! which replicas are moved.
 //!
-//! Each may be repeated. A node of release 0.4.0 supports none of them, which gives
-//! `Error::Protocol`.
+//! Each may be repeated.
 
 use std::error::Error as _;
 use std::num::NonZeroU64;
@@ -18,6 +17,7 @@ use super::{Client, answer};
 use crate::error::{Error, accepted};
 use crate::retry::Policy;
 
+#[doc(hidden)]
 impl Client {
     /// Makes a node transfer its leaderships and accept none for `time`, at most 24 hours, or until
     /// it restarts. Zero ends a drain. It returns when the transfers have begun, and does not check

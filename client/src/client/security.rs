@@ -1,6 +1,4 @@
 //! Calls that secure a cluster, and manage its users, keys and policies.
-//!
-//! A node of an older release supports none of them, which gives `Error::Protocol`.
 
 use std::time::Duration;
 
@@ -28,6 +26,7 @@ macro_rules! call {
     }};
 }
 
+#[doc(hidden)]
 impl Client {
     /// The security stage of the cluster and of each node.
     pub async fn describe_security(&self) -> Result<wire::DescribeSecurityResponse, Error> {

@@ -16,6 +16,7 @@ use crate::retry::Policy;
 /// gets the next one.
 const REPORT_TIME: Duration = Duration::from_secs(1);
 
+#[doc(hidden)]
 impl Client {
     /// Sends a report to every node, and asks one of them for the jobs. This is only for
     /// `tristream worker`.

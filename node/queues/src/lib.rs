@@ -20,8 +20,8 @@ pub use state::{Batch, Delivery, Place, State};
 /// The records in flight at which a queue makes no more first deliveries.
 pub const IN_FLIGHT_MAX: usize = 120_000;
 /// The same for all delivered and unacknowledged records of a queue, including dead letters.
-pub const QUEUE_DELIVERIES_MAX: usize = 250_000;
+pub(crate) const QUEUE_DELIVERIES_MAX: usize = 250_000;
 /// The same for all queues together.
-pub const CLUSTER_DELIVERIES_MAX: usize = 600_000;
+pub(crate) const CLUSTER_DELIVERIES_MAX: usize = 600_000;
 /// A queue may always have this many, so that others cannot stop it.
-pub const RESERVED_DELIVERIES: usize = 100;
+pub(crate) const RESERVED_DELIVERIES: usize = 100;

@@ -25,7 +25,7 @@ pub(crate) use event::RESOURCES;
 pub use event::{Class, Event, Identity, Refusal};
 
 /// Repeats are summed over this time.
-pub const SUM_EVERY: Duration = Duration::from_secs(60);
+pub(crate) const SUM_EVERY: Duration = Duration::from_secs(60);
 /// The most kinds of repeating events per `SUM_EVERY`. Further kinds are dropped. For
 /// unauthenticated callers, the limit is half of this.
 const KINDS_MAX: usize = 4_096;

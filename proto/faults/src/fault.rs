@@ -149,7 +149,7 @@ impl Fault {
         self.for_ms.map_or(LAST_DEFAULT, Duration::from_millis)
     }
 
-    pub fn longest_delay_ms(&self) -> u64 {
+    pub(crate) fn longest_delay_ms(&self) -> u64 {
         self.delay_ms.unwrap_or_default().saturating_add(self.random_ms.unwrap_or_default())
     }
 

@@ -14,4 +14,4 @@ pub mod script;
 
 pub use fault::{Direction, Fault};
 pub use kind::{Kind, Scope, Spec};
-pub use parameter::{DELAY_MAX, LAST_DEFAULT, LAST_MAX, OFFSET_MS_MAX, Parameter, Unit};
+pub use parameter::{LAST_DEFAULT, LAST_MAX, OFFSET_MS_MAX, Parameter, Unit};

@@ -8,7 +8,7 @@ pub const LAST_DEFAULT: Duration = Duration::from_secs(60);
 /// The longest time for a fault.
 pub const LAST_MAX: Duration = Duration::from_secs(600);
 /// The longest delay, random part included.
-pub const DELAY_MAX: Duration = Duration::from_secs(60);
+pub(crate) const DELAY_MAX: Duration = Duration::from_secs(60);
 /// How far all faults together may move a node's clock. Signatures allow for five minutes.
 pub const OFFSET_MS_MAX: i64 = 240_000;
 

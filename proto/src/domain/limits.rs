@@ -6,11 +6,11 @@
 /// Longest stream name, in characters.
 pub const STREAM_NAME_CHARS_MAX: usize = 128;
 /// Longest name of a region, in characters.
-pub const REGION_CHARS_MAX: usize = 32;
+pub(crate) const REGION_CHARS_MAX: usize = 32;
 /// Longest partition key, in Unicode characters.
 pub const PARTITION_KEY_CHARS_MAX: usize = 256;
 /// Longest partition key, in bytes: a character takes at most 4 in UTF-8.
-pub const PARTITION_KEY_BYTES_MAX: usize = PARTITION_KEY_CHARS_MAX * 4;
+pub(crate) const PARTITION_KEY_BYTES_MAX: usize = PARTITION_KEY_CHARS_MAX * 4;
 /// Most records in one PutRecords.
 pub const PUT_RECORDS_COUNT_MAX: usize = 500;
 /// Most bytes of data and keys in one PutRecords.

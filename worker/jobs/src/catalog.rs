@@ -153,7 +153,7 @@ fn is_below(url: &str, listed: &str) -> bool {
 }
 
 /// Whether S3 would accept the name of a bucket. Such a name is also safe as that of a directory.
-pub fn is_bucket(name: &str) -> bool {
+pub(crate) fn is_bucket(name: &str) -> bool {
     let is_edge = |c: char| c.is_ascii_alphanumeric();
     (1..=63).contains(&name.len())
         && name.chars().all(|c| is_edge(c) || "._-".contains(c))

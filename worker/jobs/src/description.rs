@@ -8,7 +8,7 @@ use crate::{Invalid, unsupported};
 
 /// The supported destinations. The API has the members `…DestinationConfiguration`, `…Update` and
 /// `…Description`.
-pub const DESTINATIONS: [&str; 7] = [
+pub(crate) const DESTINATIONS: [&str; 7] = [
     "ExtendedS3",
     "S3",
     "Amazonopensearchservice",

@@ -136,7 +136,7 @@ impl Job {
     }
 
     /// Whether it is a channel.
-    pub fn is_channel(&self) -> bool {
+    pub(crate) fn is_channel(&self) -> bool {
         self.incarnation().is_some()
     }
 

@@ -121,7 +121,7 @@ impl<'a> Json<'a> {
     }
 
     /// The keys and the values other than arrays and objects, at any depth.
-    pub fn scalars(self) -> impl Iterator<Item = Json<'a>> {
+    pub(crate) fn scalars(self) -> impl Iterator<Item = Json<'a>> {
         self.tokens().filter(|token| !token.starts_with(['{', '}', '[', ']', ',', ':'])).map(Json)
     }
 

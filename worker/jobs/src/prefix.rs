@@ -18,7 +18,7 @@ const PREFIX_BYTES_MAX: usize = 512;
 /// object.
 const LAST_SEGMENT_BYTES_MAX: usize = 255 - 64 - 70 - EXTENSION_BYTES_MAX;
 /// The longest `FileExtension`.
-pub const EXTENSION_BYTES_MAX: usize = 32;
+pub(crate) const EXTENSION_BYTES_MAX: usize = 32;
 const HOURLY: &str = "yyyy/MM/dd/HH/";
 /// The end of September 2026, when every field of a date is at its longest.
 const SAMPLE_TIME: Timestamp = Timestamp(1_790_812_799_999);
@@ -95,7 +95,7 @@ impl Prefix {
     }
 
     /// The prefix for a batch with this `id`, whose oldest record arrived at `time`.
-    pub fn expand(&self, time: Timestamp, id: u128, error_type: &str) -> String {
+    pub(crate) fn expand(&self, time: Timestamp, id: u128, error_type: &str) -> String {
         self.render(time, id, error_type, &[])
     }
 
@@ -128,7 +128,7 @@ impl Prefix {
     }
 
     /// The text with which all of its expansions begin.
-    pub fn fixed_part(&self) -> &str {
+    pub(crate) fn fixed_part(&self) -> &str {
         if let Some(Piece::Text(text)) = self.pieces.first() { text } else { "" }
     }
 
@@ -275,7 +275,7 @@ pub fn is_key(key: &str) -> bool {
 /// The name of an object, without its prefix and extension. AWS has the version of the
 /// configuration in place of the 1, by which a batch that is repeated after an update would get a
 /// second name.
-pub fn object_name(delivery: &str, time: Timestamp, id: u128) -> String {
+pub(crate) fn object_name(delivery: &str, time: Timestamp, id: u128) -> String {
     format!("{delivery}-1-{}-{}", utc(time).format("%Y-%m-%d-%H-%M-%S"), uuid(id))
 }
 

@@ -67,7 +67,7 @@ impl History {
     }
 
     /// Whether disks were watched.
-    pub fn has_copies(&self) -> bool {
+    pub(crate) fn has_copies(&self) -> bool {
         !self.copies.is_empty()
     }
 

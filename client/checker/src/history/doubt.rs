@@ -8,7 +8,7 @@ use super::{Event, History};
 impl History {
     /// Runs `look` while the acks at these places among the events are attempts of unknown outcome,
     /// and the reads there have not happened.
-    pub fn doubting<T>(&mut self, places: &[usize], look: impl FnOnce(&History) -> T) -> T {
+    pub(crate) fn doubting<T>(&mut self, places: &[usize], look: impl FnOnce(&History) -> T) -> T {
         let mut acks = Vec::new();
         for &place in places {
             let stand_in = match &self.events[place].event {

@@ -81,17 +81,17 @@ impl History {
     }
 
     /// The latest that the time can be, in ms.
-    pub fn latest_now(&self) -> u64 {
+    pub(crate) fn latest_now(&self) -> u64 {
         self.kept.as_ref().map_or(0, |kept| kept.now.1)
     }
 
     /// The same, as of an event.
-    pub fn latest_at(&self, place: usize) -> u64 {
+    pub(crate) fn latest_at(&self, place: usize) -> u64 {
         self.events[place].latest.unwrap_or_default()
     }
 
     /// Whether the record may be gone at this time.
-    pub fn may_have_expired(&self, id: RecordId, latest: u64) -> bool {
+    pub(crate) fn may_have_expired(&self, id: RecordId, latest: u64) -> bool {
         let Some(kept) = &self.kept else { return false };
         // A record that no client sent cannot have expired.
         let sent = kept.sent.get(id.0).copied().flatten();

@@ -25,7 +25,7 @@ impl History {
     }
 
     /// All of them.
-    pub fn hopes(&self) -> &[Hope] {
+    pub(crate) fn hopes(&self) -> &[Hope] {
         &self.hopes
     }
 }

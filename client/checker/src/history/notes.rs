@@ -13,7 +13,7 @@ use super::{Event, History, RecordId};
 /// The sender of records that name none.
 pub const CLIENTS: &str = "clients";
 /// The recorder of notes about the whole run.
-pub const LAB: &str = "lab";
+pub(crate) const LAB: &str = "lab";
 
 /// A note, and its place among the events.
 #[derive(Clone, Debug)]

@@ -52,7 +52,7 @@ impl Origins {
     }
 
     /// Refuses a request from a foreign web page, with a message that says how to allow it.
-    pub fn check_origin(&self, parts: &Parts) -> Result<(), String> {
+    pub(crate) fn check_origin(&self, parts: &Parts) -> Result<(), String> {
         for value in parts.headers.get_all(ORIGIN) {
             let text = String::from_utf8_lossy(value.as_bytes());
             // Browsers send a URL or `null`. Anything else comes from a client that could have
@@ -83,7 +83,7 @@ impl Origins {
 
     /// Refuses to show the console's data to a foreign page. A page whose own name was pointed at
     /// this node (DNS rebinding) sends no `Origin` with a GET, so only `Host` reveals it.
-    pub fn check_reader(&self, parts: &Parts) -> Result<(), String> {
+    pub(crate) fn check_reader(&self, parts: &Parts) -> Result<(), String> {
         if host(parts).is_some() && !self.0.contains(&Allowed::Any) {
             self.check_host(parts)?;
         }
@@ -92,7 +92,7 @@ impl Origins {
 
     /// Refuses a `Host` that a stranger could point at this node. The entry `*` has no effect on
     /// this.
-    pub fn check_host(&self, parts: &Parts) -> Result<(), String> {
+    pub(crate) fn check_host(&self, parts: &Parts) -> Result<(), String> {
         let name = host(parts).and_then(host_and_port).map(|(name, _)| name);
         let is_trusted = |name: &String| {
             let is_named = |allowed: &Allowed| match allowed {

@@ -47,13 +47,13 @@ impl<'a> Destination<'a> {
     }
 
     /// Whether the protocol has requests with this method.
-    pub fn allows_method(&self) -> bool {
+    pub(crate) fn allows_method(&self) -> bool {
         self.parts.method == Method::POST || self.protocol == Protocol::RestJson
     }
 
     /// Whether the operation continues while the budget for responses is exhausted, or `None` if
     /// the head names none.
-    pub fn has_small_response(&self) -> Option<bool> {
+    pub(crate) fn has_small_response(&self) -> Option<bool> {
         self.operation.map(|operation| match self.service.handler {
             Handler::Custom { small_responses, .. } => small_responses.contains(&operation),
             Handler::Table(_) => false,

@@ -29,9 +29,8 @@ pub mod sts;
 pub use caller::Caller;
 pub use dispatch::Destination;
 pub(crate) use retry::{Attempts, TrustsAllSdks};
-pub use service::{
-    Context, Done, Handler, NO_OPERATION, Operation, Outcome, Permission, Request, Service,
-};
+pub(crate) use service::NO_OPERATION;
+pub use service::{Context, Done, Handler, Operation, Outcome, Permission, Request, Service};
 
 /// All services.
 pub static SERVICES: &[&Service] = &[

@@ -17,7 +17,7 @@ use super::Caller;
 use super::kinesis::Api;
 
 /// The label in the metrics of a request that reached no operation.
-pub const NO_OPERATION: &str = "unknown";
+pub(crate) const NO_OPERATION: &str = "unknown";
 
 /// An AWS service.
 pub struct Service {
@@ -81,7 +81,7 @@ impl Operation {
     /// Also serves it before the node has joined its cluster, when the caller's account and region
     /// may be empty.
     #[must_use]
-    pub const fn without_cluster(self) -> Operation {
+    pub(crate) const fn without_cluster(self) -> Operation {
         Operation { needs_cluster: false, ..self }
     }
 }

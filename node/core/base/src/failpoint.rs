@@ -12,7 +12,7 @@ pub trait Failpoints: Send + Sync + 'static {
 
 /// Does nothing at any failpoint.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoFailpoints;
+pub(crate) struct NoFailpoints;
 
 impl Failpoints for NoFailpoints {
     fn reach<'a>(&'a self, _point: &'static str) -> BoxFuture<'a, ()> {

@@ -291,7 +291,7 @@ impl Metrics {
     }
 
     /// A connection to a port was closed because there were too many.
-    pub fn observe_refused_connection(&self, port: &'static str) {
+    pub(crate) fn observe_refused_connection(&self, port: &'static str) {
         self.refused_connections.get_or_create(&Port { port }).inc();
     }
 
@@ -374,7 +374,7 @@ impl Metrics {
     }
 
     /// The wall clock was set.
-    pub fn observe_clock_step(&self) {
+    pub(crate) fn observe_clock_step(&self) {
         self.clock_steps.inc();
     }
 
@@ -432,12 +432,12 @@ impl Metrics {
     }
 
     /// A network fault was imposed.
-    pub fn observe_fault(&self, fault: &'static str) {
+    pub(crate) fn observe_fault(&self, fault: &'static str) {
         self.faults.get_or_create(&Fault { fault }).inc();
     }
 
     /// A network fault affected a message or a connection.
-    pub fn observe_fault_hit(&self, fault: &'static str) {
+    pub(crate) fn observe_fault_hit(&self, fault: &'static str) {
         self.fault_hits.get_or_create(&Fault { fault }).inc();
     }
 
@@ -451,7 +451,7 @@ impl Metrics {
     }
 
     /// Number of active faults of a kind.
-    pub fn set_faults(&self, fault: &'static str, count: usize) {
+    pub(crate) fn set_faults(&self, fault: &'static str, count: usize) {
         self.faults_on.get_or_create(&Fault { fault }).set(count as i64);
     }
 
@@ -462,7 +462,7 @@ impl Metrics {
     }
 
     /// Free space of the log's disk.
-    pub fn set_disk(&self, free_bytes: u64, reserve_bytes: u64, is_low: bool) {
+    pub(crate) fn set_disk(&self, free_bytes: u64, reserve_bytes: u64, is_low: bool) {
         self.disk_free.set(free_bytes as i64);
         self.disk_reserve.set(reserve_bytes as i64);
         self.disk_low.set(i64::from(is_low));

@@ -308,21 +308,18 @@ impl Committer {
         self.shared.sealer.notify_one();
     }
 
-    /// Records in the index where the durable frames are, and wakes the tasks that wait for them.
+    /// Records in the index where the durable frames are.
     fn publish(&self, writes: &[Write], places: Vec<(Place, Head)>) {
         let frames: usize = writes.iter().map(|write| write.frames.len()).sum();
         assert_eq!(places.len(), frames, "every frame that is acknowledged was written");
 
         let mut state = self.shared.state.lock();
         let mut places = places.into_iter();
-        let mut changed = Vec::new();
         for write in writes {
-            for (ticket, frame) in &write.frames {
+            for (ticket, _) in &write.frames {
                 if let Some((place, head)) = places.next() {
                     state.publish(*ticket, &head, place);
                 }
-                let group = state.groups.get(&frame.head.group);
-                changed.extend(group.map(|known| known.changed.clone()));
             }
             state.count_dead(&write.dying);
         }
@@ -334,7 +331,6 @@ impl Committer {
         self.shared.metrics.set_log_size(segments, bytes);
         self.shared.metrics.set_queue_depth("log_bytes", queued);
 
-        changed.iter().for_each(|changed| changed.notify_waiters());
         let has_made_frames_dead = writes.iter().any(|write| !write.dying.0.is_empty());
         if has_made_frames_dead {
             self.shared.compaction.notify_one();

@@ -21,10 +21,8 @@ mod run;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::Notify;
 use tristream_base::invariant;
 
 use super::frame::{HEAD_BYTES, Head};
@@ -113,8 +111,6 @@ pub(super) struct Group {
     base: u64,
     /// The index after the last durable entry.
     durable_next: u64,
-    /// Notified when entries become durable or are removed.
-    pub(super) changed: Arc<Notify>,
 }
 
 impl Group {
@@ -347,7 +343,6 @@ impl Group {
         dying.0.values_mut().for_each(|dead| dead.removed_bytes = dead.bytes);
         self.removed = true;
         self.tombstone = old.tombstone;
-        self.changed = old.changed;
         slots
     }
 

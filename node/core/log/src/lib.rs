@@ -257,18 +257,16 @@ impl Shared {
     /// Refuses every later write, and fails all queued writes. If the log has already stopped, the
     /// earlier reason is kept.
     fn stop(&self, reason: Stop) {
-        let (queue, groups) = {
+        let queue = {
             let mut state = self.state.lock();
             state.stop.get_or_insert(reason);
             state.queued_bytes = 0;
-            let groups: Vec<_> = state.groups.values().map(|group| group.changed.clone()).collect();
-            (std::mem::take(&mut state.queue), groups)
+            std::mem::take(&mut state.queue)
         };
         self.room.close();
         for done in queue.into_iter().filter_map(|write| write.done) {
             done.call(Err(self.stopped()));
         }
-        groups.iter().for_each(|changed| changed.notify_waiters());
     }
 
     /// The error of a log that stopped.
@@ -609,11 +607,5 @@ impl GroupLog {
     /// Index of the last durable entry, or of the purge point.
     pub fn durable(&self) -> Option<u64> {
         self.shared.state.lock().groups.get(&self.group).and_then(Group::durable)
-    }
-
-    /// Waits until the entry at `index` is durable or removed. An index beyond the last entry
-    /// counts as removed.
-    pub async fn wait_durable(&self, index: u64) -> io::Result<()> {
-        self.shared.wait_durable(self.group, index).await
     }
 }

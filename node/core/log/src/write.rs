@@ -60,9 +60,7 @@ impl Shared {
             if last.is_none() {
                 dying.0.values_mut().for_each(|dead| dead.removed_bytes = dead.bytes);
             }
-            let changed = Arc::clone(&known.changed);
             state.forget(&gone);
-            changed.notify_waiters();
             Ok(Some(Frame::bare(group, What::Truncate { from })))
         })
         .await
@@ -75,9 +73,7 @@ impl Shared {
                 return Ok(None);
             }
             let gone = known.purge(upto, dying);
-            let changed = Arc::clone(&known.changed);
             state.forget(&gone);
-            changed.notify_waiters();
             Ok(Some(Frame::bare(group, What::Purge { upto })))
         })
         .await
@@ -134,7 +130,6 @@ impl Shared {
                 Some(known) if known.removed => {}
                 Some(known) => {
                     let gone = known.remove(dying);
-                    known.changed.notify_waiters();
                     state.forget(&gone);
                     state.noted.remove(&group);
                 }
@@ -178,31 +173,6 @@ impl Shared {
         }
         self.work.notify_one();
         answer.await.unwrap_or_else(|_| Err(self.stopped()))
-    }
-
-    pub(super) async fn wait_durable(&self, group: GroupId, index: u64) -> io::Result<()> {
-        loop {
-            let changed = {
-                let state = self.state.lock();
-                let Some(known) = state.groups.get(&group) else { return Ok(()) };
-                let durable = known.durable().is_some_and(|durable| index <= durable);
-                if durable || index >= known.next() {
-                    return Ok(());
-                }
-                if let Some(stop) = &state.stop
-                    && self.ended.is_cancelled()
-                {
-                    return Err(stop.error());
-                }
-                // Register for the notification under the lock, so that no change is missed between
-                // the check and the wait.
-                Arc::clone(&known.changed).notified_owned()
-            };
-            tokio::select! {
-                () = changed => {}
-                () = self.ended.cancelled() => {}
-            }
-        }
     }
 
     /// Applies a change and waits until its frame is durable. When `apply` gives `None`, nothing

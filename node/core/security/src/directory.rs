@@ -18,15 +18,15 @@ use crate::policy::{Kind, Policy};
 /// A user whose name begins with this is a role, which has no keys.
 pub const ROLE_PREFIX: &str = "role/";
 /// The most users, as in IAM.
-pub const USERS_MAX: usize = 5_000;
+pub(crate) const USERS_MAX: usize = 5_000;
 /// The most keys of one user.
-pub const USER_KEYS_MAX: usize = 10;
+pub(crate) const USER_KEYS_MAX: usize = 10;
 /// The most policies that are attached to one user.
-pub const USER_POLICIES_MAX: usize = 20;
+pub(crate) const USER_POLICIES_MAX: usize = 20;
 /// The most bytes in all policies together.
-pub const POLICIES_BYTES_MAX: usize = 4 << 20;
+pub(crate) const POLICIES_BYTES_MAX: usize = 4 << 20;
 /// The most policies.
-pub const POLICIES_MAX: usize = 5_000;
+pub(crate) const POLICIES_MAX: usize = 5_000;
 
 /// All users, keys and policies of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -76,7 +76,7 @@ impl ClientService {
     }
 
     /// The service for a tonic server, with the limits of the protocol.
-    pub fn into_server(self) -> Budgeted<TristreamServer<ClientService>> {
+    pub(crate) fn into_server(self) -> Budgeted<TristreamServer<ClientService>> {
         let budget = self.budget.clone();
         let inner = TristreamServer::new(self)
             .max_decoding_message_size(limits::GRPC_MESSAGE_BYTES_MAX)

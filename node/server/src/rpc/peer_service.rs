@@ -60,7 +60,7 @@ impl PeerService {
     }
 
     /// The service as tonic wants it, with our message limits.
-    pub fn into_server(self) -> PeerServer<PeerService> {
+    pub(crate) fn into_server(self) -> PeerServer<PeerService> {
         PeerServer::new(self)
             .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX)

@@ -17,12 +17,12 @@ pub fn refusal(kind: Kind, message: impl std::fmt::Display) -> wire::Refusal {
 
 /// The request was routed by a shard map, or an incarnation of the stream, that this node knows to
 /// be outdated.
-pub fn stale_map(message: impl std::fmt::Display, known: MapVersion) -> wire::Refusal {
+pub(crate) fn stale_map(message: impl std::fmt::Display, known: MapVersion) -> wire::Refusal {
     wire::Refusal { map_version: known.0, ..refusal(Kind::StaleMap, message) }
 }
 
 /// There is no stream of this name.
-pub fn stream_not_found(name: &StreamName) -> wire::Refusal {
+pub(crate) fn stream_not_found(name: &StreamName) -> wire::Refusal {
     refusal(Kind::StreamNotFound, name)
 }
 
@@ -33,7 +33,7 @@ pub fn not_leader(message: impl std::fmt::Display, leader: Option<NodeId>) -> wi
 }
 
 /// Why an append failed.
-pub fn of_append(error: &AppendError) -> wire::Refusal {
+pub(crate) fn of_append(error: &AppendError) -> wire::Refusal {
     let text = error.to_string();
     match error {
         AppendError::NotLeader { leader } => not_leader(text, *leader),
@@ -48,7 +48,7 @@ pub fn of_append(error: &AppendError) -> wire::Refusal {
 }
 
 /// Why a read or a barrier failed. Reads have no effect.
-pub fn of_read(error: &ReadError) -> wire::Refusal {
+pub(crate) fn of_read(error: &ReadError) -> wire::Refusal {
     let text = error.to_string();
     match error {
         ReadError::NotLeader { leader } => not_leader(text, *leader),
@@ -60,7 +60,7 @@ pub fn of_read(error: &ReadError) -> wire::Refusal {
 }
 
 /// Why a proposal failed.
-pub fn of_propose(error: &ProposeError) -> wire::Refusal {
+pub(crate) fn of_propose(error: &ProposeError) -> wire::Refusal {
     let text = error.to_string();
     match error {
         ProposeError::NotLeader { leader } => not_leader(text, *leader),
@@ -70,7 +70,7 @@ pub fn of_propose(error: &ProposeError) -> wire::Refusal {
 }
 
 /// Why the router failed.
-pub fn of_router(error: &router::Error) -> wire::Refusal {
+pub(crate) fn of_router(error: &router::Error) -> wire::Refusal {
     let kind = match error {
         router::Error::StreamNotFound(_) => Kind::StreamNotFound,
         router::Error::AlreadyExists(_) => Kind::AlreadyExists,

@@ -409,7 +409,7 @@ impl Call {
     }
 
     /// Whether the caller's key may have been revoked without this node's knowledge.
-    pub fn is_unverifiable(&self) -> bool {
+    pub(crate) fn is_unverifiable(&self) -> bool {
         self.principal.as_ref().is_some_and(Principal::is_revocable) && !self.guard.is_current()
     }
 

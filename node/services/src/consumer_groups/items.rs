@@ -137,7 +137,7 @@ impl Key {
     }
 
     /// The group to which an item of the table of this account and region belongs.
-    pub fn of_item(account: &str, region: &str, item: &Value) -> Option<Key> {
+    pub(crate) fn of_item(account: &str, region: &str, item: &Value) -> Option<Key> {
         let (rest, name) = item["group"]["S"].as_str()?.rsplit_once('/')?;
         let (stream, incarnation) = rest.rsplit_once('/')?;
         let incarnation = Incarnation(incarnation.parse().ok()?);
@@ -181,7 +181,7 @@ impl Key {
     }
 
     /// The call that must precede a seek if the group has a cursor. It fences the owner.
-    pub fn fence_cursor(&self, group: &Group) -> Vec<Call> {
+    pub(crate) fn fence_cursor(&self, group: &Group) -> Vec<Call> {
         let update = json!({"UpdateExpression": "ADD #epoch :one, #generation :one"});
         let update = json!({"Update": self.on(CURSOR, update, &json!({":one": number(1)}))});
         self.transactions(group.instance, Vec::from_iter(group.cursor.as_ref().map(|_| update)))

@@ -17,7 +17,7 @@ use super::batch;
 use super::tokens::{self, Tokens};
 
 /// How long a call is remembered under any load.
-pub const REMEMBERED_MIN: Duration = Duration::from_secs(10);
+pub(crate) const REMEMBERED_MIN: Duration = Duration::from_secs(10);
 const REMEMBERED_MS: u64 = 60_000;
 const BYTES_MAX: usize = 32 << 20;
 /// Further memory for small responses, so that one application's large ones do not hold up the

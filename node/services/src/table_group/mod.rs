@@ -39,7 +39,8 @@ use tristream_proto::domain::{GroupId, Timestamp};
 use tristream_raft::{Group, Groups, Leadership, ProposeError, Seed};
 use tristream_tables::{Changes, Draft, Request, Response, Rows};
 
-pub use calls::{Attempt, CallId, REMEMBERED_MIN};
+pub(crate) use calls::REMEMBERED_MIN;
+pub use calls::{Attempt, CallId};
 pub use keeper::Keeper;
 pub use machine::OpenStore;
 
@@ -111,12 +112,12 @@ impl Handle {
     }
 
     /// The term in which this node leads with a majority.
-    pub fn leading_term(&self) -> Result<u64, ProposeError> {
+    pub(crate) fn leading_term(&self) -> Result<u64, ProposeError> {
         self.replica.leading_term()
     }
 
     /// A working copy of the queues as this replica has applied them.
-    pub fn queue_ledger(&self) -> tristream_queues::Ledger {
+    pub(crate) fn queue_ledger(&self) -> tristream_queues::Ledger {
         blocking(|| {
             tristream_queues::Ledger::new(self.replica.group.inspect(|it| it.queues.clone()))
         })
@@ -124,7 +125,7 @@ impl Handle {
 
     /// Commits the changes of such a copy, if this node still leads in `term`.
     #[boxed]
-    pub async fn commit_queues(
+    pub(crate) async fn commit_queues(
         &self,
         queues: tristream_queues::Batch,
         term: u64,
@@ -144,7 +145,7 @@ impl Handle {
 
     /// A warning that names the largest table, if this node leads the tables and they are nearly
     /// full.
-    pub fn space_warning(&self) -> Option<String> {
+    pub(crate) fn space_warning(&self) -> Option<String> {
         let leads = self.watch_leader().borrow().ready_here;
         leads.then(|| self.replica.inspect(space::warning))?.ok()?
     }

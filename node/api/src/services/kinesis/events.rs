@@ -12,7 +12,7 @@ use super::{Event, Events, exception};
 
 impl Events {
     /// The body of the response, message by message.
-    pub fn into_messages(self) -> BoxStream<'static, Bytes> {
+    pub(crate) fn into_messages(self) -> BoxStream<'static, Bytes> {
         stream::once(ready(event_stream::initial_response())).chain(self.0.map(message)).boxed()
     }
 }

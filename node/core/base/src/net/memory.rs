@@ -63,7 +63,7 @@ struct Hosts {
 
 impl MemoryNet {
     /// An address at which connections neither open nor fail.
-    pub const SILENT: &str = "silent";
+    pub(crate) const SILENT: &str = "silent";
 
     /// Lookups of `name` that begin from now on return `addresses`.
     pub fn point(&self, name: &str, addresses: &[&str]) {

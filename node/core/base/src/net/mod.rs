@@ -174,7 +174,7 @@ impl Stream {
     }
 
     /// Wraps a connection and the record of who called.
-    pub fn from_caller(inner: impl Duplex, caller: Caller) -> Stream {
+    pub(crate) fn from_caller(inner: impl Duplex, caller: Caller) -> Stream {
         Stream::of(Either::Right(Box::new(inner)), caller)
     }
 

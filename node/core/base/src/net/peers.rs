@@ -207,7 +207,7 @@ impl Peers {
     }
 
     /// The node that relays the connections to `node`. `None` while they are direct.
-    pub fn relay_to(&self, node: NodeId) -> Option<NodeId> {
+    pub(crate) fn relay_to(&self, node: NodeId) -> Option<NodeId> {
         self.channels.get(node)?.route.borrow().via
     }
 

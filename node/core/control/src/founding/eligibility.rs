@@ -36,7 +36,10 @@ pub async fn check_not_refused(
 }
 
 /// Refuses a directory that was found stale before.
-pub fn check_not_stale(directory: &LockedDirectory, identity: &Identity) -> anyhow::Result<()> {
+pub(crate) fn check_not_stale(
+    directory: &LockedDirectory,
+    identity: &Identity,
+) -> anyhow::Result<()> {
     if identity.is_stale { Err(stale(directory)) } else { Ok(()) }
 }
 

@@ -52,7 +52,7 @@ impl<K: Copy + Ord> Retries<K> {
     }
 
     /// When the next of the failed keys for which `counts` is true may be tried again.
-    pub fn next_due(&self, counts: impl Fn(K) -> bool) -> Option<Instant> {
+    pub(crate) fn next_due(&self, counts: impl Fn(K) -> bool) -> Option<Instant> {
         let waiting = self.failed.iter().filter(|&(&key, _)| counts(key));
         waiting.filter_map(|(_, backoff)| backoff.due()).min()
     }

@@ -36,7 +36,7 @@ pub use tristream_proto::load::HotKey;
 
 /// The number of shards of a new on-demand stream. A stream with fewer shards is split until it has
 /// this many.
-pub const SHARDS_MIN: usize = SHARDS_DEFAULT as usize;
+pub(crate) const SHARDS_MIN: usize = SHARDS_DEFAULT as usize;
 
 /// Neighbours that need no more than this together are merged.
 const MERGE_BELOW: f64 = 0.6;

@@ -197,19 +197,14 @@ async fn durable_follows_the_sync_not_the_append() {
     until(|| disk.waiting_syncs() == 1).await;
     assert_eq!(group.durable(), Some(1));
     assert_eq!(group.read(2..4, usize::MAX).await.unwrap(), entries(1, 2..4));
-    let waits = group.wait_durable(3);
-    tokio::pin!(waits);
-    assert!(futures::poll!(&mut waits).is_pending());
     disk.release_syncs();
-    within(waits).await.unwrap();
     within(answer).await.unwrap();
     assert_eq!(group.durable(), Some(3));
-    within(group.wait_durable(3)).await.unwrap();
     bench.stop().await;
 }
 
 #[tokio::test]
-async fn waiting_ends_when_the_entry_is_removed_or_the_log_closes() {
+async fn entries_that_are_removed_during_their_sync_never_become_durable() {
     let mut bench = Bench::simulated();
     let log = bench.open().await;
     let disk = bench.simulated.clone().unwrap();
@@ -218,13 +213,9 @@ async fn waiting_ends_when_the_entry_is_removed_or_the_log_closes() {
     disk.hold_syncs();
     let answer = start_append(&group, entries(1, 1..3)).await;
     until(|| disk.waiting_syncs() == 1).await;
-    let waits = group.wait_durable(2);
-    tokio::pin!(waits);
-    assert!(futures::poll!(&mut waits).is_pending());
     let cut = group.truncate_after(Some(0));
     tokio::pin!(cut);
     assert!(futures::poll!(&mut cut).is_pending());
-    within(waits).await.unwrap();
     disk.release_syncs();
     within(cut).await.unwrap();
     within(answer).await.unwrap();

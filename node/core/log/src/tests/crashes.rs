@@ -360,7 +360,6 @@ async fn a_failed_sync_stops_everything_and_acks_nothing() {
     assert!(within(group.truncate_after(Some(1))).await.is_err());
     assert!(within(group.purge(id(1, 1))).await.is_err());
     assert!(within(group.checkpoint(id(1, 1), Bytes::new())).await.is_err());
-    assert!(within(group.wait_durable(3)).await.is_err());
     assert!(within(log.remove(GROUP)).await.is_err());
     assert!(within(log.close()).await.is_err());
     assert_eq!(disk.syncs(), syncs, "a failed sync is never tried again");

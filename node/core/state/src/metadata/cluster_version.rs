@@ -27,7 +27,7 @@ pub const STORAGE_KEY: u32 = 10;
 pub const REQUIRED_TLS: u32 = 10;
 
 /// The first version that resumes the jobs that a restore has paused.
-pub const PAUSED_JOBS: u32 = 10;
+pub(crate) const PAUSED_JOBS: u32 = 10;
 
 /// The first version whose commands carry the direction of a change of retention, and the condition
 /// that a stream is unused.
@@ -63,7 +63,7 @@ pub const SETTINGS: u32 = 3;
 
 /// The first version in which nodes send pulses in the place of each shard's heartbeats, and so
 /// bear thousands of shards.
-pub const PULSES: u32 = 3;
+pub(crate) const PULSES: u32 = 3;
 
 /// The version to which the cluster can rise, if each of its nodes speaks the versions up to that
 /// in `spoken`. `None` stands for a node that did not answer.

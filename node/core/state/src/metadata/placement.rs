@@ -126,7 +126,7 @@ impl Layout {
     }
 
     /// How many nodes stay in the smallest zone.
-    pub fn nodes_per_zone(&self) -> usize {
+    pub(crate) fn nodes_per_zone(&self) -> usize {
         let staying = |nodes: &Vec<(_, &Node)>| nodes.iter().filter(|it| !it.1.is_leaving).count();
         self.zones().values().map(staying).min().unwrap_or(1)
     }

@@ -239,7 +239,7 @@ impl ShardMachine {
     }
 
     /// The index of the newest applied entry.
-    pub fn applied_index(&self) -> Option<u64> {
+    pub(crate) fn applied_index(&self) -> Option<u64> {
         self.applied.map(|applied| applied.index)
     }
 

@@ -89,7 +89,7 @@ impl Events {
 
 /// A service within the budget.
 #[derive(Clone)]
-pub struct Budgeted<S> {
+pub(crate) struct Budgeted<S> {
     pub(in crate::rpc) inner: S,
     pub(in crate::rpc) budget: Responses,
 }
