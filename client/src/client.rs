@@ -139,7 +139,7 @@ impl Client {
         self.create_and_name(name, shards).await.map(drop)
     }
 
-    /// The same. Returns the stream that the name meant, unless an older node has responded.
+    /// The same. Returns the stream that the name meant, if it has a full name.
     #[doc(hidden)]
     pub async fn create_and_name(
         &self,

@@ -80,7 +80,7 @@ impl TryFrom<wire::Stream> for StreamDescription {
         let map = ShardMap::new(MapVersion(stream.map_version), shards)
             .map_err(|error| bad(error.to_string()))?;
 
-        // Older nodes do not report the full name.
+        // A stream that belongs to no account and region has no full name.
         let name = if stream.full_name.is_empty() { stream.name } else { stream.full_name };
         Ok(StreamDescription {
             name: StreamName::try_from(name).map_err(|error| bad(error.to_string()))?,

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod fake;
+mod fake_probe;
 mod lifecycle;
 mod puts;
 mod reads;

@@ -243,7 +243,7 @@ pub struct CreateStreamRequest {
 pub struct CreateStreamResponse {
     #[prost(message, optional, tag = "1")]
     pub refusal: ::core::option::Option<Refusal>,
-    /// The stream that the name meant. Empty from an older node.
+    /// The stream that the name meant. Empty if it belongs to no account and region.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
 }
@@ -256,7 +256,7 @@ pub struct DeleteStreamRequest {
 pub struct DeleteStreamResponse {
     #[prost(message, optional, tag = "1")]
     pub refusal: ::core::option::Option<Refusal>,
-    /// The stream that the name meant. Empty from an older node.
+    /// The stream that the name meant. Empty if it belongs to no account and region.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
 }
@@ -352,7 +352,7 @@ pub struct PutRequest {
     /// The caller wants the first records stored when the shard's quota has no room for all.
     #[prost(bool, tag = "8")]
     pub takes_part: bool,
-    /// The leader throttles the put, unless it has seen an earlier attempt. Older releases ignore this.
+    /// The leader throttles the put, unless it has seen an earlier attempt.
     #[prost(bool, tag = "9")]
     pub throttles_new: bool,
 }
@@ -446,7 +446,7 @@ pub struct ClusterStatusResponse {
     /// The newest commands and formats that the nodes use. It rises once every node speaks a newer version.
     #[prost(uint32, tag = "4")]
     pub cluster_version: u32,
-    /// The level that all nodes that answered are set to; "quorum-fsync" if they disagree. An older program names none.
+    /// The level that all nodes that answered are set to; "quorum-fsync" if they disagree.
     #[prost(string, tag = "5")]
     pub durability: ::prost::alloc::string::String,
     /// Closed shards that are read without a Raft group, as the answering node has them. They are not among `groups`.
@@ -576,7 +576,6 @@ pub struct NodeStatus {
     /// For how much longer the node gives up its leaderships; 0 if it is not drained.
     #[prost(uint64, tag = "11")]
     pub drained_seconds: u64,
-    /// Empty in a response of release 0.6.0 or older, whose nodes are named after their zones.
     #[prost(string, tag = "12")]
     pub name: ::prost::alloc::string::String,
     /// How many replicas of shards and of the lease tables the metadata places on it.
@@ -588,7 +587,7 @@ pub struct NodeStatus {
     /// The node is being emptied, and will then be removed.
     #[prost(bool, tag = "15")]
     pub is_leaving: bool,
-    /// The kind of each of `warnings`, in the same order. Empty from release 0.8.0 or older.
+    /// The kind of each of `warnings`, in the same order.
     #[prost(enumeration = "WarningKind", repeated, tag = "16")]
     pub warning_kinds: ::prost::alloc::vec::Vec<i32>,
 }
@@ -1988,7 +1987,7 @@ pub struct Hello {
     /// Format of this stream; a node that does not know it refuses.
     #[prost(uint32, tag = "4")]
     pub format: u32,
-    /// The node that the stream is meant for; any other one refuses it. Older programs leave it out.
+    /// The node that the stream is meant for; any other one refuses it.
     #[prost(uint64, tag = "5")]
     pub to: u64,
 }
@@ -2003,7 +2002,7 @@ pub struct ReplicateFrame {
     pub session: u64,
     #[prost(message, optional, tag = "4")]
     pub append: ::core::option::Option<AppendRequest>,
-    /// In the place of `append`. An older program answers it with RESULT_UNREACHABLE.
+    /// In the place of `append`.
     #[prost(message, optional, tag = "5")]
     pub pulse: ::core::option::Option<Pulse>,
     /// In the place of `append`, to nodes that answer pulses: what the calls Vote and PreVote ask.
@@ -2069,7 +2068,7 @@ pub struct ReplicateAnswer {
     /// one, and may not have synced them. Raft never learns of it.
     #[prost(message, optional, tag = "15")]
     pub held: ::core::option::Option<LogId>,
-    /// Outside all sessions: this session's follower takes back its `commit_can_wait`. An older program ignores it.
+    /// Outside all sessions: this session's follower takes back its `commit_can_wait`.
     #[prost(uint64, optional, tag = "5")]
     pub awaits_commit_in: ::core::option::Option<u64>,
     /// The answering node's disk will soon be nearly full, so its leaders should evict archived records.
@@ -2558,7 +2557,7 @@ pub mod raft_client {
             self.inner.unary(req, path, codec).await
         }
         /// The same for a large checkpoint. The first message has all fields and the first piece of `state`; the others have
-        /// only the next piece. Release 0.4.0 and older ones lack this call.
+        /// only the next piece.
         pub async fn install_snapshot_in_pieces(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::GroupSnapshot>,
@@ -2685,7 +2684,7 @@ pub mod raft_server {
             request: tonic::Request<super::GroupSnapshot>,
         ) -> std::result::Result<tonic::Response<super::SnapshotAnswer>, tonic::Status>;
         /// The same for a large checkpoint. The first message has all fields and the first piece of `state`; the others have
-        /// only the next piece. Release 0.4.0 and older ones lack this call.
+        /// only the next piece.
         async fn install_snapshot_in_pieces(
             &self,
             request: tonic::Request<tonic::Streaming<super::GroupSnapshot>>,
@@ -3540,7 +3539,7 @@ pub struct Posture {
     pub peer: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub kinesis: ::prost::alloc::string::String,
-    /// If not, the remaining fields are empty. A node of an older release never responds.
+    /// If not, the remaining fields are empty.
     #[prost(bool, tag = "4")]
     pub has_responded: bool,
     /// What the node has saved in its data directory.
@@ -4743,10 +4742,10 @@ pub struct ProbeResponse {
     /// The newest cluster version that the node speaks. 0: an older program, which speaks 1.
     #[prost(uint32, tag = "5")]
     pub cluster_version_max: u32,
-    /// The level of durability that the node is set to. Empty: an older program, which has only quorum-fsync.
+    /// The level of durability that the node is set to.
     #[prost(string, tag = "6")]
     pub durability: ::prost::alloc::string::String,
-    /// The node's id. 0 while it has none, and in releases up to 0.4.0.
+    /// The node's id. 0 while it has none.
     #[prost(uint64, tag = "7")]
     pub node: u64,
     /// The nodes that joined later, in the order of their admission.
@@ -4773,13 +4772,13 @@ pub struct ProbeResponse {
     /// The nodes that were removed without a successor.
     #[prost(uint64, repeated, tag = "15")]
     pub removed: ::prost::alloc::vec::Vec<u64>,
-    /// The node's own values of the settings that the cluster stores, as JSON. Empty in releases up to 0.7.0.
+    /// The node's own values of the settings that the cluster stores, as JSON.
     #[prost(bytes = "bytes", tag = "20")]
     pub shared_settings: ::prost::bytes::Bytes,
     /// Why the node cannot store entries although it responds, as the end of a sentence about it. Usually empty.
     #[prost(string, tag = "21")]
     pub impairment: ::prost::alloc::string::String,
-    /// The padding of the request. Releases up to 0.9.0 return none.
+    /// The padding of the request.
     #[prost(bytes = "bytes", tag = "22")]
     pub padding: ::prost::bytes::Bytes,
 }
@@ -4948,7 +4947,7 @@ pub struct ClockRequest {
 pub struct ClockResponse {
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
-    /// Of the groups that were asked for, as far as the node knows of any. An older program sends none.
+    /// Of the groups that were asked for, as far as the node knows of any.
     #[prost(message, repeated, tag = "2")]
     pub ages: ::prost::alloc::vec::Vec<GroupAges>,
 }
@@ -5028,7 +5027,7 @@ pub struct LedGroupsResponse {
     /// From the metadata leader, as in ClusterStatusResponse.
     #[prost(bool, tag = "11")]
     pub is_planning: bool,
-    /// The node's wall clock, in milliseconds since the epoch; 0 from release 0.7.0 or older.
+    /// The node's wall clock, in milliseconds since the epoch.
     #[prost(uint64, tag = "12")]
     pub clock_ms: u64,
     /// As in NodeStatus.
@@ -5079,7 +5078,7 @@ pub struct JoinRequest {
 pub struct JoinResponse {
     #[prost(message, optional, tag = "1")]
     pub refusal: ::core::option::Option<Refusal>,
-    /// Whether the refusal names the nodes that the metadata group lacks for a majority. Absent from release 0.8.0 or older.
+    /// Whether the refusal names the nodes that the metadata group lacks for a majority.
     #[prost(bool, optional, tag = "2")]
     pub lacks_majority: ::core::option::Option<bool>,
 }

@@ -79,8 +79,7 @@ pub(super) struct Link {
 /// One connection.
 pub(super) struct Session {
     channel: NodeChannel,
-    /// What the node said about itself. It is `None` behind a proxy that does not pass the probe
-    /// on.
+    /// What the node said about itself.
     identity: Identity,
     is_closed: Arc<AtomicBool>,
 }

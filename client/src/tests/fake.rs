@@ -22,6 +22,7 @@ use tristream_proto::wire;
 use tristream_proto::wire::refusal::Kind;
 use tristream_proto::wire::tristream_server::{Tristream, TristreamServer};
 
+use super::fake_probe::Probe;
 use crate::{Client, Options};
 
 /// Data of a record for which a node refuses the whole request.
@@ -130,9 +131,8 @@ impl Fake {
             server.spawn(async move {
                 let listener = TcpListener::from_std(listener).expect("a socket");
                 let incoming = TcpListenerStream::new(listener);
-                let served =
-                    Server::builder().add_service(service).serve_with_incoming(incoming).await;
-                served.expect("serves");
+                let services = Server::builder().add_service(service).add_service(Probe(node));
+                services.serve_with_incoming(incoming).await.expect("serves");
             });
             fake.servers.insert(node, server);
         }

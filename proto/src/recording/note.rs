@@ -91,7 +91,6 @@ pub enum Note {
     },
     /// What the leader of a term reports of a shard's log. It may have been deposed without knowing
     /// it.
-    #[doc(hidden)]
     Log {
         /// `shardId-…`.
         shard: String,
@@ -107,7 +106,6 @@ pub enum Note {
         matched: BTreeMap<String, u64>,
     },
     /// A node's health has changed, or its view of a peer.
-    #[doc(hidden)]
     Health {
         /// Its name.
         node: String,

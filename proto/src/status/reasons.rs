@@ -4,14 +4,12 @@ use crate::wire::{NodeStatus, WarningKind};
 
 impl NodeStatus {
     /// A warning for which the node cannot be relied on for a copy of the data.
-    #[doc(hidden)]
     pub fn danger(&self) -> Option<&str> {
         use WarningKind::{DamagedLog, DestroyingData, StalledDisk};
         self.warnings_of(&[DestroyingData, DamagedLog, StalledDisk]).next()
     }
 
     /// The warnings that explain why replicas do not move or catch up.
-    #[doc(hidden)]
     pub fn hindrances(&self) -> impl Iterator<Item = &str> {
         use WarningKind::{DamagedLog, StalledDisk, StoppedReplica, StuckReplicas};
         self.warnings_of(&[DamagedLog, StalledDisk, StoppedReplica, StuckReplicas])

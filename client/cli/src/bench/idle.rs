@@ -61,7 +61,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         screen::line(match cores {
             Some(cores) => format!("{cores:.3} cores with {shards} idle shards"),
             None => {
-                "a node does not report its CPU time: is it running an older version?".to_owned()
+                "a node does not report its CPU time".to_owned()
             }
         })?;
     }

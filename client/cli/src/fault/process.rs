@@ -420,17 +420,15 @@ mod tests {
     #[test]
     fn a_removed_node_is_told_from_a_killed_one() {
         let dir = tempfile::tempdir().expect("a directory");
-        let removed = "x".repeat(5_000) + "node 4, which was removed from the cluster.";
-        for (name, log) in [("az-a-2", &*removed), ("az-b", "serving")] {
+        for name in ["az-a-2", "az-b"] {
             std::fs::create_dir(dir.path().join(name)).expect("made");
             std::fs::write(dir.path().join(name).join("node.toml"), "").expect("written");
-            std::fs::write(dir.path().join(name).join("node.log"), log).expect("written");
         }
         let directory = UpDirectory::open(dir.path()).expect("a cluster");
-        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| directory.is_removed(name));
-        assert_eq!(found, [true, false, true, false]);
+        assert!(!directory.is_removed("az-b"));
+
         record_removed(dir.path(), &["az-b".to_owned()]);
-        let found = ["az-a-2", "az-b", "az-a", "az-c"].map(|name| directory.is_removed(name));
-        assert_eq!(found, [false, true, false, false], "the list of `up` decides alone");
+        assert!(directory.is_removed("az-b"));
+        assert!(!directory.is_removed("az-a-2"));
     }
 }

@@ -155,8 +155,6 @@ mod tests {
             let error = check(goal, &state(current, nodes), secrets(known).as_ref()).unwrap_err();
             assert!(error.to_string().contains(why), "{nodes:?}: {error}");
         }
-        let old = State { cluster_version: 5, ..state("", ["", "", ""]) };
-        assert!(check(Trial, &old, None).unwrap_err().to_string().contains("upgrade"));
     }
 
     #[test]

@@ -31,9 +31,8 @@
 //! | `health::pulse`, `health::heartbeats`, `health::driver` | the tasks that feed health |
 //! | `inbound` | serving the requests of peers |
 //! | `backup` | backup, restore, and the recovery of a lost majority |
-//! | `groups::start`, `alone` | starting all of this |
+//! | `groups::start`, `test_groups` | starting all of this |
 
-mod alone;
 mod any_machine;
 mod backup;
 mod config;
@@ -50,6 +49,7 @@ mod replication;
 mod runtime;
 mod snapshot;
 mod storage;
+mod test_groups;
 #[cfg(test)]
 mod testing;
 mod types;
@@ -58,7 +58,6 @@ use bytes::Bytes;
 use tristream_log::EntryId;
 use tristream_proto::domain::NodeId;
 
-pub use alone::Alone;
 pub use backup::rebuild::{Piece, Pieces, Rebuild};
 pub use backup::salvage;
 pub use config::Config;
@@ -73,6 +72,7 @@ pub use quorum::Voters;
 pub use replication::ack_tracker::{AckTracker, Levels, RECEIPTS_MAX};
 pub use replication::ballots::{Ballot, Decision};
 pub use replication::transfers::Transfer;
+pub use test_groups::Alone;
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for
 /// each group.

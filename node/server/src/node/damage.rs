@@ -145,6 +145,11 @@ mod tests {
 
     use super::*;
 
+    fn warn(node: &mut NodeStatus, kind: WarningKind) {
+        node.warnings.push("any text".to_owned());
+        node.warning_kinds.push(kind.into());
+    }
+
     #[test]
     fn only_the_trouble_of_another_node_forbids_damage() {
         let node =
@@ -158,8 +163,8 @@ mod tests {
         let calm = Status { collected_by: 1, nodes, groups, ..Default::default() };
         let troubles: [fn(&mut Status, usize); 5] = [
             |it, at| it.nodes[at].alive = false,
-            |it, at| it.nodes[at].warnings.push(ANNOUNCEMENT.to_owned()),
-            |it, at| it.nodes[at].warnings.push("damaged log entries await".to_owned()),
+            |it, at| warn(&mut it.nodes[at], WarningKind::DestroyingData),
+            |it, at| warn(&mut it.nodes[at], WarningKind::DamagedLog),
             |it, at| it.nodes[at].storage = Some(StorageStatus { low: true, ..Default::default() }),
             |it, at| it.groups[0].replicas[at].matched = 8,
         ];

@@ -26,7 +26,7 @@ use tristream_proto::wire::peer_client::PeerClient;
 
 use super::name::Name;
 use super::repeated::Repeated;
-use super::{Net, Stream, older_release, secure};
+use super::{Net, Stream, older_release, peer_authentication};
 use crate::members::Roster;
 use crate::trust::{Posture, Stage, Trust};
 use crate::witness::Witness;
@@ -128,9 +128,11 @@ impl Dialer {
         let Posture { stage, held, .. } = self.trust.now();
         if let Some(held) = held {
             let zone = self.addressee.as_ref().map(|addressee| addressee.az.as_str());
-            let secured =
-                Box::pin(timeout(PROBE_TIMEOUT, secure::connect(stream, zone, &self.trust, &held)))
-                    .await;
+            let secured = Box::pin(timeout(
+                PROBE_TIMEOUT,
+                peer_authentication::connect(stream, zone, &self.trust, &held),
+            ))
+            .await;
             match secured? {
                 Err(_) if stage == Stage::Open => stream = connect().await?,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {

@@ -13,11 +13,11 @@ mod meter;
 mod moving;
 mod name;
 pub mod older_release;
+mod peer_authentication;
 mod peers;
 mod proxy_name;
 mod relay;
 mod repeated;
-mod secure;
 mod tcp;
 #[cfg(test)]
 mod tests;
@@ -46,13 +46,13 @@ pub use connection_limit::{Admission, Port};
 pub use dialer::{Mismatch, Probe};
 pub use memory::{MemoryNet, MemoryPort};
 pub use name::KnownNames;
+pub use peer_authentication::{Greeter, SecuredNet, accept_as_node};
 pub use peers::{
     BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PeerChannel, Peers, channel, peer_channel,
 };
 pub use proxy_name::ProxyName;
 pub use relay::{Chunks, Relayed, accept_tunnel};
 pub use repeated::Repeated;
-pub use secure::{Greeter, SecuredNet, accept_as_node};
 pub use tcp::TcpNet;
 pub use tls::Tls;
 pub use tls::{Chain, certificates, provider};

@@ -38,11 +38,11 @@ fn peers() -> (Arc<MemoryNet>, Peers) {
     (net, peers)
 }
 
-/// Starts a node that, like one of release 0.4.0, serves whoever reaches it.
+/// Starts a node that serves whoever reaches it, so that only the caller can notice a mistake.
 async fn start(net: &MemoryNet, address: &str, cluster: &str, az: &str) {
     let cluster = cluster.to_owned();
     let az = az.to_owned();
-    let identity = wire::ProbeResponse { cluster, az, ..Default::default() };
+    let identity = wire::ProbeResponse { cluster, az, node: PEER.0, ..Default::default() };
     let service = hyper::service::service_fn(move |request| {
         let identity = identity.clone();
         let probe = tower::service_fn(move |_: tonic::Request<wire::ProbeRequest>| {

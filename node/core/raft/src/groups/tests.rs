@@ -131,7 +131,7 @@ fn snapshot(group: u64) -> wire::GroupSnapshot {
     let head = serde_json::to_vec(&((5, 2, 3), membership)).expect("a head");
     let state = [&(head.len() as u32).to_le_bytes()[..], &head, &33u64.to_le_bytes()].concat();
     wire::GroupSnapshot {
-        to: 0,
+        to: 1,
         group,
         vote: Some(wire::RaftVote { term: 5, node: 2, committed: true }),
         last: Some(wire::LogId { term: 4, node: 3, index: 40 }),
@@ -238,6 +238,7 @@ async fn a_replica_that_voted_before_it_got_an_entry_knows_its_members_all_the_s
 /// Node 2, a candidate of this term, asks for a vote.
 fn candidate(term: u64) -> wire::GroupVote {
     wire::GroupVote {
+        to: 1,
         group: 7,
         vote: Some(wire::RaftVote { term, node: 2, committed: false }),
         last: Some(wire::LogId { term: 0, node: 2, index: 0 }),

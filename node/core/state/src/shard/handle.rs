@@ -32,9 +32,9 @@ use super::{
 };
 
 pub(super) mod archiving;
+mod declining;
 mod encryption;
 mod export;
-mod full_disk;
 pub(super) mod pages;
 mod retirement;
 mod summary;

@@ -29,7 +29,7 @@ pub struct End {
     pub last_arrival: Timestamp,
     /// The sequence number of its newest record.
     pub last_number: Option<SequenceNumber>,
-    /// Its encoded [`ArchivedShard`]. Release 0.8.0 sends none.
+    /// Its encoded [`ArchivedShard`].
     #[serde(default)]
     archived: Vec<u8>,
 }

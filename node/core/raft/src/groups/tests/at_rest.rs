@@ -142,6 +142,7 @@ async fn a_replica_grants_a_pre_vote_to_one_candidate_at_a_time() {
             last: Some(wire::LogId { term: 8, node, index: 100 }),
             cluster: "c".to_owned(),
             node,
+            to: 2,
             ..Default::default()
         };
         inbound.pre_vote(question).await.expect("a response").granted
@@ -204,5 +205,4 @@ async fn a_node_does_not_vote_in_the_place_of_another() {
     let refused = inbound.vote(ask(2)).await.expect_err("it is node 1");
     assert!(refused.message().contains("not node 2"), "{refused}");
     assert!(inbound.vote(ask(1)).await.is_ok());
-    assert!(inbound.vote(ask(0)).await.is_ok(), "an older release names no addressee");
 }

@@ -9,9 +9,8 @@ const ABOVE_A_MESSAGE: usize = GRPC_MESSAGE_BYTES_MAX + 1;
 const THREE_PIECES: usize = 5 << 19;
 
 /// The third node is down while the others purge their logs and keep a state of this size.
-async fn third_misses_a_purge(bytes: usize, lacks_pieces: bool) -> Trio {
+async fn third_misses_a_purge(bytes: usize) -> Trio {
     let mut trio = Trio::open(GroupId::META).await;
-    (0..3).for_each(|node| trio.change_line(node, |line| line.lacks_pieces = lacks_pieces));
     trio.collect(0..2).await;
     purge(&trio.groups[2]).await;
     trio.stop().await;
@@ -30,7 +29,7 @@ async fn third_catches_up(mut trio: Trio, bytes: usize) {
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_missed_a_purge_gets_a_state_above_the_size_of_a_message() {
     in_time(async {
-        let trio = third_misses_a_purge(ABOVE_A_MESSAGE, false).await;
+        let trio = third_misses_a_purge(ABOVE_A_MESSAGE).await;
         third_catches_up(trio, ABOVE_A_MESSAGE).await;
     })
     .await;
@@ -39,7 +38,7 @@ async fn a_replica_that_missed_a_purge_gets_a_state_above_the_size_of_a_message(
 #[tokio::test(start_paused = true)]
 async fn a_state_arrives_although_it_takes_longer_than_the_first_deadline() {
     in_time(async {
-        let trio = third_misses_a_purge(THREE_PIECES, false).await;
+        let trio = third_misses_a_purge(THREE_PIECES).await;
         trio.change_line(2, |line| line.checkpoint_time = Some(Duration::from_secs(20)));
         third_catches_up(trio, THREE_PIECES).await;
     })
@@ -49,25 +48,11 @@ async fn a_state_arrives_although_it_takes_longer_than_the_first_deadline() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_whose_checkpoint_is_damaged_fetches_such_a_state() {
     in_time(async {
-        let trio = third_misses_a_purge(ABOVE_A_MESSAGE, false).await;
+        let trio = third_misses_a_purge(ABOVE_A_MESSAGE).await;
         corrupt(&trio.seats[2].disk, "collected:").await;
         third_catches_up(trio, ABOVE_A_MESSAGE).await;
     })
     .await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn nodes_without_the_calls_for_pieces_get_and_give_whole_messages() {
-    for is_damaged in [false, true] {
-        in_time(async {
-            let trio = third_misses_a_purge(THREE_PIECES, true).await;
-            if is_damaged {
-                corrupt(&trio.seats[2].disk, "collected:").await;
-            }
-            third_catches_up(trio, THREE_PIECES).await;
-        })
-        .await;
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,8 +26,6 @@ pub(super) struct Line {
     /// AppendEntries requests without entries, which only carry the commit index, arrive
     /// unreadable.
     pub(super) spoils_commits: bool,
-    /// The port lacks the calls for checkpoints in pieces, as in release 0.4.0.
-    pub(super) lacks_pieces: bool,
     /// How long a checkpoint in pieces takes to arrive.
     pub(super) checkpoint_time: Option<std::time::Duration>,
     /// Counts the appends that have arrived.
@@ -44,10 +42,6 @@ impl PeerPort {
     fn takes_entries(&self) -> Result<(), Status> {
         let refused = || Status::unavailable("the node takes no entries");
         (!self.line.borrow().holds_entries).then_some(()).ok_or_else(refused)
-    }
-
-    fn knows_pieces(&self) -> Result<(), Status> {
-        (!self.line.borrow().lacks_pieces).then_some(()).ok_or_else(|| Status::unimplemented(""))
     }
 
     fn inbound(&self) -> Result<Inbound, Status> {
@@ -160,7 +154,6 @@ impl Raft for PeerPort {
         &self,
         request: Request<Streaming<wire::GroupSnapshot>>,
     ) -> Result<Response<wire::SnapshotAnswer>, Status> {
-        self.knows_pieces()?;
         self.takes_entries()?;
         let time = self.line.borrow().checkpoint_time;
         if let Some(time) = time {
@@ -173,7 +166,6 @@ impl Raft for PeerPort {
         &self,
         request: Request<wire::GroupPosition>,
     ) -> Result<Response<Self::FetchCheckpointInPiecesStream>, Status> {
-        self.knows_pieces()?;
         Ok(Response::new(self.inbound()?.fetch_checkpoint_in_pieces(request.into_inner()).await?))
     }
 

@@ -102,7 +102,8 @@ async fn serve(peer: Peer, connection: DuplexStream) {
                 let probe = tower::service_fn(|_: Request<wire::ProbeRequest>| {
                     let cluster = "test".to_owned();
                     let az = "az-2".to_owned();
-                    let identity = wire::ProbeResponse { cluster, az, ..Default::default() };
+                    let identity =
+                        wire::ProbeResponse { cluster, az, node: 2, ..Default::default() };
                     std::future::ready(Ok::<_, Status>(Response::new(identity)))
                 });
 

@@ -23,7 +23,7 @@
  * @property {string} [reason]
  * @property {?('committed' | 'replaced')} [fate] What became of its entry.
  *
- * @typedef {object} Log See `log_tail.rs`. Older nodes lack the optional parts, which `family.rs` adds.
+ * @typedef {object} Log See `log_tail.rs`. `family.rs` adds the optional parts.
  * @property {string} cluster
  * @property {number} term
  * @property {boolean} leads
