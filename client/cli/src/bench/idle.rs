@@ -60,9 +60,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     } else {
         screen::line(match cores {
             Some(cores) => format!("{cores:.3} cores with {shards} idle shards"),
-            None => {
-                "a node does not report its CPU time".to_owned()
-            }
+            None => "a node does not report its CPU time".to_owned(),
         })?;
     }
     Ok(if cores.is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

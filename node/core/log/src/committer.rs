@@ -16,13 +16,13 @@ use tristream_base::invariant;
 use tristream_base::tasks::Kind;
 
 use super::Shared;
+use super::changes::BATCH_BYTES_MAX;
 use super::frame::{Frame, Head};
 use super::group::Place;
 use super::pool;
 use super::segment::{self, HEADER_BYTES, Header, block};
+use super::segment_writer::{Way, Writer};
 use super::state::{Segment, Stage, Stop, Write};
-use super::write::BATCH_BYTES_MAX;
-use super::writer::{Way, Writer};
 
 /// Owner of the segment that is being written.
 pub(super) struct Committer {

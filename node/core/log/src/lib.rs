@@ -7,12 +7,12 @@
 //! an entry's records.
 //!
 //! ```text
-//!  append, save_vote, ..  change the index and the queue under one lock   (write, state, group)
+//!  append, save_vote, ..  change the index and the queue under one lock   (changes, state, group)
 //!          |  bounded queue
 //!      committer          group commit: everything queued becomes one
-//!          |              block with one fsync, then callbacks are called (committer, writer, segment)
+//!          |              block with one fsync, then callbacks are called (committer, segment_writer)
 //!          |
-//!  0000000001.seg 0000000002.seg ..      files from the pool              (pool, files)
+//!  0000000001.seg 0000000002.seg ..      files from the pool              (pool, open_files)
 //!          |
 //!      sealer             writes footers of full segments                 (sealer)
 //!      compaction         drops or rewrites segments that are mostly dead (compaction)
@@ -39,15 +39,16 @@
 //! writes are on disk.
 
 pub mod ages;
+mod changes;
 mod committer;
 mod compaction;
 mod dropped_batches;
 mod fetch;
-mod files;
 mod find;
 mod frame;
 mod group;
 mod hot_cache;
+mod open_files;
 mod pace;
 mod pool;
 mod read;
@@ -57,13 +58,12 @@ mod scan;
 mod scrub;
 mod sealer;
 mod segment;
+mod segment_writer;
 mod state;
 mod term_index;
 #[cfg(test)]
 mod tests;
 mod watermark;
-mod write;
-mod writer;
 
 use std::io;
 use std::ops::Range;
@@ -87,8 +87,8 @@ pub use read::failed::Unreadable;
 pub use watermark::{Shortened, Watermark};
 
 use committer::Committer;
-use files::Files;
 use group::Group;
+use open_files::Files;
 use pool::Pool;
 use state::{Done, Stage, State, Stop};
 

@@ -35,15 +35,15 @@ use tristream_base::planted;
 
 use super::committer::salt;
 use super::dropped_batches::DroppedBatches;
-use super::files::Files;
 use super::frame::Frame;
 use super::group::{Kept, Place};
+use super::open_files::Files;
 use super::pool::Pool;
 use super::scan::Block;
 use super::segment::{self, HEADER_BYTES, Header, footer};
+use super::segment_writer::{self, Way, Writer};
 use super::state::{Segment, Stage, State};
 use super::watermark::{Shortened, Watermark};
-use super::writer::{self, Way, Writer};
 use replay::Replay;
 
 /// What `survey` found on disk.
@@ -338,7 +338,7 @@ impl Survey {
     async fn write_lost_footers(&self, metrics: &Metrics) -> io::Result<()> {
         for (sequence, encoded) in &self.lost {
             let file = self.files.get(*sequence)?;
-            let written_bytes = writer::write_footer(&*file, encoded).await?;
+            let written_bytes = segment_writer::write_footer(&*file, encoded).await?;
             metrics.observe_log_footer(written_bytes);
             file.sync().await?;
         }

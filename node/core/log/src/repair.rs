@@ -22,7 +22,7 @@ use super::segment::directory::Position;
 use super::segment::footer::{Trailer, offset_of};
 use super::segment::{Directory, Header, footer, name};
 use super::state::{Done, Stage, State, Write, removed};
-use super::{Entry, EntryId, EntryKind, Faulty, Shared, writer};
+use super::{Entry, EntryId, EntryKind, Faulty, Shared, segment_writer};
 
 impl Shared {
     /// Handles an entry that a reader found damaged at `place`, with its `head` if that is intact.
@@ -158,7 +158,7 @@ impl Shared {
         };
         let encoded = footer::encode(&header, &directory, len, last_batch);
         let written = async {
-            writer::write_footer(&*file, &encoded).await?;
+            segment_writer::write_footer(&*file, &encoded).await?;
             file.sync().await
         };
         written.await.inspect_err(|error| self.tasks.failed(Kind::LogMaintenance, error))?;

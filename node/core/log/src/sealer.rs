@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::Shared;
 use super::segment::{Directory, Header, footer};
+use super::segment_writer;
 use super::state::Stage;
-use super::writer;
 
 /// Pause after a failure, for example on a full disk.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ fn take(shared: &Shared, sequence: u64) -> Option<(Header, Directory, u64, u64)>
 
 async fn write(shared: &Shared, header: &Header, encoded: &footer::Encoded) -> io::Result<u64> {
     let file = shared.files.get(header.sequence)?;
-    let bytes = writer::write_footer(&*file, encoded).await?;
+    let bytes = segment_writer::write_footer(&*file, encoded).await?;
     file.sync().await?;
     Ok(bytes)
 }

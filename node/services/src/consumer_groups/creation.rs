@@ -5,7 +5,6 @@
 //! creation starts over. Must not know members.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tristream_base::entropy::Entropy;
 use tristream_proto::domain::{ReadFrom, Shard};
 use tristream_router::Error;
 use tristream_router::Reads;

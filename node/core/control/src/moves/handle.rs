@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use prometheus_client::encoding::EncodeMetric;
 use tokio::time::Instant;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};

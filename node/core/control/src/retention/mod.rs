@@ -19,8 +19,8 @@
 mod dormant;
 mod due;
 mod left_behind;
+mod migration;
 mod peer_clocks;
-mod seed;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use tristream_state::metadata::{self, Stream, StreamStatus, View};
 use tristream_state::shard;
 
 use due::Memory;
-use seed::Seeds;
+use migration::Seeds;
 
 pub use dormant::{is_dormant, led_here};
 pub use peer_clocks::tell_time;

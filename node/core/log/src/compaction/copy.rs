@@ -24,7 +24,7 @@ use crate::read::is_entry;
 use crate::segment::directory::Directory;
 use crate::segment::footer::offset_of;
 use crate::segment::{Header, damaged};
-use crate::writer::{Way, Writer};
+use crate::segment_writer::{Way, Writer};
 use crate::{EntryId, Shared};
 
 /// About how many bytes of entries the copy holds in memory at a time.

@@ -12,8 +12,8 @@ use tristream_base::disk::Storage;
 use super::pick::{DROPPED_BYTES_MIN, compact_bytes, used_bytes};
 use super::rewrite::bytes_needed;
 use crate::frame::HEAD_BYTES;
+use crate::segment_writer::GROWS_BY;
 use crate::state::{Segment, Stage};
-use crate::writer::GROWS_BY;
 use crate::{Log, Shared};
 
 /// The most bytes that may be copied for each byte that is freed.

@@ -38,8 +38,8 @@ use crate::group::{Dying, Place};
 use crate::segment::directory::Directory;
 use crate::segment::footer::{self, Trailer};
 use crate::segment::{self, Header};
+use crate::segment_writer::{GROWS_BY, write_footer};
 use crate::state::{Done, Segment, State, Write};
-use crate::writer::{GROWS_BY, write_footer};
 use crate::{Faulty, Shared};
 
 /// A rewrite that frees little must leave room for this many segments: the active one and the next.

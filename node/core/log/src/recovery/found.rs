@@ -12,8 +12,8 @@ use tristream_base::disk::File;
 use tristream_proto::domain::GroupId;
 
 use crate::dropped_batches::DroppedBatches;
-use crate::files::Files;
 use crate::frame::{Head, What};
+use crate::open_files::Files;
 use crate::pool;
 use crate::scan::{self, Next, Scanner};
 use crate::segment::footer::{self, Trailer};
