@@ -16,9 +16,8 @@ use super::command::{self, Outline};
 use super::keys::ShardKeys;
 use super::{Page, ReadError};
 
-/// Bytes of log that are read at a time. The first read is small, because a page may need only one
-/// record.
-const FIRST_READ_BYTES: usize = 256 << 10;
+/// Bytes of log that are read at a time. Reads grow beyond the first limit only gradually.
+const FIRST_READ_BYTES_MAX: usize = 256 << 10;
 const READ_BYTES_MAX: usize = 4 << 20;
 /// What the log may store for a record besides its key and data.
 const RECORD_OVERHEAD_BYTES: usize = 128;
@@ -105,7 +104,9 @@ pub(super) async fn page(
     let mut builder =
         PageBuilder { extent, page, bytes: 0, count_max: count_max.max(1), bytes_max };
 
-    let mut read_bytes = FIRST_READ_BYTES;
+    // The size of the records is not known yet, so the first read expects the smallest.
+    let least_bytes = count_max.saturating_mul(RECORD_OVERHEAD_BYTES);
+    let mut read_bytes = least_bytes.clamp(PROBE_BYTES, FIRST_READ_BYTES_MAX);
     'reads: for _ in 0..READS_PER_PAGE_MAX {
         let begin = builder.page.next.index;
         if begin >= end {
@@ -132,8 +133,8 @@ pub(super) async fn page(
         }
 
         // Read what the page still lacks. That is only an estimate, so the size grows gradually.
-        let missing_bytes = builder.missing_bytes();
-        read_bytes = missing_bytes.clamp(PROBE_BYTES, (read_bytes * 4).min(READ_BYTES_MAX));
+        let grown_bytes = (read_bytes * 4).clamp(FIRST_READ_BYTES_MAX, READ_BYTES_MAX);
+        read_bytes = builder.missing_bytes().clamp(PROBE_BYTES, grown_bytes);
     }
 
     let mut page = builder.page;

@@ -1,6 +1,8 @@
 //! Pages and seeks over logs that are written out by hand.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -46,6 +48,34 @@ impl Entries for Purged {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         self.script.read(from, bytes_max).await
+    }
+
+    async fn find(&self, time: Timestamp) -> io::Result<Option<u64>> {
+        self.script.find(time).await
+    }
+}
+
+/// Gives the entries that fit into a read, as the real log does, and counts their bytes.
+struct Metered {
+    script: Script,
+    bytes: AtomicUsize,
+    reads: AtomicUsize,
+}
+
+impl Entries for Metered {
+    async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for entry in &self.script.entries[from as usize..] {
+            if bytes + entry.payload.len() > bytes_max && !entries.is_empty() {
+                break;
+            }
+            entries.push(entry.clone());
+            bytes += entry.payload.len();
+        }
+        self.bytes.fetch_add(bytes, Relaxed);
+        self.reads.fetch_add(1, Relaxed);
+        Ok(entries)
     }
 
     async fn find(&self, time: Timestamp) -> io::Result<Option<u64>> {
@@ -189,6 +219,27 @@ async fn a_page_is_cut_within_an_entry_and_goes_on_there() {
     assert_eq!((keys(&page), page.next, page.at_tip), (vec!["b", "c", "d"], at(5, 1), false));
     let page = read(&log, 6, page.next, 3).await;
     assert_eq!((keys(&page), page.next, page.at_tip), (vec!["e"], at(7, 0), true));
+}
+
+#[tokio::test]
+async fn a_page_reads_little_more_than_it_returns() {
+    for (limit, record_bytes) in [(1, 1_000), (10, 1_000), (100, 1_000), (500, 100), (10, 20_000)] {
+        let mut script = log(&[Some((1_000, ["k"].as_slice())); 600]);
+        let mut records = records(&["k"]);
+        records[0].data = vec![0; record_bytes].into();
+        let payload = command::append(&Batch { arrival: Timestamp(1_000), records });
+        script.entries.iter_mut().for_each(|entry| entry.payload = payload.clone());
+        let log = Metered { script, bytes: 0.into(), reads: 0.into() };
+
+        let page = page(&log, &upto(Some(599)), at(0, 0), limit, usize::MAX).await.unwrap();
+        assert_eq!(page.records.len(), limit);
+
+        let bytes = log.bytes.into_inner();
+        let reads = log.reads.into_inner();
+        let case = format!("{limit} of {record_bytes} bytes: {bytes} bytes in {reads} reads");
+        assert!(bytes <= 5 * limit * record_bytes, "{case}");
+        assert!(reads <= 3, "{case}");
+    }
 }
 
 #[tokio::test]
