@@ -409,7 +409,7 @@ impl History {
         self.note_tip(Tip { asked, ..tip });
     }
 
-    /// These answers, each with what [`History::latest_at`] was then.
+    /// These answers, each with what `History::latest_at` was then.
     pub fn tips(&self) -> &[(Tip, u64)] {
         &self.tips
     }
@@ -425,7 +425,7 @@ impl History {
         self.begun.push((begun, latest));
     }
 
-    /// Where readers began that had asked for a place, each with what [`History::latest_at`] was
+    /// Where readers began that had asked for a place, each with what `History::latest_at` was
     /// when they had it.
     pub fn begun(&self) -> &[(Begun, u64)] {
         &self.begun

@@ -48,7 +48,7 @@ pub enum Kind {
     Delivery {
         /// `KinesisStreamSourceConfiguration`, or null for DirectPut.
         source: Value,
-        /// One of [`DESTINATIONS`](crate::description::DESTINATIONS).
+        /// One of `DESTINATIONS`.
         destination: String,
         /// The configuration of that destination.
         configuration: Value,

@@ -163,7 +163,7 @@ pub struct Done {
     pub response: Response<Bytes>,
     /// The messages of an event stream, which are sent instead of the response's body.
     pub events: Option<BoxStream<'static, Bytes>>,
-    /// The operation, or [`NO_OPERATION`].
+    /// The operation, or `NO_OPERATION`.
     pub operation: &'static str,
     /// `ok`, or the name of the exception.
     pub code: &'static str,

@@ -259,18 +259,19 @@ async fn apply(
         .to_owned();
     for (_, channel) in others {
         let mut client = PeerClient::new(channel.open());
-        match timeout(JOIN_TIMEOUT, client.join(request.clone())).await {
-            Ok(Ok(response)) => match response.get_ref().refusal.clone() {
-                None => return Ok(()),
-                Some(refusal) if refusal.kind() == Kind::NotLeader => {
-                    // That node may be the one that is cut off, so the others are still asked.
-                    if response.get_ref().lacks_majority() {
-                        why = refusal.message;
-                    }
+        let Ok(Ok(response)) = timeout(JOIN_TIMEOUT, client.join(request.clone())).await else {
+            continue;
+        };
+
+        match response.get_ref().refusal.clone() {
+            None => return Ok(()),
+            Some(refusal) if refusal.kind() == Kind::NotLeader => {
+                // That node may be the one that is cut off, so the others are still asked.
+                if response.get_ref().lacks_majority() {
+                    why = refusal.message;
                 }
-                Some(refusal) => return Err(refusal.message),
-            },
-            Ok(Err(_)) | Err(_) => {}
+            }
+            Some(refusal) => return Err(refusal.message),
         }
     }
     Err(why)
