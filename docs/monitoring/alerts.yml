@@ -19,10 +19,7 @@ groups:
           description: "Nothing can be written. Start the missing nodes with their own data directories."
           action: "Start the missing nodes."
       - alert: TristreamGroupsWithoutLeader
-        # The first line is for nodes before 0.7.0, which lack the second gauge.
-        expr: |
-          sum by (job) (tristream_led_groups) < max by (job) (tristream_groups)
-          or sum by (job) (tristream_led_groups) < max by (job) (tristream_cluster_groups)
+        expr: sum by (job) (tristream_led_groups) < max by (job) (tristream_cluster_groups)
         for: 30s
         labels: { severity: critical }
         annotations:

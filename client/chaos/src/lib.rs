@@ -48,7 +48,7 @@ pub use plan::fault::Action;
 pub use plan::schedule::Plan;
 pub use plan::script::Script;
 pub use port::Port;
-pub use run::injected::Injected;
+pub use run::fault_window::Injected;
 pub use run::{Load, Run};
 pub use verdict::{Count, Promise, Report};
 

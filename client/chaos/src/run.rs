@@ -6,10 +6,10 @@
 pub(crate) mod applications;
 mod deaths;
 mod endpoint;
+pub(crate) mod fault_window;
 mod health;
 mod health_log;
 mod inject;
-pub(crate) mod injected;
 pub(crate) mod leaders;
 mod load_only;
 mod monitor;
@@ -38,7 +38,7 @@ use crate::cluster::{Cluster, Node, RECOVERY_LIMIT};
 use crate::load::producers::Pace;
 use crate::plan::schedule::Plan;
 use crate::progress::Progress;
-use crate::run::injected::Injected;
+use crate::run::fault_window::Injected;
 use crate::run::leaders::Leaders;
 use crate::run::observations::Monitor;
 

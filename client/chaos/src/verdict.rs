@@ -24,7 +24,7 @@ use tristream_client::recording::Finding;
 
 use crate::plan::fault::Action;
 use crate::plan::promises::{DURABLE, HEALS, SERVES, SURVIVE};
-use crate::run::injected::Injected;
+use crate::run::fault_window::Injected;
 use crate::run::observations::{Death, Foreign};
 use crate::run::tally::Findings;
 

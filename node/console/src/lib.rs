@@ -8,7 +8,7 @@
 //!  recorder --a sample every 5 s--> hour <--their samples--.
 //!                                                          |
 //!  cluster <-- report (this node's) + peers (the reports of the others, by their HTTP ports, which faults spare)
-//!  stream, records <-- a replica of each shard               changes, faults --> router, the nodes' faults
+//!  stream, records <-- a replica of each shard               stream_buttons, faults --> router, the nodes' faults
 //!  log_tail <-- the log of one replica                       probe --> one replica, by its node's HTTP port
 //!  family <-- log_tail, labels and votes of related shards
 //! ```
@@ -17,7 +17,6 @@
 //! do.
 
 mod backwards;
-mod changes;
 mod cluster;
 mod compose;
 mod family;
@@ -34,6 +33,7 @@ mod records;
 mod report;
 mod sample;
 mod stream;
+mod stream_buttons;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -54,11 +54,11 @@ use tristream_router::{self as router};
 use tristream_services::access::Guard;
 use tristream_state::metadata::Stream;
 
-pub use changes::Change;
 pub use family::Family;
 pub use faults::{FaultOrder, FaultRight};
 pub use probe::Probe;
 pub use records::Search;
+pub use stream_buttons::Change;
 
 /// What the console looks at.
 pub struct Parts {

@@ -9,7 +9,7 @@ use tristream_cli::screen;
 
 use crate::output::story_in_words;
 use crate::plan::promises::{HEALS, PROMISES};
-use crate::run::injected::windows;
+use crate::run::fault_window::windows;
 use crate::run::observations::Subject;
 use crate::span::{overlap, seconds};
 use crate::verdict::{Expectation, Promise, Report};
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
     use crate::plan::fault::Action;
     use crate::plan::promises::SURVIVE;
-    use crate::run::injected::Injected;
+    use crate::run::fault_window::Injected;
 
     fn report(hits: [bool; 2], ruling: Ruling) -> Report {
         let events =

@@ -24,7 +24,7 @@ use crate::load::reading;
 use crate::plan::fault::{Action, Part, names};
 use crate::port::{Health, Response};
 use crate::run::Run;
-use crate::run::injected::Injected;
+use crate::run::fault_window::Injected;
 use crate::run::leaders::{Leaders, led_by};
 use crate::run::observations::{Own, Trouble, troubled_zones};
 use crate::span::OPEN;

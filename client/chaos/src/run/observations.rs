@@ -7,8 +7,8 @@ use serde_json::Value;
 use tristream_faults::Kind;
 
 use crate::cluster::Node;
+use crate::run::fault_window::Injected;
 use crate::run::health_log::HealthLog;
-use crate::run::injected::Injected;
 use crate::span::{OPEN, Span, overlap, seconds};
 
 /// Messages or disks that are no slower than this excuse nothing.

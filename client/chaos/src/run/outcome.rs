@@ -1,7 +1,7 @@
 //! What happened in a run, before anything is judged.
 
 use crate::load::producers::Experience;
-use crate::run::injected::Injected;
+use crate::run::fault_window::Injected;
 use crate::run::observations::{Death, Foreign};
 use crate::run::tally::Findings;
 

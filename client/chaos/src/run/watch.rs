@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, Node, RECOVERY_LIMIT, within};
 use crate::load::reading::{Children, Page, call, follow_all, shards};
 use crate::port::{Port, operation};
 use crate::run::Run;
-use crate::run::injected::windows;
+use crate::run::fault_window::windows;
 use crate::run::observations::foreign_windows;
 use crate::run::outcome::Outcome;
 use crate::run::tally::Tally;

@@ -3,7 +3,7 @@
 use tristream_faults::script::Expect;
 
 use crate::plan::fault::Action;
-use crate::run::injected::{Injected, windows};
+use crate::run::fault_window::{Injected, windows};
 use crate::run::observations::{Death, Foreign};
 use crate::span::{OPEN, Span, overlap, seconds};
 use crate::verdict::{Expectation, Report};

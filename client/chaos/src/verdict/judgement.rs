@@ -17,7 +17,7 @@ use crate::plan::promises::{DURABLE, HEALS, Needs, PROMISES};
 use crate::plan::schedule::Plan;
 use crate::port::Port;
 use crate::run::applications::{is_producer, uses_endpoint};
-use crate::run::injected::windows;
+use crate::run::fault_window::windows;
 use crate::run::observations::foreign_windows;
 use crate::run::outcome::Outcome;
 use crate::run::{Run, reshards};

@@ -191,7 +191,8 @@ impl Committer {
         let durable_upto = batch - 1;
         let mut block = active.encode(batch, durable_upto, frames);
 
-        // Zeros after the block make the next syncs cheaper (see `writer`), except under bulk load.
+        // Zeros after the block make the next syncs cheaper (see `segment_writer`), except under
+        // bulk load.
         let zeros = if self.shared.pool.is_bulk() {
             0
         } else {
