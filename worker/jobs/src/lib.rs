@@ -9,6 +9,7 @@
 //!  delivery     a destination's configuration -> `Delivery`      prefix, copy
 //!  description  the same configuration as the API describes and updates it
 //!  mapping      a mapping's configuration -> `Mapping`           filter
+//!  event        the JSON that a mapping passes to its handler
 //!  channel      a channel's configuration -> `Delivery` and `Channel`
 //!  processing   what a delivery does to records -> `Processing`
 //!  catalog      the names that a worker's operator allows
@@ -20,6 +21,7 @@ pub mod channel;
 pub mod copy;
 pub mod delivery;
 pub mod description;
+pub mod event;
 pub mod filter;
 pub mod json;
 pub mod mapping;

@@ -1,13 +1,12 @@
 //! The JSON of a mapping: the event for a handler, and the document for a failure destination.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use chrono::SecondsFormat;
 use serde_json::{Value, json};
 use tristream_cli::when;
 use tristream_client::UserRecord;
 use tristream_client::domain::Timestamp;
+use tristream_jobs::event;
 use tristream_jobs::prefix::{utc, uuid};
 
 use super::rules::{Chunk, INVALID_RESPONSE, ITEM_FAILURE};
@@ -27,28 +26,18 @@ pub(crate) struct Source {
 
 impl Source {
     pub(super) fn event(&self, records: &[UserRecord]) -> Bytes {
-        let record = |record: &UserRecord| {
-            let number = record.sequence_number;
-            json!({
-                "kinesis": {
-                    "kinesisSchemaVersion": "1.0",
-                    "partitionKey": record.partition_key.as_str(),
-                    "sequenceNumber": number.to_string(),
-                    "data": STANDARD.encode(&record.data),
-                    "approximateArrivalTimestamp": record.arrival.0 as f64 / 1e3,
-                },
-                "eventSource": "aws:kinesis",
-                "eventVersion": "1.0",
-                "eventID": format!("{}:{number}", number.shard),
-                "eventName": "aws:kinesis:record",
-                "invokeIdentityArn": self.role_arn,
-                "awsRegion": self.region,
-                "eventSourceARN": self.stream_arn,
-            })
-            .to_string()
+        let names = event::Names {
+            stream_arn: &self.stream_arn,
+            region: &self.region,
+            role_arn: &self.role_arn,
         };
-        let records: Vec<String> = records.iter().map(record).collect();
-        format!(r#"{{"Records":[{}]}}"#, records.join(",")).into()
+        let records = records.iter().map(|record| event::Record {
+            number: record.sequence_number,
+            arrival: record.arrival,
+            key: record.partition_key.as_str(),
+            data: &record.data,
+        });
+        event::encode(names, &Vec::from_iter(records)).into()
     }
 
     /// About how many bytes a record has in an event.
