@@ -31,6 +31,17 @@ pub struct Line {
     pub event: Event,
 }
 
+impl Line {
+    /// Appends its JSON and a line feed.
+    ///
+    /// Not generic, so that it is optimized with this crate, whichever calls it.
+    pub fn append_to(&self, lines: &mut Vec<u8>) -> serde_json::Result<()> {
+        serde_json::to_writer(&mut *lines, self)?;
+        lines.push(b'\n');
+        Ok(())
+    }
+}
+
 /// What happened. `record` numbers are unique for their `by`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]

@@ -153,9 +153,7 @@ impl Drop for Recording {
 impl Writer {
     fn encode(&self, event: Event, lines: &mut Vec<u8>) -> anyhow::Result<()> {
         let line = Line { at_ms: when::now().0, by: self.by.clone(), event };
-        serde_json::to_writer(&mut *lines, &line)?;
-        lines.push(b'\n');
-        Ok(())
+        Ok(line.append_to(lines)?)
     }
 
     fn write_lines(&self, lines: &[u8]) -> anyhow::Result<()> {

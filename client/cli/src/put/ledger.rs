@@ -85,7 +85,6 @@ impl Ledger {
     }
 
     fn tell(&mut self, (line, bytes, outcome): Outcome) {
-        self.bar.inc(bytes as u64 + 1);
         if self.tally.json {
             let told = screen::line(tally::outcome(line, &outcome).to_string());
             // The reader of the output is gone: send no more.
@@ -98,7 +97,11 @@ impl Ledger {
                 self.bar.suspend(|| screen::say(tally::failure(line, &error)));
             }
         }
-        self.bar.set_message(format!("{} acknowledged", self.tally.acked));
+
+        if !self.bar.is_hidden() {
+            self.bar.inc(bytes as u64 + 1);
+            self.bar.set_message(format!("{} acknowledged", self.tally.acked));
+        }
     }
 
     /// Prints the totals. Fails if the recording is incomplete.
