@@ -6,7 +6,11 @@
 
 mod chart;
 mod commands;
+mod go;
+mod jobs;
 mod nats;
+mod small_pages;
+mod timing;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,7 +21,8 @@ use serde_json::Value;
 use tokio::process::Command;
 
 pub use self::chart::chart;
-pub use self::commands::{COMMANDS, Task};
+pub use self::commands::{COMMANDS, Kind};
+pub use self::jobs::{JOBS, Job};
 use self::nats::Nats;
 use crate::clusters::processes::{Cluster, Options, ZONES};
 use crate::clusters::secured;
@@ -26,7 +31,7 @@ use crate::command;
 /// The time that a load generator may take in addition to its measurement.
 const SETUP_LIMIT: Duration = Duration::from_secs(300);
 
-/// A load of puts, of reads or of receives from a queue, or a command.
+/// A load of puts, of reads or of receives from a queue, or a task.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Load {
     /// The name of its row.
@@ -43,9 +48,11 @@ pub struct Load {
     /// For readers: `drain` or `polls`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reads: Option<&'static str>,
-    /// Set if a command is timed instead.
+    /// Set if a task is timed instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<Task>,
+    /// The records or shards that the task handles.
+    size: u32,
     http: bool,
     secured: bool,
     /// Whether the cluster has just taken [`BULK`] on another stream, which was then deleted.
@@ -54,6 +61,18 @@ pub struct Load {
     beside_quiet: bool,
     #[serde(skip)]
     on_nats: bool,
+}
+
+/// Work that is timed as a whole.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Task {
+    /// A command of `tristream`.
+    Command(Kind),
+    /// A job with a backlog.
+    Job(Job),
+    /// GetRecords with a small limit.
+    SmallPages,
 }
 
 const PUT_RECORD: Load = Load {
@@ -66,6 +85,7 @@ const PUT_RECORD: Load = Load {
     backlog: None,
     reads: None,
     task: None,
+    size: 0,
     http: true,
     secured: false,
     used: false,
@@ -149,10 +169,10 @@ pub struct Figures {
     pub records_per_second: f64,
     /// The CPU time of all servers per record, in microseconds.
     pub cpu_us: f64,
-    /// The median latency of a call, or the time of a command.
+    /// The median latency of a call, or the time of a task.
     pub p50_ms: f64,
     /// The resident memory of all servers at the end. It is measured only for queues, and is 0
-    /// otherwise. For a command, it is the peak of its own.
+    /// otherwise. For a task, it is the peak of its process.
     pub memory_mib: f64,
     /// The same 30 seconds later.
     pub rested_mib: f64,
@@ -223,9 +243,7 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
             let what = format!("{} on {}", row.load.name, row.system);
             let figures = match row.binary {
                 Some(at) if let Some(task) = row.load.task => {
-                    let mut cluster =
-                        start(&std::path::absolute(&binaries[at])?, &row.load).await?;
-                    task.measure(&mut cluster, row.load.shards).await
+                    time(&binaries[at], &row.load, task).await
                 }
                 Some(at) if row.load.backlog.is_some() || row.load.reads.is_some() => {
                     let report = consume(&binaries[at], &nats.generator, &row.load, *seconds).await;
@@ -253,9 +271,23 @@ pub async fn run(settings: &Settings, progress: &dyn Fn(&str)) -> anyhow::Result
 
 async fn start(binary: &Path, load: &Load) -> anyhow::Result<Cluster> {
     let variables = vec![("TRISTREAM_DURABILITY", "quorum-fsync"), ("TRISTREAM_QUOTAS", "off")];
-    let options =
+    let mut options =
         Options { binary: Some(binary.into()), variables, ..secured::options(load.secured) };
+    if let Some(Task::Job(_)) = load.task {
+        options.up_arguments.push("--no-worker".into());
+    }
     Cluster::start(options).await
+}
+
+/// Times a task.
+async fn time(binary: &Path, load: &Load, task: Task) -> anyhow::Result<Figures> {
+    let mut cluster = start(binary, load).await?;
+    let timing = match task {
+        Task::Command(kind) => kind.measure(&cluster, load.size, load.shards).await?,
+        Task::Job(job) => job.measure(&cluster, load.size).await?,
+        Task::SmallPages => return small_pages::measure(&mut cluster, load.size).await,
+    };
+    Ok(timing.figures(load.size))
 }
 
 /// Runs a load of readers or of a queue, and returns the generator's report.
@@ -318,6 +350,10 @@ async fn measure(
 }
 
 impl Load {
+    const fn of_task(name: &'static str, task: Task, size: u32, shards: u32) -> Load {
+        Load { name, calls: 1, shards, task: Some(task), size, ..PUT_RECORD }
+    }
+
     async fn generate(&self, generator: &mut Command, seconds: u32) -> anyhow::Result<Figures> {
         Figures::of(&self.report(generator, seconds).await?)
     }

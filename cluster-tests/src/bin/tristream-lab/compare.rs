@@ -4,14 +4,16 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 use tristream_cluster_tests::command::interruptible;
 use tristream_cluster_tests::runs::compare::{
-    self, COMMANDS, Figures, Load, QUEUES, QUIET_AND_SMALL, READS, Row, Settings, TABLE,
+    self, COMMANDS, Figures, JOBS, Load, QUEUES, QUIET_AND_SMALL, READS, Row, Settings, TABLE,
 };
 
 use super::simulate::complain;
 
-const ALL_COMMANDS: &str = "commands";
+/// The rows that time a task, and the name that selects all of a kind.
+const TASKS: [(&str, &[Load]); 2] = [("commands", &COMMANDS), ("jobs", &JOBS)];
 const NOTES: &str = "
 Records have 1 KiB, and are acknowledged once two of three servers have synced them to disk.
 CPU is the time of all three servers per record. A put-records call carries 500 records.
@@ -24,8 +26,9 @@ disk's operations. idle-polls reads each shard five times a second, and counts c
 NATS has one stream for each shard. It multiplexes all calls on one connection, so its equal is
 the native client: in the other rows, Tristream serves HTTP with one connection for each call.
 The queue rows receive and acknowledge ten records at a time; on NATS, from one work queue.
-A row whose name ends in its size times one command, or all pages of ten records in small-pages.
-Its median is the whole time, and its memory is the peak of the command.";
+A row whose name ends in its size times one command, a worker that starts with that backlog, or
+all pages of ten records in small-pages. Its records have 50 bytes, and 1 KB in small-pages. Its
+median is the whole time, and its memory is the peak of the command or the worker.";
 
 #[derive(Args)]
 pub(super) struct Arguments {
@@ -39,9 +42,9 @@ pub(super) struct Arguments {
     nats: Option<PathBuf>,
     /// Measure only this row. Repeat the flag, or separate names with commas. The queue rows run
     /// only if named, and receive 50,000 records for each of --seconds; queue-backlog stores ten
-    /// times as many. `commands` selects all rows that time a command, which also run only if
-    /// named.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(TABLE.iter().chain(&QUIET_AND_SMALL).chain(&READS).chain(&QUEUES).chain(&COMMANDS).map(|load| load.name).chain([ALL_COMMANDS])))]
+    /// times as many. `commands` and `jobs` select all rows that time a command or a worker, which
+    /// also run only if named.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(workload_names()))]
     workload: Vec<String>,
     /// Report the medians of this many runs.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
@@ -62,18 +65,14 @@ pub(super) struct Arguments {
 /// Runs it. A put that fails is an error.
 pub(super) fn run(arguments: Arguments) -> anyhow::Result<bool> {
     let Arguments { binary, nats, workload, runs, seconds, chart, json } = arguments;
-    let mut loads = if chart.is_some() {
+    let loads = if chart.is_some() {
         compare::chart_loads()
-    } else {
+    } else if workload.is_empty() {
         [&TABLE[..], &QUIET_AND_SMALL, &READS].concat()
+    } else {
+        all_loads().filter(|load| workload.iter().any(|name| selects(name, load))).collect()
     };
-    if !workload.is_empty() {
-        loads.extend(QUEUES.into_iter().chain(COMMANDS));
-        let selects = |name: &String, load: &Load| {
-            name == load.name || name == ALL_COMMANDS && load.task.is_some()
-        };
-        loads.retain(|load| workload.iter().any(|name| selects(name, load)));
-    }
+
     let settings = Settings { binaries: binary, nats, loads, runs, seconds };
     let work = interruptible(Box::pin(compare::run(&settings, &complain)));
     let rows = tokio::runtime::Runtime::new()?.block_on(work)?;
@@ -83,6 +82,22 @@ pub(super) fn run(arguments: Arguments) -> anyhow::Result<bool> {
         written.with_context(|| format!("cannot write the chart to {}", path.display()))?;
     }
     printed.map(|()| true)
+}
+
+fn all_loads() -> impl Iterator<Item = Load> {
+    [&TABLE[..], &QUIET_AND_SMALL, &READS, &QUEUES, &COMMANDS, &JOBS].concat().into_iter()
+}
+
+fn workload_names() -> impl Iterator<Item = &'static str> {
+    all_loads().map(|load| load.name).chain(TASKS.map(|(name, _)| name))
+}
+
+fn selects(workload: &str, load: &Load) -> bool {
+    let kind = TASKS.iter().find(|(name, _)| *name == workload);
+    match kind {
+        Some((_, loads)) => loads.iter().any(|listed| listed.name == load.name),
+        None => workload == load.name,
+    }
 }
 
 fn in_words(rows: &[Row]) -> String {

@@ -5,18 +5,15 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use super::{Figures, Load};
+use super::{Figures, Load, go};
 use crate::clusters::processes::PROCESS_LIMIT;
-use crate::clusters::{admin, binary, ports};
+use crate::clusters::{admin, ports};
 use crate::command;
-
-const BUILD_LIMIT: Duration = Duration::from_secs(1_800);
 
 #[derive(Default)]
 pub(super) struct Nats {
@@ -82,17 +79,5 @@ impl Nats {
 
 /// Builds the load generator and another `package`, and returns their directory.
 pub(super) async fn build(package: Option<&str>) -> anyhow::Result<PathBuf> {
-    ensure!(cfg!(target_os = "linux"), "the CPU time of the servers can only be measured on Linux");
-    ensure!(
-        command::is_installed("go"),
-        "Go is needed to build NATS and its load generator: install it from https://go.dev/dl"
-    );
-    let root = binary::workspace_root();
-    let built = root.join("target/compare/");
-    let mut go = Command::new("go");
-    go.current_dir(root.join("cluster-tests/blackbox/src/runs/compare/nats"));
-    go.args(["build", "-buildvcs=false", "-o"]).arg(&built).arg(".");
-    go.args(package);
-    command::stdout(&mut go, BUILD_LIMIT).await?;
-    Ok(built)
+    go::build("cluster-tests/blackbox/src/runs/compare/nats", package).await
 }
