@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from conftest import NOBODY
-from harness import BINARY, parse, to_s3
+from harness import BINARY, Cluster, parse, to_s3, wait
 from test_rotations import compress
 
 MIB = 1 << 20
@@ -185,14 +185,19 @@ def test_the_unacknowledged_batch_of_a_vanished_flow_is_sent(c, place):
     assert stored(c, flow.settings["kinesisStream"]) == [b"a\n", b"b\n"]
 
 
-def test_a_large_native_batch_can_be_finished_over_http(c, place):
-    flow = Flow(c, place, kinesisStream=f"{place.name}-late")
-    flow.append(text_of(numbered(0, 1200)))
-    flow.run(status=1)
-    c.stream(flow.settings["kinesisStream"])
-    flow.top["kinesis.endpoint"] = c.urls[0]
-    flow.run()
-    assert b"".join(stored(c, flow.settings["kinesisStream"])) == text_of(numbered(0, 1200))
+def test_a_throttled_run_finishes_its_batch_when_it_is_stopped(place):
+    """An unfinished batch would be stored again by a run after the deduplication window."""
+    (place / "app.log").write_bytes(text_of(numbered(0, 30_000)))
+    with Cluster(place / "cluster", "--no-worker", "--quotas", "aws") as c:
+        c.stream("throttled")
+        words = ["agent", "throttled", place / "app.log", "--state", place / "state", "--once"]
+        with c.spawn("agent", *words) as agent:
+            read = ["tail", "throttled", "--from", "trim-horizon", "--no-follow", "--raw"]
+            wait("the first record", lambda: c.cli(*read))
+            agent.child.terminate()
+            assert agent.child.wait(60) == 1
+
+        assert f"records sent: {len(c.cli(*read).splitlines())}" in agent.log.read_text()
 
 
 def test_a_crash_loop_loses_no_line(c, place):

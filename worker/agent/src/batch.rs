@@ -1,8 +1,7 @@
 //! Gathers records into a batch, and gives it its id and its partition keys.
 //!
-//! Invariant: a batch fits one call of PutRecords or PutRecordBatch, except in a single run with
-//! the native client. Its id and its "random" keys derive from the id of the batch before it, from
-//! its byte ranges and from its data.
+//! Invariant: a batch fits one call of PutRecords or PutRecordBatch. Its id and its "random" keys
+//! derive from the id of the batch before it, from its byte ranges and from its data.
 
 use std::ops::Range;
 

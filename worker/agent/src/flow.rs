@@ -17,10 +17,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tristream_cli::when;
 use tristream_proto::domain::SequenceNumber;
-use tristream_proto::domain::limits::BATCH_RECORDS_MAX;
 
 use self::intake::{Intake, StreamLimit};
-use crate::batch::{Batch, Buffer, RECORDS_MAX};
+use crate::batch::{Batch, Buffer};
 use crate::config::{self, Position};
 use crate::files::{Files, Pass};
 use crate::inheritance::{self, Vanished};
@@ -105,13 +104,6 @@ impl Flow {
         if self.files.cursors().next().is_none() {
             notice(format!("no file with content matches {} yet", self.settings.pattern));
         }
-        // Each batch costs a checkpoint and a commit. A single run waits for no further lines, so
-        // larger batches delay none.
-        let rules = &mut self.settings.batch;
-        if once && matches!(sink, Sink::Native(_)) && rules.records_max == RECORDS_MAX {
-            rules.records_max = BATCH_RECORDS_MAX;
-        }
-
         self.report_restore();
         self.finish_vanished(sink, once).await?;
         self.send(sink, once).await?;

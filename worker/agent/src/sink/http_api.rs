@@ -17,7 +17,7 @@ use tristream_proto::domain::SequenceNumber;
 use tristream_proto::sigv4;
 
 use super::Failure;
-use crate::batch::{Batch, Entry, Id, RECORDS_MAX};
+use crate::batch::{Batch, Id};
 use crate::config::{Config, Destination};
 use crate::notice;
 
@@ -62,18 +62,8 @@ impl Http {
 
     /// Sends the whole batch. The cluster recognizes the call by its id and body, and stores only
     /// what is missing.
-    /// A batch that was made for the native client may take several calls, each with its own id.
     pub(super) async fn put(&self, batch: &Batch) -> Result<Option<SequenceNumber>, Failure> {
-        let mut number = None;
-        for (part, entries) in (0..).zip(batch.entries.chunks(RECORDS_MAX)) {
-            let id = u128::from_be_bytes(batch.id).wrapping_add(part).to_be_bytes();
-            number = self.put_part(id, entries).await?;
-        }
-        Ok(number)
-    }
-
-    async fn put_part(&self, id: Id, all: &[Entry]) -> Result<Option<SequenceNumber>, Failure> {
-        let entries = all.iter().map(|it| (&it.key, BASE64_STANDARD.encode(&it.data)));
+        let entries = batch.entries.iter().map(|it| (&it.key, BASE64_STANDARD.encode(&it.data)));
         let (target, body) = match &self.destination {
             Destination::Stream(name) => {
                 let records = entries.map(|(key, data)| json!({"Data": data, "PartitionKey": key}));
@@ -87,11 +77,11 @@ impl Http {
                 ("Firehose_20150804.PutRecordBatch", body)
             }
         };
-        let reply = self.call(target, &body, Some(id)).await?;
+        let reply = self.call(target, &body, Some(batch.id)).await?;
 
         let url = &self.url;
         let results = reply["Records"].as_array().or(reply["RequestResponses"].as_array());
-        let Some(results) = results.filter(|it| it.len() == all.len()) else {
+        let Some(results) = results.filter(|it| it.len() == batch.entries.len()) else {
             return Err(Failure::Lasting(anyhow!("{url} did not return a result for each record")));
         };
         let number = results
