@@ -239,7 +239,7 @@ async fn send_all(
             }
             item = input.next() => item,
             // The recording gathers lines only while more are at hand.
-            () = ready(()), if ledger.has_unwritten() => {
+            () = ready(()), if ledger.has_unwritten() || !outbox.entered.is_empty() => {
                 if !outbox.send_entered(ledger).await {
                     break Ok(());
                 }

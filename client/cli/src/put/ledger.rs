@@ -74,6 +74,11 @@ impl Ledger {
         let recorded =
             self.recording.as_mut().map(|recording| recording.outcome(outcome.0, &outcome.2));
         self.keep(recorded);
+
+        // Printing can block until the command is killed, and what it has printed must be recorded.
+        if self.tally.json {
+            self.flush();
+        }
         self.tell(outcome);
     }
 

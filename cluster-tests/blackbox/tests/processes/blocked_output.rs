@@ -330,6 +330,20 @@ async fn tail_records_what_it_has_read_before_it_waits_for_its_output() -> anyho
     wait_for("\"first\"", async || Ok(fs::read_to_string(&history)?)).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn put_records_an_acknowledgment_before_it_waits_for_its_output() -> anyhow::Result<()> {
+    let cluster = Cluster::start(options(&["--stream=s:1"])).await?;
+    let input = cluster.data_dir().join("lines");
+    fs::write(&input, "first\n")?;
+
+    let history = cluster.data_dir().join("put.jsonl");
+    let mut put = cluster.tristream("put s --json --file");
+    put.arg(&input).arg("--history").arg(&history);
+    let pipe = Pipe::full()?;
+    let _put = put.stdout(pipe.writer.try_clone()?).kill_on_drop(true).spawn()?;
+    wait_for(r#""event":"ok""#, async || Ok(fs::read_to_string(&history)?)).await
+}
+
 /// A cluster with the record `order` in the stream `s`, and a directory with the handler. `None`
 /// without Python.
 async fn with_handler() -> anyhow::Result<Option<(Cluster, tempfile::TempDir)>> {
