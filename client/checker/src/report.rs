@@ -57,7 +57,7 @@ use crate::recording::trial::{Terms, Trial};
 use crate::recording::{Judgement, Recording};
 
 pub use comparison::Comparison;
-pub use costs::Costs;
+pub use costs::{Costs, LIGHT_LOAD};
 pub use fault_count::SLOW_PERIOD;
 pub use page::is_page;
 use timeline::Timeline;

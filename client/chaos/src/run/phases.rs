@@ -13,6 +13,7 @@ use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tristream_checker::history::{Shared, with};
+use tristream_checker::report::LIGHT_LOAD;
 use tristream_client::wire::ClusterStatusResponse as Status;
 use tristream_faults::script::{Event, Rate};
 
@@ -195,6 +196,9 @@ impl Run<'_> {
         let served = async {
             if let Some(throughput) = &mut outcome.throughput {
                 self.wait_on_schedule(throughput, &producers).await;
+            }
+            if load.shape.is_some() {
+                self.enter(LIGHT_LOAD);
             }
             producers.ease();
             self.recover().await?;

@@ -114,9 +114,9 @@ impl Run<'_> {
             } else if last_words.elapsed() >= NARRATION_PAUSE {
                 last_words = Instant::now();
                 self.say(&format!(
-                    "{} records are checked, in {} rounds",
-                    rounds.acked(),
-                    rounds.count()
+                    "round {} has ended, and {} records are checked",
+                    rounds.count(),
+                    rounds.acked()
                 ));
             }
         }

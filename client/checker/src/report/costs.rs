@@ -15,6 +15,10 @@ use effects::Effects;
 pub(super) use figures::{Cell, FEW, Figures, HEADINGS, NEVER};
 pub(super) use tallies::Tallies;
 
+/// The phase in which a run has replaced the user's load with a light one, so that its readers can
+/// catch up. It is no measure of the time without faults.
+pub const LIGHT_LOAD: &str = "light load";
+
 /// The figures of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Costs {

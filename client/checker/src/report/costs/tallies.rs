@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use tristream_client::recording::Note;
+
 use super::effects::Effects;
 use super::figures::Tally;
 use super::puts::{Finder, Put};
-use super::{Cost, Costs, Step};
+use super::{Cost, Costs, LIGHT_LOAD, Step};
 use crate::history::{Map, Name};
 use crate::report::nodes::{Fault, Nodes};
 use crate::report::traffic::Window;
@@ -46,17 +48,20 @@ impl Tallies {
         }
         puts.retain(|put| put.has_ended_in_window || !put.reads.is_empty());
 
-        self.add_calm(&puts, nodes, window);
+        self.add_calm(&puts, run, nodes, window);
         self.add_faults(&puts, nodes, window);
         self.add_steps(&puts, run.length);
     }
 
-    fn add_calm(&mut self, puts: &[Put], nodes: &Nodes, window: &Window) {
+    fn add_calm(&mut self, puts: &[Put], run: &Timeline<'_>, nodes: &Nodes, window: &Window) {
         // An older recording does not say for how long its faults lasted.
         let mut calm = if nodes.remarks.is_empty() { self.active() } else { Vec::new() };
         for fault in &nodes.faults {
             let from = period(fault).from.saturating_sub(BEFORE_MS);
             calm = without(&calm, Span { from, to: fault.span.to.saturating_add(AFTER_MS) });
+        }
+        if let Some(from) = light_load_from(run) {
+            calm = without(&calm, Span { from, to: u64::MAX });
         }
         self.calm_ms += length_within(&calm, window.span());
 
@@ -162,6 +167,13 @@ fn period(fault: &Fault) -> Span {
     let Span { from, to } = fault.span;
     let onset = from.saturating_sub(fault.earlier_ms);
     Span { from: onset, to: to.max(from.saturating_add(PERIOD_MS_MIN)) }
+}
+
+fn light_load_from(run: &Timeline<'_>) -> Option<u64> {
+    run.notes().find_map(|(at, _, note)| match note {
+        Note::Phase { name } if name == LIGHT_LOAD => Some(at),
+        _ => None,
+    })
 }
 
 fn length_within(spans: &[Span], period: Span) -> u64 {

@@ -40,6 +40,18 @@ fn a_known_delay_is_in_the_figures_of_its_fault_and_in_no_others() {
 }
 
 #[test]
+fn the_light_load_at_the_end_of_a_run_is_not_the_time_without_faults() {
+    let mut lines = delayed(80, 40_000);
+    lines.add(40_000, "lab", json!({"note": "phase", "name": LIGHT_LOAD}));
+    for sent in (40_010..45_000).step_by(10) {
+        lines.put(sent, sent + 1, "s0");
+    }
+
+    let words = Vec::from_iter(lines.proof().costs.lines()[1].split_whitespace()).join(" ");
+    assert_eq!(words, "325 0 10.0 5 ms 5 ms 8 ms 8 ms no fault");
+}
+
+#[test]
 fn what_never_ended_is_the_slowest() {
     let mut lines = delayed(80, 12_000);
     // One put hangs from before the fault, and the other is refused at once.
