@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use tristream_client::wire::{ClusterStatusResponse as Status, NodeStatus};
+use tristream_faults::script::Load;
 
 use crate::plan::shape::Shape;
 
@@ -38,10 +39,17 @@ pub(crate) fn check(
     if rate <= fitting {
         return Ok(());
     }
+
+    let advice = if fitting >= shape.rate_min() {
+        format!("A rate of up to {fitting} fits: pass that as --rate, or shorten the run")
+    } else if fitting >= *Load::RATES.start() {
+        format!("A rate of up to {fitting} fits, with a smaller --batch; or shorten the run")
+    } else {
+        "Not even the lowest rate fits: lower --bytes, or shorten the run".to_owned()
+    };
     bail!(
         "the disk of {node} has room for {} MB, which {rate} records of {} bytes per second would \
-         fill before the run ends. A rate of up to {fitting} fits: pass that as --rate, or shorten \
-         the run",
+         fill before the run ends. {advice}",
         free_bytes / 1_000_000,
         shape.bytes
     )
@@ -109,6 +117,16 @@ mod tests {
     fn nodes_on_one_disk_fill_it_three_times_as_fast() {
         assert_fits(&status([100, 200, 300]), 100_000);
         assert_fits(&status([100; 3]), 33_333);
+    }
+
+    #[test]
+    fn no_rate_is_advised_that_the_run_would_refuse() {
+        let refusal = |bytes, batch| {
+            let shape = Shape { bytes, batch, ..Shape::usual(false) };
+            check(&status([100; 3]), shape, 4_000, HOUR).unwrap_err().to_string()
+        };
+        assert!(refusal(1_000_000, 1).contains("Not even the lowest rate fits"));
+        assert!(refusal(4_950, 500).contains("up to 1000 fits, with a smaller --batch"));
     }
 
     #[test]

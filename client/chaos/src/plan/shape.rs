@@ -73,6 +73,11 @@ impl Shape {
         Shape { rate: Rate::PerSecond(USUAL_RATE), bytes, batch: USUAL_RATE / USUAL_CALLS }
     }
 
+    /// The lowest rate that a run with this batch accepts.
+    pub(crate) fn rate_min(self) -> u64 {
+        (self.batch * CLIENTS).max(*Load::RATES.start())
+    }
+
     /// A producer has one call under way at a time, so small calls at a high rate need many.
     pub(crate) fn producers_per_client(self) -> u64 {
         let wanted = match self.rate {
