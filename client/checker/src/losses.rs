@@ -1,8 +1,8 @@
 //! What a run lost at its level of durability: which acked records, by which fault, and why.
 //!
 //! Pure. Invariant: a record counts as lost only if no reader ever got it at its place, although
-//! its shard was read whole or, in a round, beyond that place. So a record that was seen and then
-//! vanished stays a breach of the other promises. Must not know how a run goes.
+//! its shard was read whole or, in a round or a recording, across that place. So a record that was
+//! seen and then vanished stays a breach of the other promises. Must not know how a run goes.
 
 mod blame;
 #[cfg(test)]
@@ -18,7 +18,8 @@ use tristream_client::recording::{self, Note};
 
 use self::blame::Timeline;
 use crate::history::{Fact, History, Position, RecordId, Set};
-use crate::promises::{Verdict, acked_records_survive};
+use crate::promises::Verdict;
+use crate::promises::acked_records_survive::{self, Shelves};
 
 /// The promises that only full durability makes. `acked_records_survive` is judged at every level:
 /// it is the subject.
@@ -225,16 +226,21 @@ fn broken_acks(history: &History) -> Vec<BrokenAck<'_>> {
         }
     }
 
-    let is_covered = |position: &Position| {
-        whole.contains(&position.shard) || history.is_in_progress && history.is_reached(position)
+    // A recorded reader may have begun and ended anywhere in a shard.
+    let recorded = history.is_recorded().then(|| Shelves::of(history));
+    let is_covered = |event: usize, position: &Position| {
+        let is_passed_in_round = history.is_in_progress && history.is_reached(position);
+        let is_passed_in_recording = recorded.as_ref().is_some_and(|it| it.is_due(event, position));
+        whole.contains(&position.shard) || is_passed_in_round || is_passed_in_recording
     };
+
     let mut sent_ms = vec![0; history.records().len()];
     let mut broken = Vec::new();
     for (event, (at_ms, fact)) in history.timed().enumerate() {
         match fact {
             Fact::Sent(id) | Fact::SentAgain(id) => sent_ms[id.index()] = at_ms,
             Fact::Acked(id, place)
-                if !read.contains(&(id, place)) && is_covered(&history[place]) =>
+                if !read.contains(&(id, place)) && is_covered(event, &history[place]) =>
             {
                 broken.push(BrokenAck {
                     event,

@@ -8,6 +8,8 @@ use foldhash::quality::FixedState;
 /// Data up to this length are kept as they are. Abridged data are no longer.
 const WHOLE_BYTES_MAX: usize = 80;
 const HEAD_BYTES: usize = 60;
+const ELLIPSIS: &[u8] = "…".as_bytes();
+const DIGEST_DIGITS: usize = 16;
 
 /// Differs for different values, except by a chance of one in 2^64.
 pub(crate) fn digest(value: impl Hash) -> u64 {
@@ -25,12 +27,24 @@ pub(crate) fn abridged(data: &[u8]) -> Cow<'_, [u8]> {
     let end = (HEAD_BYTES - 3..=HEAD_BYTES).rfind(begins_character).unwrap_or(HEAD_BYTES);
 
     let digest = digest(data);
-    let digits = (0..16).map(|place| b"0123456789abcdef"[(digest >> (4 * place)) as usize % 16]);
+    let digits =
+        (0..DIGEST_DIGITS).map(|place| b"0123456789abcdef"[(digest >> (4 * place)) as usize % 16]);
     let mut short = Vec::with_capacity(WHOLE_BYTES_MAX);
     short.extend_from_slice(&data[..end]);
-    short.extend_from_slice("…".as_bytes());
+    short.extend_from_slice(ELLIPSIS);
     short.extend(digits);
     short.into()
+}
+
+/// The beginning of data for a message, without anything that abridging has added.
+pub(crate) fn head(data: &[u8]) -> &[u8] {
+    if data.len() <= HEAD_BYTES {
+        return data;
+    }
+
+    let before_digest = &data[..data.len() - DIGEST_DIGITS];
+    let own = before_digest.strip_suffix(ELLIPSIS).unwrap_or(data);
+    &own[..own.len().min(HEAD_BYTES)]
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! it was sent.
 
 use super::{About, Verdict, contents, expired, short};
-use crate::history::{Fact, History, Map, Name, Place, Reading, Seen, SequenceNumber};
+use crate::history::{Fact, History, Map, Name, Place, Position, Reading, Seen, SequenceNumber};
 
 /// The records that one reader got of a shard, by place.
 struct Shelf {
@@ -39,6 +39,43 @@ impl Shelf {
     }
 }
 
+/// The readings that can show a loss, by shard.
+pub(crate) struct Shelves<'a> {
+    history: &'a History,
+    by_shard: Map<Name, Vec<Shelf>>,
+}
+
+impl<'a> Shelves<'a> {
+    pub(crate) fn of(history: &'a History) -> Shelves<'a> {
+        let mut by_shard: Map<Name, Vec<Shelf>> = Map::default();
+        for reading in history.readings() {
+            if reading.is_complete() || may_be_partial(history) {
+                by_shard.entry(reading.shard).or_default().push(Shelf::of(&reading, history));
+            }
+        }
+        Shelves { history, by_shard }
+    }
+
+    /// Whether any reader must have the record that this event acknowledged.
+    pub(crate) fn is_due(&self, event: usize, position: &Position) -> bool {
+        self.due(event, position).next().is_some()
+    }
+
+    fn due(&self, event: usize, position: &Position) -> impl Iterator<Item = &Shelf> {
+        let of_shard = self.by_shard.get(&position.shard).into_iter().flatten();
+        of_shard.filter(move |shelf| {
+            let is_before_all = shelf.first.is_none_or(|first| position.number < first);
+            let may_have_expired = is_before_all && self.history.may_be_gone(event, shelf.reader);
+            shelf.covers(event, position.number) && !may_have_expired
+        })
+    }
+}
+
+/// Whether the readers may have stopped before the end of a shard.
+fn may_be_partial(history: &History) -> bool {
+    history.is_recorded() || history.is_in_progress
+}
+
 /// Judges a history.
 pub fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("acked_records_survive");
@@ -47,25 +84,13 @@ pub fn check(history: &History) -> Verdict {
         return verdict;
     }
 
-    let may_be_partial = history.is_recorded() || history.is_in_progress;
-    let mut shelves: Map<Name, Vec<Shelf>> = Map::default();
-    for reading in history.readings() {
-        if reading.is_complete() || may_be_partial {
-            shelves.entry(reading.shard).or_default().push(Shelf::of(&reading, history));
-        }
-    }
-
+    let shelves = Shelves::of(history);
     for (event, fact) in history.facts().enumerate() {
         let Fact::Acked(id, place) = fact else { continue };
         let position = &history[place];
-        let is_due = |shelf: &&Shelf| {
-            let is_before_all = shelf.first.is_none_or(|first| position.number < first);
-            let may_have_expired = is_before_all && history.may_be_gone(event, shelf.reader);
-            shelf.covers(event, position.number) && !may_have_expired
-        };
 
         let mut has_reader = false;
-        for shelf in shelves.get(&position.shard).into_iter().flatten().filter(is_due) {
+        for shelf in shelves.due(event, position) {
             has_reader = true;
             let reader = shelf.reader;
             let found = shelf.records.get(&place).copied();
@@ -84,7 +109,7 @@ pub fn check(history: &History) -> Verdict {
             });
         }
 
-        if may_be_partial {
+        if may_be_partial(history) {
             verdict.unjudged += u64::from(!has_reader);
         } else {
             // That a reader exists says nothing yet about the record.

@@ -32,12 +32,11 @@ use std::fmt;
 use bytes::Bytes;
 use tristream_client::recording::{Breach, Finding, RecordName};
 
+use crate::history::data::head;
 use crate::history::{History, Name, Position, RecordId, Seen};
 
 /// Breaches that are told in words; further ones are only counted.
 pub(crate) const TOLD_MAX: usize = 10;
-/// Bytes of a record's data that a breach shows.
-const SHOWN_BYTES: usize = 60;
 
 /// What one promise says of a history.
 #[derive(Debug)]
@@ -182,7 +181,7 @@ pub fn extent(records: usize, broken: u64, checked: u64) -> String {
 
 /// The beginning of the data, for messages.
 fn short(data: &[u8]) -> String {
-    let shown = Bytes::copy_from_slice(&data[..data.len().min(SHOWN_BYTES)]);
+    let shown = Bytes::copy_from_slice(head(data));
     format!("{shown:?}{}", if shown.len() < data.len() { "..." } else { "" })
 }
 

@@ -162,11 +162,15 @@ impl RecordLine<'_> {
 }
 
 /// Long data are abridged here, so that the entries that wait for the history stay small.
+///
+/// If a program writes both fields, only the Base64 is certain to be exact. An empty one is what
+/// some languages write for a field that is not set.
 fn decoded(text: Option<String>, base64: Option<String>) -> anyhow::Result<Vec<u8>> {
+    let has_base64 = base64.as_ref().is_some_and(|base64| !base64.is_empty());
     let data = match (text, base64) {
-        (Some(text), _) => text.into_bytes(),
-        (None, Some(text)) => Data::Base64(text).bytes().context("its data are no base64")?,
-        (None, None) => bail!("the field `data` is missing"),
+        (Some(text), _) if !has_base64 => text.into_bytes(),
+        (_, Some(base64)) => Data::Base64(base64).bytes().context("its data are no base64")?,
+        (_, None) => bail!("the field `data` is missing"),
     };
     Ok(match abridged(&data) {
         Cow::Owned(short) => short,
@@ -284,6 +288,13 @@ impl<'a> Parser<'a> {
             let known = [&["at_ms", "by", "event"], kind.fields()].concat();
             object.retain(|name, _| known.contains(&name.as_str()));
         }
+
+        // Beside the Base64, a program may show the data in any form.
+        let base64 = object.get("data_base64").and_then(Value::as_str);
+        if base64.is_some_and(|base64| !base64.is_empty()) {
+            object.remove("data");
+        }
+
         let object = Value::Object(object);
         check_fields(&object)?;
 

@@ -184,6 +184,59 @@ fn a_gap_in_a_reading_that_went_on_is_a_loss_too() {
     assert_eq!(ruling(&judged, "acked_records_survive").0, Ruling::Broken, "{judged:#?}");
 }
 
+/// At a lower durability, `b` is lost and `c` gets its number. The reader is stopped before it has
+/// read the whole shard.
+fn with_an_allowed_loss() -> Files {
+    let level =
+        json!({"by": "p", "event": "note", "note": "durability", "durability": "leader-memory"});
+    let mut files = Files::new();
+    files.write("h", &[begin("p"), level, one_shard("p"), begin("t"), reading("t")]);
+    for (record, data, number) in [(1, "a", 1), (2, "b", 2), (3, "c", 2), (4, "d", 3)] {
+        files.write("h", &[invoke(record, "k", data), ok(record, number)]);
+    }
+    files.write("h", &[saw("t", 1, "k", "a"), saw("t", 2, "k", "c"), saw("t", 3, "k", "d")]);
+    files
+}
+
+#[test]
+fn an_allowed_loss_breaks_one_promise_although_no_shard_was_read_whole() {
+    with_an_allowed_loss().only_broken("acked_records_survive");
+}
+
+#[test]
+fn a_lower_durability_does_not_allow_the_loss_of_a_record_that_was_read() {
+    let mut files = with_an_allowed_loss();
+    files.write("h", &[begin("u"), reading("u"), saw("u", 1, "k", "a"), saw("u", 2, "k", "b")]);
+    assert_eq!(ruling(&files.judge(), "read_records_survive").0, Ruling::Broken);
+}
+
+#[test]
+fn of_data_in_both_forms_the_base64_counts_unless_it_is_empty() {
+    for (text, base64) in [
+        (json!("a preview"), "YQ=="),
+        (json!({"parsed": true}), "YQ=="),
+        (json!(""), "YQ=="),
+        (json!("a"), ""),
+    ] {
+        let mut both = invoke(1, "k", "");
+        both["data"] = text;
+        both["data_base64"] = base64.into();
+        let judged = read(&[both.clone(), ok(1, 1)], &[(1, "k", "a")]).judge();
+        assert_eq!(ruling(&judged, "acked_records_survive").0, Ruling::Held, "{both}");
+    }
+}
+
+#[test]
+fn a_story_shows_only_bytes_of_a_long_record() {
+    for before in 55..62 {
+        let data = "x".repeat(before) + &"😀".repeat(30);
+        let story =
+            read(&[invoke(1, "k", &data), ok(1, 1)], &[]).only_broken("acked_records_survive");
+        assert!(!story.what.contains(r"\xe2"), "{}", story.what);
+        assert!(story.what.ends_with("..."), "{}", story.what);
+    }
+}
+
 #[test]
 fn a_changed_record_is_a_loss() {
     for seen in [(1, "k", "x"), (1, "j", "a")] {
