@@ -34,8 +34,8 @@ async fn a_script_shapes_the_load_and_a_flag_overrides_it() -> anyhow::Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_that_the_disks_cannot_hold_is_refused_with_one_that_fits() -> anyhow::Result<()> {
     let cluster = start(CLUSTER).await?;
-    let [_, err] = run(&cluster, "chaos --rate 1000000 --bytes 100000 --minutes 1440", 2).await?;
-    has_all(&err, &["nothing was changed", "A rate of up to"])
+    let [_, err] = run(&cluster, "chaos --rate 10000000 --batch 1 --minutes 1440", 2).await?;
+    has_all(&err, &["nothing was changed", "A rate of up to", "pass that as --rate"])
 }
 
 /// Each shard takes 1,000 records per second.
