@@ -22,6 +22,8 @@ use crate::run::reshards;
 const BLOCK: Duration = Duration::from_secs(6);
 /// A consumer that has not asked for the parent after this long does not poll it.
 const START_MAX: Duration = Duration::from_secs(30);
+/// A consumer that has turned to a child, and then ignores the parent for this long, has left it.
+const RETURN_MAX: Duration = Duration::from_secs(10);
 
 impl Stage<'_> {
     pub(super) async fn reshard(&mut self, action: Action) -> Result<(), Stop> {
@@ -61,6 +63,20 @@ impl Stage<'_> {
 
         self.faults.heal().await;
         self.catch_up().await
+    }
+
+    /// Lets a consumer that has read a child too early finish the parent. It would otherwise also
+    /// be blamed for skipping the records that it was about to process.
+    pub(super) async fn wait_for_parents(&mut self) -> Result<(), Stop> {
+        while let left @ 1.. = self.tally().overtaken() {
+            self.producer.iter().for_each(Program::pause);
+            let has_advanced = self.within(RETURN_MAX, |tally| tally.overtaken() != left).await?;
+            if !has_advanced {
+                break;
+            }
+        }
+        self.producer.iter().for_each(Program::resume);
+        Ok(())
     }
 
     /// The shard with the newest record. A merge prefers an upper one, because consumers forget

@@ -82,6 +82,7 @@ impl Stage<'_> {
             self.produce(SOME / 3).await?;
             self.catch_up().await?;
         }
+        self.wait_for_parents().await?;
         self.calm_down().await
     }
 

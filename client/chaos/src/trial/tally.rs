@@ -63,6 +63,8 @@ pub(super) struct Tally {
     /// The acknowledged records that no consumer has passed.
     waiting: BTreeMap<Position, Call>,
     waiting_by_key: HashMap<String, BTreeSet<Position>>,
+    /// The records whose key a consumer has passed in a later shard, but not in their own.
+    overtaken: BTreeSet<Position>,
     last_processed: HashMap<Name, Position>,
 }
 
@@ -97,6 +99,11 @@ impl Tally {
     /// How many records up to this rank wait for a consumer.
     pub(super) fn backlog(&self, rank: u64) -> usize {
         self.waiting.values().filter(|call| call.rank <= rank).count()
+    }
+
+    /// How many records of parent shards a consumer has left behind.
+    pub(super) fn overtaken(&self) -> usize {
+        self.overtaken.len()
     }
 
     pub(super) fn has_processed(&self, shard: Name) -> bool {
@@ -142,12 +149,15 @@ impl Tally {
             && let Some(of_key) = self.waiting_by_key.get_mut(&call.key)
         {
             for earlier in of_key.extract_if(..=at, |_| true) {
-                self.waiting.remove(&earlier);
+                if self.waiting.remove(&earlier).is_some() {
+                    self.overtaken.insert(earlier);
+                }
             }
         }
 
         let first = Position { number: SequenceNumber::default(), ..at };
         self.waiting.extract_if(first..=at, |_, _| true).for_each(drop);
+        self.overtaken.extract_if(first..=at, |_| true).for_each(drop);
     }
 }
 
@@ -180,6 +190,21 @@ mod tests {
             assert_eq!(after(&[&puts[..], &work].concat()).backlog(4), left);
             assert_eq!(after(&[&work, &puts[..]].concat()).backlog(4), left);
         }
+    }
+
+    #[test]
+    fn a_record_is_overtaken_until_its_own_shard_is_passed() {
+        let puts = [(1, "s0", 1), (3, "s0", 2), (5, "s1", 3)];
+        let puts = puts.map(|(n, shard, at)| [("invoke", n, "", 0), ("ok", n, shard, at)]).concat();
+        let overtaken = |work: &[(&str, u64)]| {
+            let work = work.iter().map(|(shard, at)| ("processed", 0, *shard, *at));
+            after(&Vec::from_iter(puts.iter().copied().chain(work))).overtaken()
+        };
+
+        assert_eq!(overtaken(&[("s0", 2), ("s1", 3)]), 0);
+        assert_eq!(overtaken(&[("s1", 3)]), 2);
+        assert_eq!(overtaken(&[("s1", 3), ("s0", 1)]), 1);
+        assert_eq!(overtaken(&[("s1", 3), ("s0", 2)]), 0);
     }
 
     #[test]
