@@ -1,5 +1,6 @@
 """The manual's commands that delete, skip or replay records, as its pages spell them."""
 
+import gzip
 import itertools
 import json
 import re
@@ -122,23 +123,40 @@ def test_skipped_rotations_with_a_date_and_an_index_fail_a_run(o, place, older):
     assert older.format(1) in shell(o, command, place, 1).stderr
 
 
-def test_the_agents_work_grows_in_proportion_to_its_new_files(o, place):
+def write_plain(path, line):
+    path.write_bytes(line)
+
+
+def write_compressed(path, line):
+    path.with_suffix(".log.gz").write_bytes(gzip.compress(line))
+    path.unlink(missing_ok=True)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [[write_plain], [write_compressed], [write_plain, write_compressed]],
+    ids=["plain", "compressed", "compressed_later"],
+)
+def test_the_agents_work_grows_in_proportion_to_its_new_files(o, place, changes):
     def cpu_per_file(count):
+        """That of the last run. The agent runs after each change of all files."""
         directory = place / str(count)
         directory.mkdir()
-        command = "tristream agent many '*.log' --once"
-        (directory / "first.log").write_text("first\n")
+        command = f"tristream agent {place.name} '*.log*' --once"
+        (directory / "first.log").write_text("-1\n")
         shell(o, command, directory)
-        for number in range(count):
-            (directory / f"job-{number}.log").write_text(f"{number}\n")
-        before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        shell(o, command, directory)
-        after = resource.getrusage(resource.RUSAGE_CHILDREN)
+        for change in changes:
+            for number in range(count):
+                change(directory / f"job-{number}.log", b"%d\n" % number)
+            before = resource.getrusage(resource.RUSAGE_CHILDREN)
+            shell(o, command, directory)
+            after = resource.getrusage(resource.RUSAGE_CHILDREN)
         return (after.ru_utime - before.ru_utime) / count
 
-    o.stream("many")
-    # Quadratic work would give up to 10.
-    assert cpu_per_file(15_000) / cpu_per_file(1_500) < 3
+    o.stream(place.name)
+    # Quadratic work would give up to 20.
+    assert cpu_per_file(30_000) / cpu_per_file(1_500) < 3
+    assert len(o.read(place.name)) == 30_000 + 1_500 + 2
 
 
 def test_the_agent_resends_but_refuses_a_misspelled_former_pattern(o, place):

@@ -59,6 +59,7 @@ pub(crate) struct Files {
     tails: Tails,
     departed: BTreeMap<Rank, Cursor>,
     header_lines: usize,
+    /// The newest rank of each followed file. During a scan, it also has files that have left.
     ranks: BTreeMap<Identity, Rank>,
     next: Rank,
     /// The files that may have something to read, and those whose cursors may differ from the
@@ -95,7 +96,7 @@ impl Files {
             cursors.into_iter().map(|(rank, it)| (rank, Tail::resume(it, now))).collect();
         let copies = tails.iter().filter(|(_, it)| it.cursor.copied.is_some());
         Files {
-            ranks: BTreeMap::new(),
+            ranks: tails.iter().map(|(rank, it)| (it.cursor.identity, *rank)).collect(),
             departed,
             header_lines: settings.splitter.header_lines,
             next: state.cursors.keys().next_back().map_or(0, |last| last + 1),
@@ -122,6 +123,17 @@ impl Files {
         self.tails.values().map(|tail| &tail.cursor)
     }
 
+    /// That of a followed or a departed file.
+    fn cursor(&self, rank: Rank) -> Option<&Cursor> {
+        let followed = self.tails.get(&rank).map(|tail| &tail.cursor);
+        followed.or_else(|| self.departed.get(&rank))
+    }
+
+    fn cursor_mut(&mut self, rank: Rank) -> Option<&mut Cursor> {
+        let followed = self.tails.get_mut(&rank).map(|tail| &mut tail.cursor);
+        followed.or_else(|| self.departed.get_mut(&rank))
+    }
+
     /// The files whose last record is waiting for its end, after a pass that is done.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = &Cursor> {
         self.active.iter().filter_map(|rank| Some(&self.tails.get(rank)?.cursor))
@@ -130,15 +142,7 @@ impl Files {
     /// The cursors that differ from the checkpoint. The caller must save them.
     pub(crate) fn take_changes(&mut self, state: &State) -> Changes {
         (std::mem::take(&mut self.touched).into_iter())
-            .map(|rank| {
-                (
-                    rank,
-                    self.tails
-                        .get(&rank)
-                        .map(|tail| &tail.cursor)
-                        .or_else(|| self.departed.get(&rank)),
-                )
-            })
+            .map(|rank| (rank, self.cursor(rank)))
             .filter(|(rank, cursor)| state.cursors.get(rank) != *cursor)
             .map(|(rank, cursor)| (rank, cursor.cloned()))
             .collect()
@@ -427,6 +431,7 @@ impl Files {
     }
 
     fn insert(&mut self, rank: Rank, tail: Tail) {
+        self.ranks.insert(tail.cursor.identity, rank);
         self.tails.insert(rank, tail);
         self.active.insert(rank);
         self.touched.insert(rank);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use flate2::read::MultiGzDecoder;
 
+use crate::heads::Heads;
 use crate::listing::unrotated;
 use crate::tail::{BEFORE_BYTES, Cursor, DETECT_BYTES, FileReader, Identity, Tail, stamp};
 use crate::{copies, short_hash};
@@ -93,7 +94,14 @@ impl Content {
 
 /// The gzip files of directories. It reads each directory once.
 #[derive(Default)]
-pub(crate) struct Archives(BTreeMap<PathBuf, Vec<Entry>>);
+pub(crate) struct Archives(BTreeMap<PathBuf, Directory>);
+
+struct Directory {
+    /// Oldest first.
+    entries: Vec<Entry>,
+    /// Their indexes, by the first bytes of their content.
+    heads: Heads<usize>,
+}
 
 struct Entry {
     identity: Identity,
@@ -106,7 +114,7 @@ impl Archives {
     /// The gzip file that seems to have a file's content, and no more than the agent has seen.
     pub(crate) fn with_same(&mut self, tail: &Tail) -> Option<Identity> {
         let cursor = &tail.cursor;
-        let mut entries = self.beside(&tail.path).iter();
+        let mut entries = self.alike(tail);
         let written_seconds = cursor.stamp.map_or(0, |(_, nanos)| nanos / 1_000_000_000);
         let is_later = |entry: &Entry| entry.modified_millis / 1_000 >= written_seconds;
         entries
@@ -122,23 +130,32 @@ impl Archives {
             let survey = File::open(&entry.path).and_then(|it| Survey::of(it.into(), offsets));
             survey.is_ok_and(|survey| survey.continues(cursor))
         };
-        let mut alike = self.beside(&tail.path).iter().filter(|entry| {
-            entry.modified_millis > after
-                && entry.content.begins_with(&cursor.head)
-                && may_hold(&entry.path, cursor)
-        });
-        alike.find(continues).map(|entry| (entry.identity, entry.path.clone()))
+        let mut recent = self
+            .alike(tail)
+            .filter(|entry| entry.modified_millis > after && may_hold(&entry.path, cursor));
+        recent.find(continues).map(|entry| (entry.identity, entry.path.clone()))
     }
 
-    /// Those in the directory of a path, oldest first.
-    fn beside(&mut self, path: &Path) -> &[Entry] {
-        self.0.entry(path.with_file_name("")).or_insert_with_key(|directory| {
-            let paths = directory.read_dir().into_iter().flatten().flatten().map(|it| it.path());
-            let mut entries = Vec::from_iter(paths.filter_map(Entry::of));
-            entries.sort_by_key(|entry| entry.modified_millis);
-            entries
-        })
+    /// Those in the directory of a file whose content begins as it does, oldest first.
+    fn alike(&mut self, tail: &Tail) -> impl Iterator<Item = &Entry> {
+        let path = tail.path.with_file_name("");
+        let Directory { entries, heads } = self.0.entry(path).or_insert_with_key(|it| read(it));
+
+        let indexes = BTreeSet::from_iter(heads.beginning_with(&tail.cursor.head));
+        indexes.into_iter().map(|index| &entries[index])
     }
+}
+
+fn read(directory: &Path) -> Directory {
+    let paths = directory.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+    let mut entries = Vec::from_iter(paths.filter_map(Entry::of));
+    entries.sort_by_key(|entry| entry.modified_millis);
+
+    let mut heads = Heads::default();
+    for (index, entry) in entries.iter().enumerate() {
+        heads.insert(&entry.content.1, index);
+    }
+    Directory { entries, heads }
 }
 
 impl Entry {

@@ -19,6 +19,7 @@ mod dialect;
 mod files;
 mod flow;
 mod gzip;
+mod heads;
 mod inheritance;
 mod listing;
 mod metrics;

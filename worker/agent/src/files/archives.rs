@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::Files;
 use crate::gzip::{self, Survey};
+use crate::heads::Heads;
 use crate::metrics;
 use crate::split::Place;
 use crate::tail::{self, Archive, Cursor, Identity, QUIET_MILLIS, Rank, Stamp, Tail, stamp};
@@ -36,8 +37,18 @@ enum Evidence {
 }
 
 impl Files {
+    /// The ranks of the followed and the departed files.
+    pub(super) fn heads(&self) -> Heads<Rank> {
+        let followed = self.tails.iter().map(|(rank, tail)| (rank, &tail.cursor));
+        let mut heads = Heads::default();
+        for (rank, cursor) in followed.chain(&self.departed) {
+            heads.insert(&cursor.head, *rank);
+        }
+        heads
+    }
+
     /// Prepares a gzip file that is new to the flow.
-    pub(super) fn take_up_archive(&mut self, tail: &mut Tail, now: u64) {
+    pub(super) fn take_up_archive(&mut self, tail: &mut Tail, known: &Heads<Rank>, now: u64) {
         tail.rotate(now);
         tail.cursor.is_skipped = true;
 
@@ -45,15 +56,15 @@ impl Files {
         let own = &tail.cursor;
         let is_same = |other: &Cursor| {
             let has_same_time = other.stamp.is_none_or(|it| own.stamp == Some(it));
-            (has_same_time || other.identity == own.identity)
-                && (&other.head, &other.end) == (&own.head, &own.end)
+            (has_same_time || other.identity == own.identity) && other.end == own.end
         };
-        let followed = self.tails.iter_mut().map(|(rank, tail)| (rank, &mut tail.cursor));
-        let same = followed.chain(&mut self.departed).find(|(_, other)| is_same(other));
+        let same = known.equal_to(&own.head).filter(|rank| self.cursor(*rank).is_some_and(is_same));
+        let same = same.min_by_key(|rank| (self.departed.contains_key(rank), *rank));
+
         tail.cursor.archive = match same {
-            Some((rank, other)) => {
-                self.touched.insert(*rank);
-                other.archive.take()
+            Some(rank) => {
+                self.touched.insert(rank);
+                self.cursor_mut(rank).and_then(|other| other.archive.take())
             }
             None => Some(Archive::Unexamined),
         };
@@ -63,13 +74,15 @@ impl Files {
     pub(super) fn examine_archives(&mut self, now: u64) {
         let unexamined =
             self.tails.iter().filter(|it| it.1.cursor.archive == Some(Archive::Unexamined));
+        let mut known = None;
         for rank in Vec::from_iter(unexamined.map(|it| *it.0)) {
+            let known = known.get_or_insert_with(|| self.heads());
             let tail = &self.tails[&rank];
             let stamp = tail.cursor.stamp;
             let has_failed = tail.damage.as_ref().is_some_and(|it| it.0 == stamp);
             if !has_failed
                 && !self.is_being_compressed(tail)
-                && let Err(error) = self.examine(rank)
+                && let Err(error) = self.examine(rank, known)
                 && let Some(tail) = self.tails.get_mut(&rank)
             {
                 tail.damage = Some((stamp, error.to_string()));
@@ -97,7 +110,8 @@ impl Files {
     /// content.
     pub(super) fn archive_of(&self, old: &Tail) -> Option<(Rank, u64)> {
         let identity = old.cursor.compressed_into?;
-        let (rank, tail) = self.tails.iter().find(|(_, tail)| tail.cursor.identity == identity)?;
+        let rank = self.ranks.get(&identity)?;
+        let tail = self.tails.get(rank).filter(|it| it.cursor.identity == identity)?;
         let Some(Archive::Examined { length, .. }) = tail.cursor.archive else { return None };
 
         let is_outgrown = old.cursor.has_only_snapshot && length < old.cursor.length;
@@ -142,16 +156,16 @@ impl Files {
         Ok(true)
     }
 
-    /// Whether `gunzip` has made a file from an archive whose lines were all read.
-    pub(super) fn is_unpacked(&self, path: &Path, (length, modified): Stamp) -> bool {
-        self.cursors().chain(self.departed.values()).any(|cursor| {
-            let Some(Archive::Examined { place, length: all }) = cursor.archive else {
-                return false;
-            };
-            let has_same_time = cursor.stamp.is_some_and(|(_, time)| time == modified);
-            let is_read = place.offset == all;
-            has_same_time && is_read && all == length && source(cursor.name.as_ref()) == path
-        })
+    /// The paths and stamps of the files that `gunzip` would make from the archives whose lines
+    /// were all read.
+    pub(super) fn unpacked_files(&self) -> BTreeSet<(PathBuf, Stamp)> {
+        let unpacked = |cursor: &Cursor| {
+            let Some(Archive::Examined { place, length }) = cursor.archive else { return None };
+            let (_, modified) = cursor.stamp?;
+            let is_read = place.offset == length;
+            is_read.then(|| (source(cursor.name.as_ref()), (length, modified)))
+        };
+        self.cursors().chain(self.departed.values()).filter_map(unpacked).collect()
     }
 
     /// Whether an archive that the agent cannot look into was made from a known file.
@@ -175,7 +189,7 @@ impl Files {
         is_older && self.knows(Identity::of(&source))
     }
 
-    fn examine(&mut self, rank: Rank) -> io::Result<()> {
+    fn examine(&mut self, rank: Rank, known: &Heads<Rank>) -> io::Result<()> {
         let archive = &self.tails[&rank];
         let identity = archive.cursor.identity;
         let path = archive.path.clone();
@@ -186,7 +200,7 @@ impl Files {
             Err(_) if is_old => Vec::new(),
             head => head?,
         };
-        let candidates = self.candidates(archive, &head);
+        let candidates = self.candidates(archive, &head, known);
         if is_old && candidates.is_empty() {
             self.pass_over(&path);
             self.set_archive(rank, None);
@@ -239,21 +253,17 @@ impl Files {
     }
 
     /// The known files that begin as a gzip file does.
-    fn candidates(&self, archive: &Tail, head: &[u8]) -> Vec<Candidate<'_>> {
-        let is_alike = |cursor: &Cursor| {
-            let has_same_head = head.starts_with(&cursor.head) || cursor.head.starts_with(head);
-            !cursor.is_skipped && !head.is_empty() && has_same_head
-        };
-        let followed =
-            self.tails.iter().filter(|(_, tail)| is_alike(&tail.cursor)).map(|(rank, tail)| {
-                let readable = Some(tail).filter(|it| it.is_readable());
-                Candidate { rank: *rank, cursor: &tail.cursor, readable }
-            });
-        let departed = self.departed.iter().filter(|(_, cursor)| is_alike(cursor));
-        let departed =
-            departed.map(|(rank, cursor)| Candidate { rank: *rank, cursor, readable: None });
+    fn candidates(&self, archive: &Tail, head: &[u8], known: &Heads<Rank>) -> Vec<Candidate<'_>> {
+        if head.is_empty() {
+            return Vec::new();
+        }
 
-        followed.chain(departed).filter(|candidate| candidate.may_be_in(archive)).collect()
+        let alike = known.agreeing_with(head).filter_map(|rank| {
+            let cursor = self.cursor(rank).filter(|it| !it.is_skipped)?;
+            let readable = self.tails.get(&rank).filter(|it| it.is_readable());
+            Some(Candidate { rank, cursor, readable })
+        });
+        alike.filter(|candidate| candidate.may_be_in(archive)).collect()
     }
 
     /// Notes the gzip file of a known file. Returns its place if nothing else will hand it over.
@@ -263,8 +273,7 @@ impl Files {
         let is_snapshot =
             self.tails.get(&rank).is_some_and(|it| it.is_readable() && may_have_more(it));
 
-        let followed = self.tails.get_mut(&rank).map(|tail| &mut tail.cursor);
-        let cursor = followed.or(self.departed.get_mut(&rank))?;
+        let cursor = self.cursor_mut(rank)?;
         cursor.compressed_into = Some(archive);
         cursor.has_only_snapshot = is_snapshot;
         cursor.has_departed.then_some(cursor.place)

@@ -20,8 +20,13 @@ impl Files {
             .filter(|(identity, (_, (length, _)))| *length > 0 && !known.contains(identity))
             .map(|(id, (path, seen))| (seen.1, Reverse(generation(path)), *id, path.clone(), *seen))
             .collect();
+        if new.is_empty() {
+            return;
+        }
         new.sort();
 
+        let unpacked = self.unpacked_files();
+        let mut heads = self.heads();
         for (_, _, identity, path, seen) in new {
             // The former pattern cannot have missed a file that was last written before the first
             // run.
@@ -36,7 +41,7 @@ impl Files {
             }
 
             let at_end = at_end && !self.is_inherited(identity, &path, seen);
-            let is_sent = self.is_unpacked(&path, seen);
+            let is_sent = unpacked.contains(&(path.clone(), seen));
             match Tail::new((identity, &path, seen), at_end || is_older || is_sent, now) {
                 Ok(mut tail) => {
                     tail.changed = tail.changed.max(earlier);
@@ -45,10 +50,11 @@ impl Files {
                     }
                     self.adopt(&mut tail, now);
                     if tail.is_gzip() {
-                        self.take_up_archive(&mut tail, now);
+                        self.take_up_archive(&mut tail, &heads, now);
                     } else {
                         self.recall(&mut tail, now);
                     }
+                    heads.insert(&tail.cursor.head, self.next);
                     self.suspects.insert(self.next, None);
                     self.insert(self.next, tail);
                     self.next += 1;
