@@ -141,7 +141,8 @@ impl Archives {
         let path = tail.path.with_file_name("");
         let Directory { entries, heads } = self.0.entry(path).or_insert_with_key(|it| read(it));
 
-        let indexes = BTreeSet::from_iter(heads.beginning_with(&tail.cursor.head));
+        let mut indexes = Vec::from_iter(heads.beginning_with(&tail.cursor.head));
+        indexes.sort();
         indexes.into_iter().map(|index| &entries[index])
     }
 }

@@ -12,11 +12,11 @@ use crate::tail::HEAD_BYTES;
 pub(crate) struct Heads<N>(BTreeMap<Vec<u8>, Vec<N>>);
 
 impl<N: Copy> Heads<N> {
-    pub(crate) fn insert(&mut self, head: &[u8], number: N) {
-        self.0.entry(head.to_vec()).or_default().push(number);
+    pub(crate) fn insert(&mut self, bytes: &[u8], number: N) {
+        self.0.entry(head_of(bytes).to_vec()).or_default().push(number);
     }
 
-    /// The files whose head is exactly this one.
+    /// The files whose head is exactly this one, in the order of their insertion.
     pub(crate) fn equal_to(&self, head: &[u8]) -> impl Iterator<Item = N> {
         self.0.get(head).into_iter().flatten().copied()
     }
@@ -28,13 +28,17 @@ impl<N: Copy> Heads<N> {
         longer.flat_map(|(_, numbers)| numbers).copied()
     }
 
-    /// The files whose head agrees with these bytes as far as both reach. No head may be longer
-    /// than that of a cursor.
+    /// The files whose head agrees with these bytes as far as both reach.
     pub(crate) fn agreeing_with(&self, bytes: &[u8]) -> impl Iterator<Item = N> {
-        let reach = bytes.len().min(HEAD_BYTES as usize);
-        let shorter = (0..reach).flat_map(move |length| self.equal_to(&bytes[..length]));
-        shorter.chain(self.beginning_with(&bytes[..reach]))
+        let head = head_of(bytes);
+        let shorter = (0..head.len()).flat_map(move |length| self.equal_to(&head[..length]));
+        shorter.chain(self.beginning_with(head))
     }
+}
+
+/// As many first bytes as a cursor keeps.
+fn head_of(bytes: &[u8]) -> &[u8] {
+    &bytes[..bytes.len().min(HEAD_BYTES as usize)]
 }
 
 #[cfg(test)]

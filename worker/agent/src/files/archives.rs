@@ -58,8 +58,10 @@ impl Files {
             let has_same_time = other.stamp.is_none_or(|it| own.stamp == Some(it));
             (has_same_time || other.identity == own.identity) && other.end == own.end
         };
-        let same = known.equal_to(&own.head).filter(|rank| self.cursor(*rank).is_some_and(is_same));
-        let same = same.min_by_key(|rank| (self.departed.contains_key(rank), *rank));
+        let is_followed = |rank: &Rank| self.tails.get(rank).is_some_and(|it| is_same(&it.cursor));
+        let has_departed = |rank: &Rank| self.departed.get(rank).is_some_and(is_same);
+        let followed = known.equal_to(&own.head).find(is_followed);
+        let same = followed.or_else(|| known.equal_to(&own.head).find(has_departed));
 
         tail.cursor.archive = match same {
             Some(rank) => {
@@ -154,18 +156,6 @@ impl Files {
         tail.cursor.archive = Some(Archive::read_whole(length));
         tail.read_archive_from(Place::default());
         Ok(true)
-    }
-
-    /// The paths and stamps of the files that `gunzip` would make from the archives whose lines
-    /// were all read.
-    pub(super) fn unpacked_files(&self) -> BTreeSet<(PathBuf, Stamp)> {
-        let unpacked = |cursor: &Cursor| {
-            let Some(Archive::Examined { place, length }) = cursor.archive else { return None };
-            let (_, modified) = cursor.stamp?;
-            let is_read = place.offset == length;
-            is_read.then(|| (source(cursor.name.as_ref()), (length, modified)))
-        };
-        self.cursors().chain(self.departed.values()).filter_map(unpacked).collect()
     }
 
     /// Whether an archive that the agent cannot look into was made from a known file.
@@ -349,6 +339,15 @@ impl Candidate<'_> {
             Evidence::Content
         })
     }
+}
+
+/// The path and the stamp of the file that `gunzip` would make from an archive, if its lines were
+/// all read.
+pub(super) fn unpacked(archive: &Cursor) -> Option<(PathBuf, Stamp)> {
+    let Some(Archive::Examined { place, length }) = archive.archive else { return None };
+    let (_, modified) = archive.stamp?;
+    let is_read = place.offset == length;
+    is_read.then(|| (source(archive.name.as_ref()), (length, modified)))
 }
 
 /// The file from which a compressor makes this one.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::Files;
+use super::{Files, archives};
 use crate::listing::unrotated;
 use crate::tail::{Identity, Stamp, Tail};
 use crate::{gzip, metrics, notice};
@@ -25,7 +25,8 @@ impl Files {
         }
         new.sort();
 
-        let unpacked = self.unpacked_files();
+        let cursors = self.cursors().chain(self.departed.values());
+        let mut unpacked = BTreeSet::from_iter(cursors.filter_map(archives::unpacked));
         let mut heads = self.heads();
         for (_, _, identity, path, seen) in new {
             // The former pattern cannot have missed a file that was last written before the first
@@ -51,6 +52,7 @@ impl Files {
                     self.adopt(&mut tail, now);
                     if tail.is_gzip() {
                         self.take_up_archive(&mut tail, &heads, now);
+                        unpacked.extend(archives::unpacked(&tail.cursor));
                     } else {
                         self.recall(&mut tail, now);
                     }

@@ -207,3 +207,38 @@ fn an_archive_that_is_unpacked_repeats_nothing() {
         assert_eq!(world.once(), sent(&[]), "{keeps_archive}");
     }
 }
+
+#[test]
+fn a_copy_of_an_archive_that_is_unpacked_at_once_repeats_nothing() {
+    let mut world = World::new("log*");
+    world.append("log", numbered(0..3));
+    world.once();
+    rotate(&mut world, false);
+    world.once();
+
+    let modified = world.path("log.1.gz").metadata().unwrap().modified().unwrap();
+    fs::copy(world.path("log.1.gz"), world.path("log.2.gz")).unwrap();
+    world.append("log.2", numbered(0..3));
+    for name in ["log.2.gz", "log.2"] {
+        File::open(world.path(name)).unwrap().set_modified(modified).unwrap();
+    }
+    assert_eq!(world.once(), sent(&[]));
+}
+
+#[test]
+fn an_archive_that_is_overwritten_in_place_continues_its_log_each_time() {
+    let mut world = World::new("log*");
+    let mut stored = Vec::new();
+    for first in [0, 600, 1_200] {
+        world.append("log", numbered(first..first + 300));
+        stored.extend(world.once().0);
+        world.append("log", numbered(first + 300..first + 600));
+
+        File::create(world.path("log.1.gz")).unwrap();
+        world.append("log.1.gz", gzip(&fs::read(world.path("log")).unwrap()));
+        File::create(world.path("log")).unwrap();
+    }
+
+    stored.extend(world.once().0);
+    assert!(stored == Vec::from_iter(numbered(0..1_800).lines()), "{} lines", stored.len());
+}
