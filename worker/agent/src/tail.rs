@@ -361,6 +361,10 @@ impl Tail {
         }
 
         let has_grown = length > self.cursor.length;
+        if has_grown && self.is_gzip() {
+            self.extend_archive()?;
+        }
+
         let cursor = &mut self.cursor;
         if self.changed == 0 {
             self.changed = (seen.1 / 1_000_000).clamp(1, now);

@@ -3,13 +3,14 @@
 //! Invariant: its place counts decompressed bytes, so it continues the place of the file that was
 //! compressed. Must not know which file that was.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 
 use serde::{Deserialize, Serialize};
 
 use super::offer::{Take, offer_all};
 use super::{HEAD_BYTES, Read, Tail, WINDOW_BYTES_MIN};
-use crate::gzip;
+use crate::gzip::{self, Survey};
 use crate::split::{self, Encoding, Place, Splitter, Window};
 
 /// What is known of the content of a gzip file.
@@ -40,6 +41,20 @@ impl Tail {
             *place = from;
             self.unpacker = None;
         }
+    }
+
+    /// Takes in what was appended to a gzip file, as by `gzip -c log >>log.gz`. Fails until that is
+    /// complete.
+    pub(super) fn extend_archive(&mut self) -> io::Result<()> {
+        let Some(Archive::Examined { place, .. }) = self.cursor.archive else {
+            self.cursor.archive = Some(Archive::Unexamined);
+            return Ok(());
+        };
+
+        let length = Survey::of(self.file()?, BTreeSet::new())?.length;
+        self.cursor.archive = Some(Archive::Examined { place, length });
+        self.unpacker = None;
+        Ok(())
     }
 
     /// Offers the records of one window of a gzip file to `take`.

@@ -242,3 +242,33 @@ fn an_archive_that_is_overwritten_in_place_continues_its_log_each_time() {
     stored.extend(world.once().0);
     assert!(stored == Vec::from_iter(numbered(0..1_800).lines()), "{} lines", stored.len());
 }
+
+#[test]
+fn what_is_appended_to_an_archive_is_sent_once_it_is_complete() {
+    let mut world = World::new("log*");
+    world.append("log", numbered(0..1));
+    world.once();
+    world.append("log.1.gz", gzip(numbered(1..3).as_bytes()));
+    assert_eq!(world.once(), sent(&["line 1", "line 2"]));
+
+    let appended = gzip(numbered(3..5).as_bytes());
+    let (first_half, second_half) = appended.split_at(appended.len() / 2);
+    world.append("log.1.gz", first_half);
+    let (stored, error) = world.once();
+    assert!(stored.is_empty() && error.is_some(), "{stored:?} {error:?}");
+
+    world.append("log.1.gz", second_half);
+    assert_eq!(world.once(), sent(&["line 3", "line 4"]));
+    assert_eq!(world.once(), sent(&[]));
+}
+
+#[test]
+fn an_old_archive_to_which_lines_are_appended_is_sent_whole() {
+    let mut world = World::new("log*");
+    world.append("log.1.gz", gzip(numbered(0..1).as_bytes()));
+    world.backdate("log.1.gz");
+    assert_eq!(world.once(), sent(&[]));
+
+    world.append("log.1.gz", gzip(numbered(1..2).as_bytes()));
+    assert_eq!(world.once(), sent(&["line 0", "line 1"]));
+}
