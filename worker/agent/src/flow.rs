@@ -39,6 +39,8 @@ pub(crate) struct Flow {
     checkpoint: PathBuf,
     /// The vanished flows whose last batches this one sends.
     pub(crate) unfinished: Vec<Vanished>,
+    /// Whether the last pass could not read a file. A later scan forgets that error.
+    pass_had_errors: bool,
     metrics: Metrics,
 }
 
@@ -83,7 +85,16 @@ impl Flow {
             stream_limit: StreamLimit::Unknown,
             metrics: metrics.clone(),
         };
-        Ok(Flow { settings, files, intake, state, checkpoint, unfinished: Vec::new(), metrics })
+        Ok(Flow {
+            settings,
+            files,
+            intake,
+            state,
+            checkpoint,
+            unfinished: Vec::new(),
+            pass_had_errors: false,
+            metrics,
+        })
     }
 
     /// Moves the checkpoint to the start of the files that were modified after a time.
@@ -172,7 +183,7 @@ impl Flow {
         }
         faults.extend(self.files.skipped.iter().map(|it| format!("{it}, so narrow the pattern")));
         for (has_fault, fault) in [
-            (self.files.has_errors(), "some files could not be read"),
+            (self.pass_had_errors || self.files.has_errors(), "some files could not be read"),
             (self.files.has_unsent, "some rotated files were not sent"),
             (self.metrics.lost_bytes.get() > 0, "some lines disappeared before they were read"),
             (self.state.is_restored, "the stream lacks lines since its restore"),
@@ -197,6 +208,7 @@ impl Flow {
         if let StreamLimit::Known(_) = intake.stream_limit {
             intake.stream_limit = StreamLimit::Unknown;
         }
+        self.pass_had_errors = self.files.has_errors();
         pass
     }
 

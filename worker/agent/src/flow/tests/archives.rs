@@ -272,3 +272,16 @@ fn an_old_archive_to_which_lines_are_appended_is_sent_whole() {
     world.append("log.1.gz", gzip(numbered(1..2).as_bytes()));
     assert_eq!(world.once(), sent(&["line 0", "line 1"]));
 }
+
+#[test]
+fn a_damaged_archive_fails_a_run_that_scans_while_it_sends_its_last_batch() {
+    let mut world = World::new("log*");
+    world.once();
+    world.append("log.1.gz", &gzip(numbered(0..9).as_bytes())[..25]);
+    let mut flow = world.start();
+    assert_eq!(flow.fill(world.now, true), Pass::Done);
+
+    world.append("log", numbered(9..10));
+    flow.files.scan(false, world.now);
+    assert!(flow.judge_run().is_err());
+}
