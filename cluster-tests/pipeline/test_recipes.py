@@ -133,11 +133,16 @@ def write_compressed(path, line):
 
 
 @pytest.mark.parametrize(
-    "changes",
-    [[write_plain], [write_compressed], [write_plain, write_compressed]],
-    ids=["plain", "compressed", "compressed_later"],
+    ("changes", "start"),
+    [
+        ([write_plain], b""),
+        ([write_compressed], b""),
+        ([write_plain, write_compressed], b""),
+        ([write_plain, write_compressed], b"column," * 40),
+    ],
+    ids=["plain", "compressed", "compressed_later", "alike_and_compressed_later"],
 )
-def test_the_agents_work_grows_in_proportion_to_its_new_files(o, place, changes):
+def test_the_agents_work_grows_in_proportion_to_its_new_files(o, place, changes, start):
     def cpu_per_file(count):
         """That of the last run. The agent runs after each change of all files."""
         directory = place / str(count)
@@ -147,7 +152,7 @@ def test_the_agents_work_grows_in_proportion_to_its_new_files(o, place, changes)
         shell(o, command, directory)
         for change in changes:
             for number in range(count):
-                change(directory / f"job-{number}.log", b"%d\n" % number)
+                change(directory / f"job-{number}.log", start + b"%d\n" % number)
             before = resource.getrusage(resource.RUSAGE_CHILDREN)
             shell(o, command, directory)
             after = resource.getrusage(resource.RUSAGE_CHILDREN)

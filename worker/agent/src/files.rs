@@ -10,6 +10,7 @@ mod departures;
 mod discovery;
 mod gaps;
 mod rotations;
+mod sources;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -101,6 +101,8 @@ struct Directory {
     entries: Vec<Entry>,
     /// Their indexes, by the first bytes of their content.
     heads: Heads<usize>,
+    /// The same, for each length of content.
+    heads_by_length: BTreeMap<u32, Heads<usize>>,
 }
 
 struct Entry {
@@ -114,12 +116,14 @@ impl Archives {
     /// The gzip file that seems to have a file's content, and no more than the agent has seen.
     pub(crate) fn with_same(&mut self, tail: &Tail) -> Option<Identity> {
         let cursor = &tail.cursor;
-        let mut entries = self.alike(tail);
+        let Directory { entries, heads_by_length, .. } = self.directory_of(tail);
+        let heads = heads_by_length.get(&(cursor.length as u32))?;
+
         let written_seconds = cursor.stamp.map_or(0, |(_, nanos)| nanos / 1_000_000_000);
-        let is_later = |entry: &Entry| entry.modified_millis / 1_000 >= written_seconds;
-        entries
-            .find(|it| is_later(it) && it.content.is(cursor.length, &cursor.head))
-            .map(|it| it.identity)
+        let is_earlier = |index: &usize| entries[*index].modified_millis / 1_000 < written_seconds;
+        let first_later = |list: &[usize]| list.get(list.partition_point(is_earlier)).copied();
+        let oldest = heads.lists_beginning_with(&cursor.head).filter_map(first_later).min()?;
+        Some(entries[oldest].identity)
     }
 
     /// The gzip file that continues a file, among those that were modified after a time.
@@ -138,12 +142,14 @@ impl Archives {
 
     /// Those in the directory of a file whose content begins as it does, oldest first.
     fn alike(&mut self, tail: &Tail) -> impl Iterator<Item = &Entry> {
-        let path = tail.path.with_file_name("");
-        let Directory { entries, heads } = self.0.entry(path).or_insert_with_key(|it| read(it));
-
+        let Directory { entries, heads, .. } = self.directory_of(tail);
         let mut indexes = Vec::from_iter(heads.beginning_with(&tail.cursor.head));
         indexes.sort();
         indexes.into_iter().map(|index| &entries[index])
+    }
+
+    fn directory_of(&mut self, tail: &Tail) -> &Directory {
+        self.0.entry(tail.path.with_file_name("")).or_insert_with_key(|it| read(it))
     }
 }
 
@@ -153,10 +159,13 @@ fn read(directory: &Path) -> Directory {
     entries.sort_by_key(|entry| entry.modified_millis);
 
     let mut heads = Heads::default();
+    let mut heads_by_length = BTreeMap::<u32, Heads<usize>>::new();
     for (index, entry) in entries.iter().enumerate() {
-        heads.insert(&entry.content.1, index);
+        let Content(length, head) = &entry.content;
+        heads.insert(head, index);
+        heads_by_length.entry(*length).or_default().insert(head, index);
     }
-    Directory { entries, heads }
+    Directory { entries, heads, heads_by_length }
 }
 
 impl Entry {

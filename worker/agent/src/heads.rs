@@ -23,9 +23,14 @@ impl<N: Copy> Heads<N> {
 
     /// The files whose head begins with these bytes, or equals them.
     pub(crate) fn beginning_with(&self, bytes: &[u8]) -> impl Iterator<Item = N> {
+        self.lists_beginning_with(bytes).flatten().copied()
+    }
+
+    /// The same files, as one list for each head, in the order of their insertion.
+    pub(crate) fn lists_beginning_with(&self, bytes: &[u8]) -> impl Iterator<Item = &[N]> {
         let later = self.0.range::<[u8], _>((Bound::Included(bytes), Bound::Unbounded));
         let longer = later.take_while(move |(head, _)| head.starts_with(bytes));
-        longer.flat_map(|(_, numbers)| numbers).copied()
+        longer.map(|(_, numbers)| numbers.as_slice())
     }
 
     /// The files whose head agrees with these bytes as far as both reach.

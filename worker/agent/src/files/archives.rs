@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Files;
+use super::sources::{Sources, modified};
 use crate::gzip::{self, Survey};
 use crate::heads::Heads;
 use crate::metrics;
@@ -36,13 +37,28 @@ enum Evidence {
     Source,
 }
 
+/// What the comparison of a gzip file with its candidates has found.
+struct Comparison {
+    /// The length of its content.
+    length: u64,
+    /// The files that it holds, from the weakest evidence to the strongest.
+    held: Vec<Rank>,
+    /// Whether the evidence for the last one is the strongest there is.
+    has_source: bool,
+}
+
 impl Files {
-    /// The ranks of the followed and the departed files.
-    pub(super) fn heads(&self) -> Heads<Rank> {
+    /// The followed and the departed files.
+    fn known(&self) -> Vec<(Rank, &Cursor)> {
         let followed = self.tails.iter().map(|(rank, tail)| (rank, &tail.cursor));
+        followed.chain(&self.departed).map(|(rank, cursor)| (*rank, cursor)).collect()
+    }
+
+    /// The ranks of the known files.
+    pub(super) fn heads(&self) -> Heads<Rank> {
         let mut heads = Heads::default();
-        for (rank, cursor) in followed.chain(&self.departed) {
-            heads.insert(&cursor.head, *rank);
+        for (rank, cursor) in self.known() {
+            heads.insert(&cursor.head, rank);
         }
         heads
     }
@@ -76,15 +92,16 @@ impl Files {
     pub(super) fn examine_archives(&mut self, now: u64) {
         let unexamined =
             self.tails.iter().filter(|it| it.1.cursor.archive == Some(Archive::Unexamined));
-        let mut known = None;
+        let mut indexes = None;
         for rank in Vec::from_iter(unexamined.map(|it| *it.0)) {
-            let known = known.get_or_insert_with(|| self.heads());
+            let (heads, sources) =
+                indexes.get_or_insert_with(|| (self.heads(), Sources::of(&self.known())));
             let tail = &self.tails[&rank];
             let stamp = tail.cursor.stamp;
             let has_failed = tail.damage.as_ref().is_some_and(|it| it.0 == stamp);
             if !has_failed
                 && !self.is_being_compressed(tail)
-                && let Err(error) = self.examine(rank, known)
+                && let Err(error) = self.examine(rank, heads, sources)
                 && let Some(tail) = self.tails.get_mut(&rank)
             {
                 tail.damage = Some((stamp, error.to_string()));
@@ -179,7 +196,7 @@ impl Files {
         is_older && self.knows(Identity::of(&source))
     }
 
-    fn examine(&mut self, rank: Rank, known: &Heads<Rank>) -> io::Result<()> {
+    fn examine(&mut self, rank: Rank, heads: &Heads<Rank>, sources: &Sources) -> io::Result<()> {
         let archive = &self.tails[&rank];
         let identity = archive.cursor.identity;
         let path = archive.path.clone();
@@ -190,34 +207,34 @@ impl Files {
             Err(_) if is_old => Vec::new(),
             head => head?,
         };
-        let candidates = self.candidates(archive, &head, known);
-        if is_old && candidates.is_empty() {
-            self.pass_over(&path);
-            self.set_archive(rank, None);
-            return Ok(());
-        }
 
-        let offsets = candidates.iter().flat_map(|it| [it.cursor.place.offset, it.cursor.length]);
-        let survey = Survey::of(archive.file()?, offsets.collect())?;
-        let opening = tail::opening_of(&head, self.header_lines);
-        let mut held = Vec::from_iter(candidates.iter().filter_map(|candidate| {
-            let evidence = candidate.evidence(&survey, opening.as_ref(), archive)?;
-            let cursor = candidate.cursor;
-            Some((evidence, cursor.place.offset, !cursor.has_departed, candidate.rank))
-        }));
-        held.sort_unstable();
+        // No other evidence outweighs that of a source, so the other files need no comparison then.
+        let likely = sources.likely(&source(&path), &archive.cursor);
+        let likely = self.candidates(archive, &head, likely);
+        let first = (!likely.is_empty()).then(|| self.compare(archive, &head, &likely));
+        let Comparison { length, held, .. } = match first.transpose()? {
+            Some(comparison) if comparison.has_source => comparison,
+            _ => {
+                let alike = self.candidates(archive, &head, heads.agreeing_with(&head));
+                if is_old && alike.is_empty() {
+                    self.pass_over(&path);
+                    self.set_archive(rank, None);
+                    return Ok(());
+                }
+                self.compare(archive, &head, &alike)?
+            }
+        };
 
-        let held = Vec::from_iter(held.into_iter().map(|(.., rank)| rank));
-        let original_of = |copy: Rank| self.original_of_lost_copy(copy, &held, survey.length);
+        let original_of = |copy: Rank| self.original_of_lost_copy(copy, &held, length);
         let original = held.last().map(|best| original_of(*best).unwrap_or(*best));
         let copies = Vec::from_iter(held.iter().copied().filter(|it| original_of(*it) == original));
 
         for copy in copies {
             self.tails.remove(&copy);
         }
-        self.set_archive(rank, Some(Archive::read_whole(survey.length)));
+        self.set_archive(rank, Some(Archive::read_whole(length)));
         let from = match original {
-            Some(original) => self.note_original(original, identity, survey.length),
+            Some(original) => self.note_original(original, identity, length),
             None if is_old => None,
             None => Some(Place::default()),
         };
@@ -228,6 +245,29 @@ impl Files {
             self.insert(rank, tail);
         }
         Ok(())
+    }
+
+    /// Reads a gzip file whose content begins with `head`, to see which candidates it holds.
+    fn compare(
+        &self,
+        archive: &Tail,
+        head: &[u8],
+        candidates: &[Candidate],
+    ) -> io::Result<Comparison> {
+        let offsets = candidates.iter().flat_map(|it| [it.cursor.place.offset, it.cursor.length]);
+        let survey = Survey::of(archive.file()?, offsets.collect())?;
+        let opening = tail::opening_of(head, self.header_lines);
+
+        let mut held = Vec::from_iter(candidates.iter().filter_map(|candidate| {
+            let evidence = candidate.evidence(&survey, opening.as_ref(), archive)?;
+            let cursor = candidate.cursor;
+            Some((evidence, cursor.place.offset, !cursor.has_departed, candidate.rank))
+        }));
+        held.sort_unstable();
+
+        let has_source = matches!(held.last(), Some((Evidence::Source, ..)));
+        let held = held.into_iter().map(|(.., rank)| rank).collect();
+        Ok(Comparison { length: survey.length, held, has_source })
     }
 
     /// The original of a copy that `copytruncate` has made and compressed before it could be read.
@@ -242,14 +282,21 @@ impl Files {
         (held.contains(rank) || was_compared).then_some(*rank)
     }
 
-    /// The known files that begin as a gzip file does.
-    fn candidates(&self, archive: &Tail, head: &[u8], known: &Heads<Rank>) -> Vec<Candidate<'_>> {
+    /// Those of these files that begin as a gzip file does.
+    fn candidates(
+        &self,
+        archive: &Tail,
+        head: &[u8],
+        ranks: impl IntoIterator<Item = Rank>,
+    ) -> Vec<Candidate<'_>> {
         if head.is_empty() {
             return Vec::new();
         }
 
-        let alike = known.agreeing_with(head).filter_map(|rank| {
-            let cursor = self.cursor(rank).filter(|it| !it.is_skipped)?;
+        let agrees =
+            |cursor: &Cursor| head.starts_with(&cursor.head) || cursor.head.starts_with(head);
+        let alike = ranks.into_iter().filter_map(|rank| {
+            let cursor = self.cursor(rank).filter(|it| !it.is_skipped && agrees(it))?;
             let readable = self.tails.get(&rank).filter(|it| it.is_readable());
             Some(Candidate { rank, cursor, readable })
         });
@@ -329,7 +376,6 @@ impl Candidate<'_> {
             return (is_shorter && is_just_gone && begins_alike).then_some(Evidence::Beginning);
         }
 
-        let modified = |cursor: &Cursor| cursor.stamp.map(|(_, nanos)| nanos);
         let has_name = source(&archive.path) == Path::new(&cursor.name);
         Some(if has_name || modified(cursor) == modified(&archive.cursor) {
             Evidence::Source
