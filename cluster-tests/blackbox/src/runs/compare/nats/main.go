@@ -116,8 +116,10 @@ func create(js jetstream.JetStream, name string, timeout time.Duration) {
 func publish(js jetstream.JetStream, streams []string, begin, end time.Time) []time.Duration {
 	var latencies []time.Duration
 	data := bytes.Repeat([]byte("x"), 1024)
+	// A new stream can have a leader before it responds, for longer than the client's two retries.
+	patience := jetstream.WithRetryAttempts(int(callLimit / jetstream.DefaultPubRetryWait))
 	for sent := time.Now(); sent.Before(end); sent = time.Now() {
-		must(js.Publish(context.Background(), streams[rand.IntN(len(streams))], data))
+		must(js.Publish(context.Background(), streams[rand.IntN(len(streams))], data, patience))
 		if now := time.Now(); now.After(begin) && now.Before(end) {
 			latencies = append(latencies, now.Sub(sent))
 		}
