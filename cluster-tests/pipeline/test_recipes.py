@@ -138,7 +138,7 @@ def write_compressed(path, line):
         ([write_plain], b""),
         ([write_compressed], b""),
         ([write_plain, write_compressed], b""),
-        ([write_plain, write_compressed], b"column," * 40),
+        ([write_plain, write_compressed], b"1" * 280),
     ],
     ids=["plain", "compressed", "compressed_later", "alike_and_compressed_later"],
 )
