@@ -8,8 +8,9 @@ use futures::StreamExt;
 use tokio::sync::watch::Sender;
 use tristream_checker::history::{Shared, with};
 use tristream_client::Onlooker;
-use tristream_client::domain::StreamName;
+use tristream_client::domain::{ShardId, ShardIndex, StreamName};
 use tristream_client::recording::Note;
+use tristream_client::wire::GroupStatus;
 
 use crate::cluster::Cluster;
 
@@ -72,15 +73,27 @@ pub(crate) async fn of_stream(
     }
 }
 
-/// Follows the shards of all streams, or the metadata group if there are none.
-pub(crate) async fn of_cluster(cluster: &Cluster, leaders: &Sender<Leaders>) -> ! {
+/// Follows the shards of all streams, or the metadata group if there are none. Only the shards of
+/// the watched stream go by their IDs, so that a split or a merge can be aimed at them.
+pub(crate) async fn of_cluster(
+    cluster: &Cluster,
+    watched: Option<&StreamName>,
+    leaders: &Sender<Leaders>,
+) -> ! {
+    let key = |group: &GroupStatus| {
+        if watched.is_some_and(|stream| stream.as_str() == group.stream) {
+            ShardId(ShardIndex(group.shard_index)).to_string()
+        } else {
+            group.group.to_string()
+        }
+    };
+
     loop {
         if let Ok(status) = cluster.client.cluster_status().await {
             let name = |id| Some(status.nodes.iter().find(|it| it.id == id)?.name().to_owned());
             let groups = status.groups.iter();
             let groups = groups.filter(|it| !it.stream.is_empty() || status.groups.len() == 1);
-            leaders
-                .send_replace(groups.map(|it| (it.group.to_string(), name(it.leader))).collect());
+            leaders.send_replace(groups.map(|it| (key(it), name(it.leader))).collect());
         }
         tokio::time::sleep(STATUS_PAUSE).await;
     }

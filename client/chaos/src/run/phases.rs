@@ -47,7 +47,7 @@ impl Run<'_> {
         self.look_at_all().await;
         let mut outcome = tokio::select! {
             outcome = Box::pin(self.faults()) => outcome,
-            never = leaders::of_cluster(self.cluster, &self.leaders) => match never {},
+            never = leaders::of_cluster(self.cluster, self.watched.as_ref(), &self.leaders) => match never {},
             never = self.monitor() => match never {},
         };
         self.record_health_changes();

@@ -59,20 +59,25 @@ pub(crate) async fn close(
     action: Action,
 ) -> anyhow::Result<()> {
     let client = &cluster.client;
-    let mut merged = None;
     if action == Action::Merge {
-        let open = cluster.open_shards(stream).await?;
-        let mut pairs = open.windows(2).map(|pair| [pair[0], pair[1]]);
-        let pair = pairs.find(|pair| pair.contains(&shard));
-        merged = Some(pair.with_context(|| format!("{shard} has no open neighbor"))?);
+        // No retry gives a lone shard a neighbor.
+        pair_of(cluster, stream, shard).await?;
     }
+
+    let request = async || {
+        if action == Action::Merge {
+            // Another change may have closed the neighbor of the last attempt.
+            let [lower, upper] = pair_of(cluster, stream, shard).await?;
+            client.merge_shards(stream, lower, upper).await?;
+        } else {
+            client.split_shard(stream, shard, None).await?;
+        }
+        anyhow::Ok(())
+    };
 
     eventually(async || {
         // The response may be lost in a fault, so only the shard map counts.
-        let requested = match merged {
-            Some([lower, upper]) => client.merge_shards(stream, lower, upper).await,
-            None => client.split_shard(stream, shard, None).await,
-        };
+        let requested = request().await;
         tokio::time::sleep(RESULT_PAUSE).await;
         if client.describe_stream(stream).await?.map.open().any(|open| open.id == shard) {
             requested?;
@@ -81,6 +86,18 @@ pub(crate) async fn close(
         Ok(())
     })
     .await
+}
+
+/// An open shard and one of its open neighbors, in the order of their hash keys.
+async fn pair_of(
+    cluster: &Cluster,
+    stream: &StreamName,
+    shard: ShardId,
+) -> anyhow::Result<[ShardId; 2]> {
+    let open = cluster.open_shards(stream).await?;
+    let mut pairs = open.windows(2).map(|pair| [pair[0], pair[1]]);
+    let pair = pairs.find(|pair| pair.contains(&shard));
+    pair.with_context(|| format!("{shard} has no open neighbor"))
 }
 
 /// Requests one change after the other until it is dropped.

@@ -14,7 +14,7 @@ use tristream_blackbox::clusters::admin;
 use tristream_blackbox::clusters::processes::{Cluster, Options};
 use tristream_blackbox::command;
 
-const LIMIT: Duration = Duration::from_secs(180);
+pub(super) const LIMIT: Duration = Duration::from_secs(180);
 
 pub(super) async fn start(flags: &str) -> anyhow::Result<Cluster> {
     let up_arguments = flags.split_whitespace().map(str::to_owned).collect();
