@@ -11,7 +11,7 @@ mod secured;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -28,8 +28,12 @@ use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
 use tristream_blackbox::command;
 
 /// The commits whose data is stored.
-const RELEASES: [&str; 8] =
-    ["19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f", "7db41dc", "525c0e2", "35ea9f6"];
+const RELEASES: [&str; 9] = [
+    "19e5a39", "0cdde0a", "84a29e9", "502ab28", "577767f", "7db41dc", "525c0e2", "35ea9f6",
+    "5e1a049",
+];
+/// Where a data directory has its storage key, since 0.10.0.
+const STORAGE_KEY: &str = "secrets/storage-key";
 /// What a node's directory holds besides its settings.
 const STORED: [&str; 6] = ["identity.toml", "log", "state", "ages", "marks", "watermark"];
 /// Records expire by the wall clock: these are to stay for good.
@@ -104,6 +108,11 @@ async fn data_of_35ea9f6_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_5e1a049_opens_whole() -> anyhow::Result<()> {
+    opens_whole("5e1a049").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Options::default()).await?;
     for commit in RELEASES {
@@ -112,6 +121,9 @@ async fn one_directory_of_each_release_restores_whole() -> anyhow::Result<()> {
         fs::remove_dir_all(cluster.data_dir())?;
         let mut restore = tokio::process::Command::new(cluster.binary());
         restore.arg("restore").arg(directory.path().join("data/az-b"));
+        if let Some(key) = storage_key(directory.path()) {
+            restore.arg("--storage-key-file").arg(key);
+        }
         command::stdout(restore.arg("--data-dir").arg(cluster.data_dir()), LIMIT).await?;
         cluster.up().await?;
         compare(&cluster, &expected, true).await.with_context(|| cluster.last_words())?;
@@ -126,6 +138,12 @@ fn extract<T: DeserializeOwned>(name: &str) -> anyhow::Result<(tempfile::TempDir
     tar::Archive::new(GzDecoder::new(File::open(&archive)?)).unpack(directory.path())?;
     let expected = fs::read_to_string(directory.path().join("expected.json"))?;
     Ok((directory, serde_json::from_str(&expected)?))
+}
+
+/// The file of the storage key among the extracted files, if they have one.
+fn storage_key(stored: &Path) -> Option<PathBuf> {
+    let path = stored.join("data").join(STORAGE_KEY);
+    path.exists().then_some(path)
 }
 
 /// A stopped cluster without a data directory. It has ports for four nodes, and starts no worker.
@@ -177,6 +195,9 @@ async fn opens_whole(commit: &str) -> anyhow::Result<()> {
     cluster.stop().await?;
     for zone in ZONES {
         replace(&directory.path().join("data").join(zone), &cluster.data_dir().join(zone))?;
+    }
+    if let Some(key) = storage_key(directory.path()) {
+        fs::rename(key, cluster.data_dir().join(STORAGE_KEY))?;
     }
     cluster.up().await?;
     let compared = compare(&cluster, &expected, false).await;

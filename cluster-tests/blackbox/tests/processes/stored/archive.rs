@@ -53,6 +53,11 @@ async fn data_of_35ea9f6_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_5e1a049_opens_whole() -> anyhow::Result<()> {
+    opens_whole("5e1a049-archive").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn archive_of_502ab28_restores_whole() -> anyhow::Result<()> {
     restores_whole("502ab28-archive").await
 }
@@ -75,6 +80,11 @@ async fn archive_of_525c0e2_restores_whole() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn archive_of_35ea9f6_restores_whole() -> anyhow::Result<()> {
     restores_whole("35ea9f6-archive").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_of_5e1a049_restores_whole() -> anyhow::Result<()> {
+    restores_whole("5e1a049-archive").await
 }
 
 async fn opens_whole(name: &str) -> anyhow::Result<()> {

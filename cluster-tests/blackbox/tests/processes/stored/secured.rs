@@ -70,6 +70,11 @@ async fn data_of_35ea9f6_opens_whole() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_of_5e1a049_opens_whole() -> anyhow::Result<()> {
+    opens_whole("5e1a049-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn backup_of_84a29e9_restores_whole() -> anyhow::Result<()> {
     restores_whole("84a29e9-secured").await
 }
@@ -97,6 +102,11 @@ async fn backup_of_525c0e2_restores_whole() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_of_35ea9f6_restores_whole() -> anyhow::Result<()> {
     restores_whole("35ea9f6-secured").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_of_5e1a049_restores_whole() -> anyhow::Result<()> {
+    restores_whole("5e1a049-secured").await
 }
 
 async fn opens_whole(name: &str) -> anyhow::Result<()> {
