@@ -17,7 +17,7 @@ from pathlib import Path
 
 import boto3
 
-from . import nodejs, sdks
+from . import nodejs, resends, sdks
 from .cells import CELLS, SAMPLE, check_coverage, pairwise_selection
 from .cluster import ROOT, ZONES, run
 from .trial import Row, run_cell
@@ -154,6 +154,8 @@ def main() -> int:
         nodejs.install()
     if any(CELLS[name].has_sdks for name in options.cells):
         sdks.install()
+    if any(CELLS[name].has_resenders for name in options.cells):
+        resends.install()
     if not options.json:
         print(LINE.format("fault", "balancer", *COLUMNS, "result"), flush=True)
     failed = []

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from . import disks, http2, networks, pairwise, shared_disks, strain, sweeps
+from . import disks, http2, networks, pairwise, resends, shared_disks, strain, sweeps
 from .faults import EXITS, Fault, Injected, backlog, cut
 from .offered import GRACE, HEALTHY
 
@@ -21,6 +21,8 @@ class Cell:
     has_javascript: bool = False
     # Whether all SDKs of sdks.py do so. The fault is then aimed at each zone in turn.
     has_sdks: bool = False
+    # The same for the programs of resends.py.
+    has_resenders: bool = False
     # No call or record may fail through these balancers.
     flawless: tuple[str, ...] = ("haproxy",)
     # Every client of these balancers must be served during the fault, and leave an unhealthy node.
@@ -312,6 +314,16 @@ def of_clients() -> Iterator[Cell]:
     yield Cell("clients/lost-response", lost, ("up",), has_sdks=True, flawless=(), serving=())
 
 
+def of_resends() -> Iterator[Cell]:
+    only = ("up",)
+    cell = partial(Cell, balancers=only, has_resenders=True, seconds=3, is_heavy=True)
+    lost = Injected("lost-response --stream {stream} --share 30%")
+    yield cell("resends/lost-response", lost, flawless=(), serving=())
+    for kind in ("kill", "pause"):
+        fault = partial(resends.before_responses, kind)
+        yield cell(f"resends/{kind}", fault, flawless=only, serving=only, may_exit=kind in EXITS)
+
+
 GROUPS = (
     links,
     one_zone,
@@ -324,6 +336,7 @@ GROUPS = (
     of_disks,
     of_shared_disks,
     of_clients,
+    of_resends,
 )
 CELLS = {cell.name: cell for group in GROUPS for cell in group()}
 

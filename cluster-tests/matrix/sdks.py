@@ -25,9 +25,15 @@ BUILDS = {
     "javascript": ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"],
     "capo": [sys.executable, "-m", "pip", "install", "--target=.", "-r", "requirements.txt"],
 }
-CLASSES = f"{INSTALLED}/java/target/classes:{INSTALLED}/java/target/dependency/*"
-# These options only save processor time.
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", CLASSES, "Calls"]
+
+
+def java(name: str, main_class: str) -> list[str]:
+    """The command that runs a directory of `SOURCE`. Its options only save processor time."""
+    classes = f"{INSTALLED}/{name}/target/classes:{INSTALLED}/{name}/target/dependency/*"
+    return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classes, main_class]
+
+
+JAVA = java("java", "Calls")
 # The command of each SDK, without its last argument, which is the endpoint.
 COMMANDS = {
     "go-1": [f"{INSTALLED}/go/calls", "1"],
@@ -66,7 +72,7 @@ def build(name: str, command: list[str]) -> None:
         return
 
     if not shutil.which(command[0]):
-        raise SystemExit(f"The cells clients/* need {command[0]}: install it, or select others.")
+        raise SystemExit(f"The selected cells need {command[0]}: install it, or select others.")
 
     shutil.rmtree(home, ignore_errors=True)
     shutil.copytree(SOURCE / name, home)

@@ -1,13 +1,16 @@
 """Each check of the judge rejects a false response, and accepts the true one that resembles it."""
 
+import io
 import itertools
 import unittest
+from contextlib import redirect_stdout
 
 from . import pairwise
 from .cells import check_coverage
 from .history import Call, Error, History, Page, Stored
 from .judge import THROTTLED, Judge
 from .offered import shortfalls
+from .resends import AGENTS, Resends
 
 A, B = Stored("shard", 1, "a"), Stored("shard", 2, "b")
 UNKNOWN = Error("InternalFailure", "")
@@ -100,3 +103,29 @@ class SweepTest(unittest.TestCase):
         for values in cells.values():
             for pair in itertools.combinations(values, 2):
                 self.assertTrue(any(set(pair) <= set(it) for it in chosen), pair)
+
+
+class ResendsTest(unittest.TestCase):
+    def problems(self, stored: list[Stored], port: int = 2, attempt: int = 1) -> list[str]:
+        """Each program sends a put from port 1, and then again from `port` as this attempt."""
+        resends = Resends()
+        for agent in AGENTS.values():
+            head = f"User-Agent: {agent}\r\nX-Amz-Target: Kinesis_20131202.PutRecord\r\n"
+            head += "amz-sdk-invocation-id: a\r\namz-sdk-request: attempt="
+            resends.note(1, f"{head}1; max=3")
+            resends.note(port, f"{head}{attempt}; max=3")
+        with redirect_stdout(io.StringIO()):
+            return resends.problems(Judge(stored, []))
+
+    def test_every_program_must_resend(self) -> None:
+        self.assertEqual(self.problems([]), [])
+        # Neither a retransmission of TCP nor a retry of the SDK is a resend.
+        self.assertEqual(len(self.problems([], port=1)), len(AGENTS))
+        self.assertEqual(len(self.problems([], attempt=2)), len(AGENTS))
+
+    def test_a_duplicate_names_its_program(self) -> None:
+        record = Stored("shard", 1, "up/okhttp/put-0/0")
+        self.assertEqual(self.problems([record]), [])
+
+        [problem] = self.problems([record, record._replace(number=2)])
+        self.assertRegex(problem, "^okhttp: .* 1 of 1 records")

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
-from . import sdks
+from . import resends, sdks
 from .cells import Cell
 from .clients import STREAM, Load
 from .cluster import EXITED, ZONES, Cluster, wait, within
@@ -168,11 +168,15 @@ def run_cell(
         load.add_javascript()
     if cell.has_sdks:
         sdks.add_all(load)
+    resent = resends.Resends()
+    if cell.has_resenders:
+        resent.watch()
+        resends.add_all(load)
     load.start()
     wait_for_clients(load)
     rows = {balancer: Row(cell.name, balancer, zone) for balancer in cell.balancers}
     targets = [(nodes[ZONES.index(zone)], nodes[(ZONES.index(zone) + 1) % 3])]
-    if cell.has_sdks:
+    if cell.has_sdks or cell.has_resenders:
         targets = [(nodes[at], nodes[(at + 1) % 3]) for at in range(3)]
     if cell.links:
         links = list(itertools.combinations(nodes, 2))
@@ -196,6 +200,8 @@ def run_cell(
         score(row, load.histories[balancer], judge, balancer in cell.flawless)
         if cell.has_sdks and cell.serving:
             row.problems += sdks.failures(load.histories[balancer])
+        if cell.has_resenders:
+            row.problems += resent.problems(judge)
         row.problems += [f"{name} has crashed" for name in crashed]
     note("Done.")
     return list(rows.values())
