@@ -131,6 +131,10 @@ mod table {
             "A node runs on an older copy of its data directory although its peers remember more.",
         ShortenedLogVotes "shortened-log-that-votes"
             "A node takes a log that has lost its end for one with a torn tail.",
+        SegmentUnmarked "lost-segment-that-votes"
+            "A segment's first blocks are acknowledged before the watermark on disk names one of them.",
+        RefusedClaimRepeated "refused-claim-repeated"
+            "A leader proposes a claim again at once, although Raft has just refused it.",
         AddresseeUnchecked "addressee-unchecked"
             "A successor responds to the Raft messages that are meant for the node it replaced.",
         PromotedEarly "learner-promoted-early"

@@ -49,6 +49,11 @@ pub(super) fn begins(bytes: &[u8]) -> bool {
     bytes.starts_with(MAGIC)
 }
 
+/// Whether compaction has written this segment.
+pub(super) fn is_rewritten(segment: &[u8]) -> bool {
+    u32_at(segment, 48) == Some(1)
+}
+
 /// The block that begins there; none if none does.
 pub(super) fn block(bytes: &[u8], at: usize) -> Option<Block> {
     if !begins(bytes.get(at..)?) {

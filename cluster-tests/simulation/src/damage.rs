@@ -1,8 +1,8 @@
 //! Truncates, zeroes or deletes one file in the data directory of a stopped node.
 //!
-//! Invariant: after a power loss, damage to the newest segment includes a block that the watermark
-//! still names. A node cannot notice the loss of later blocks alone. Must not know what an operator
-//! does about it.
+//! Invariant: after a power loss, damage to the segment that is being written either takes the
+//! whole file, or includes a block that the watermark still names. A node cannot notice the loss of
+//! later blocks alone. Must not know what an operator does about it.
 
 use std::path::{Path, PathBuf};
 
@@ -25,9 +25,10 @@ const SECTOR: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FileKind {
-    /// The segment that is being written.
+    /// The segment with the highest number: the one that is being written, or one that compaction
+    /// has written since.
     NewestSegment,
-    /// Any earlier one.
+    /// Any other segment.
     SealedSegment,
     /// A file that waits to become a segment.
     SpareSegment,
@@ -104,9 +105,11 @@ pub(super) fn damaged_copy(
     let disk = disk.snapshot();
     let path = kind.find(&disk, random)?;
     let mut bytes = disk.synced(&path).ok()?;
+    let is_being_written = kind.holds_entries() && being_written(&disk)? == path;
     let content = match kind {
-        FileKind::NewestSegment if has_lost_power => last_block(&path, &bytes, marked(&disk)?)?,
-        FileKind::NewestSegment => last_block(&path, &bytes, u64::MAX)? + blocks::ALIGN,
+        _ if harm == Harm::Delete => bytes.len(),
+        _ if is_being_written && has_lost_power => last_block(&path, &bytes, marked(&disk)?)?,
+        _ if is_being_written => last_block(&path, &bytes, u64::MAX)? + blocks::ALIGN,
         _ => bytes.len(),
     };
     let at = |permille: usize| content * permille.min(1000) / 1000;
@@ -122,6 +125,14 @@ pub(super) fn damaged_copy(
         disk.open(&path, Open::New).ok()?.write_at(0, vec![bytes.into()]).now_or_never()?.ok()?;
     }
     Some(disk.snapshot())
+}
+
+/// The newest segment that compaction has not written.
+fn being_written(disk: &SimulatedDisk) -> Option<PathBuf> {
+    let log = Path::new(LOG_DIR);
+    let names = disk.list(log).ok()?.into_iter().filter(|name| name.ends_with(".seg"));
+    let is_written = |path: &PathBuf| disk.synced(path).is_ok_and(|it| !blocks::is_rewritten(&it));
+    names.map(|name| log.join(name)).rfind(is_written)
 }
 
 /// The newest block that an intact slot of the watermark names.

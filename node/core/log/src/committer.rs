@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 use tristream_base::disk::LostFile;
 use tristream_base::entropy::Entropy;
-use tristream_base::invariant;
 use tristream_base::tasks::Kind;
+use tristream_base::{invariant, planted};
 
 use super::Shared;
 use super::changes::BATCH_BYTES_MAX;
@@ -32,6 +32,8 @@ pub(super) struct Committer {
     next_batch: u64,
     /// Whether a segment has shown that the file system counts links.
     counts_links: bool,
+    /// The newest segment of which the durable watermark is known to name a block.
+    marked_segment: Option<u64>,
 }
 
 /// What woke the committer.
@@ -62,7 +64,7 @@ impl super::Log {
 impl Committer {
     pub(super) fn new(shared: Arc<Shared>, active: Option<Writer>, next_batch: u64) -> Committer {
         let counts_links = active.as_ref().is_some_and(Writer::counts_links);
-        Committer { shared, active, next_batch, counts_links }
+        Committer { shared, active, next_batch, counts_links, marked_segment: None }
     }
 
     /// Commits batches until the log is closed or the node stops. Writes that were already queued
@@ -206,8 +208,12 @@ impl Committer {
             Some(marker) if !frames.is_empty() => Some(marker.note(batch)),
             _ => None,
         };
+        let is_noted = note.is_some();
         let way = Way::Synced { is_direct: self.shared.config.direct_writes, note };
         active.write(block.parts, block.len, block.crc, way).await?;
+        if is_noted {
+            self.mark_segment(active.header.sequence).await?;
+        }
 
         // The block is durable.
         self.shared.metrics.observe_fsync(block.len as usize, began.elapsed());
@@ -234,6 +240,20 @@ impl Committer {
 
         let heads = block.heads.into_iter();
         Ok(heads.map(|(at, head)| (Place { segment, offset: block_offset + at }, head)).collect())
+    }
+
+    /// Syncs the watermark after the first block that it names in a segment, and before that block
+    /// is acknowledged. Nothing else need show that the newest segment has existed: its predecessor
+    /// may have no footer yet, or compaction may have replaced it.
+    async fn mark_segment(&mut self, segment: u64) -> io::Result<()> {
+        let Some(marker) = &self.shared.marker else { return Ok(()) };
+        if self.marked_segment == Some(segment) || planted!(SegmentUnmarked) {
+            return Ok(());
+        }
+
+        marker.sync().await?;
+        self.marked_segment = Some(segment);
+        Ok(())
     }
 
     /// Whether the segment has room for this block and a footer. An empty segment accepts a block
@@ -349,7 +369,7 @@ impl Committer {
             self.write(&[]).await?;
         }
         if let Some(marker) = &self.shared.marker {
-            marker.sync().await;
+            marker.sync_or_warn().await;
         }
         Ok(())
     }

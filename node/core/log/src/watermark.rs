@@ -1,9 +1,9 @@
 //! The watermark: a second file that names the newest durable block, so that a log that was
 //! shortened is not mistaken for one with a torn tail.
 //!
-//! It is written after each sync of the log and before anything is acknowledged, and synced in the
-//! background. Invariants: it never names a block that was not durable, and a new file is renamed
-//! into place only once it is complete.
+//! It is written after each sync of the log and before anything is acknowledged. It is synced in
+//! the background, and by the committer once for each segment. Invariants: it never names a block
+//! that was not durable, and a new file is renamed into place only once it is complete.
 //!
 //! The file has three slots of 512 bytes. Each holds the log's id and a block number (8 bytes each,
 //! little-endian), and a CRC-32C of the owner's name and those 16 bytes. Just before each sync of
@@ -143,11 +143,16 @@ impl Marker {
         Note::new(self.file.clone(), offset, self.watermark.encode(Mark { log: self.log, block }))
     }
 
-    /// Syncs the file. A failure is only logged: the durable watermark then lags until a later
-    /// sync.
-    pub(super) async fn sync(&self) {
+    /// Makes the newest mark durable.
+    pub(super) async fn sync(&self) -> io::Result<()> {
         self.syncs.fetch_add(1, Ordering::Relaxed);
-        if let Err(error) = self.file.sync().await {
+        self.file.sync().await
+    }
+
+    /// The same where nothing waits for it. After a failure, the durable watermark lags until a
+    /// later sync.
+    pub(super) async fn sync_or_warn(&self) {
+        if let Err(error) = self.sync().await {
             tracing::warn!(%error, "cannot sync the watermark of the log; retrying after the next write");
         }
     }
@@ -160,7 +165,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     while shared.ended.run_until_cancelled(shared.tasks.tick(SYNC_EVERY)).await.is_some() {
         let block = shared.durable_block.load(Ordering::Relaxed);
         if synced.replace(block) != Some(block) {
-            marker.sync().await;
+            marker.sync_or_warn().await;
         }
     }
 }

@@ -95,3 +95,33 @@ async fn a_power_loss_raises_no_alarm_and_keeps_the_mark_of_a_second_ago() {
         }
     }
 }
+
+/// No second passes, so the watermark is never synced in the background.
+#[tokio::test(start_paused = true)]
+async fn the_only_segment_is_missed_after_a_power_loss() {
+    for seed in 0..20 {
+        let (mut bench, _) = five_blocks().await;
+        bench.lose_power(seed).await;
+        bench.disk.remove(&bench.path(&bench.segments()[0])).unwrap();
+        assert!(is_shortened(&mut bench).await, "seed {seed}");
+    }
+}
+
+/// The segment before it has no footer, as if the power had failed before the sealer wrote that.
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_has_just_begun_is_missed_after_a_power_loss() {
+    for seed in 0..20 {
+        let (mut bench, group) = five_blocks().await;
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        let first = bench.segments().remove(0);
+        let unsealed = bench.content(&first).await;
+
+        let filling = Entry { payload: vec![7; 1 << 20].into(), ..entry(1, 5) };
+        append(&group, vec![filling]).await.unwrap();
+        bench.lose_power(seed).await;
+
+        bench.set_content(&first, unsealed).await;
+        bench.disk.remove(&bench.path(&bench.segments()[1])).unwrap();
+        assert!(is_shortened(&mut bench).await, "seed {seed}");
+    }
+}
