@@ -2,7 +2,8 @@
 //! shard, proposes the entries, and answers the producers.
 //!
 //! Invariant: see `appender`. A put waits for at most one entry in flight at a time, and is
-//! examined again when Raft reports that entry's outcome. Must not know readers or streams.
+//! examined again when Raft reports that entry's outcome. A proposal that Raft refuses is never
+//! repeated here: the router's retry rule owns that wait. Must not know readers or streams.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tristream_base::metrics::traffic::{Metric, Samples, Source};
 use tristream_base::quotas::{Figures, Writes};
 use tristream_log::EntryId;
 use tristream_proto::domain::{NodeId, Timestamp};
-use tristream_proto::observe;
+use tristream_proto::{observe, planted};
 use tristream_raft::{Leadership, Proposal, ProposeError};
 
 use super::control::{Step, StepReply};
@@ -481,7 +482,21 @@ impl Task {
                 self.unpark(proposed.id, stored.err());
             }
             Content::Step(step, reply) => self.step_ended(step, reply, proposed.term, result),
-            Content::Claim => self.unpark(proposed.id, result.err()),
+            Content::Claim => self.claim_ended(proposed.id, result.err()),
+        }
+    }
+
+    /// A put whose claim has failed gets that error, and its caller waits before it tries again.
+    /// Back in the queue, it would propose the same claim at once, and Raft refuses every proposal
+    /// during a leadership transfer, although this node is still the leader.
+    fn claim_ended(&mut self, entry_id: u64, error: Option<AppendError>) {
+        match error {
+            Some(error) if !planted!(RefusedClaimRepeated) => {
+                for put in self.parked.remove(&entry_id).unwrap_or_default() {
+                    self.inbox.refuse(put, error.clone());
+                }
+            }
+            error => self.unpark(entry_id, error),
         }
     }
 

@@ -76,3 +76,21 @@ async fn what_a_retry_has_added_belongs_to_the_first_attempt_of_its_call() {
     assert_eq!(places(copy).await, [(5, 0), (5, 1)]);
     assert_eq!(answered(&bench, first_sent(7, 1, &[0, 1])).await, [(3, 0), (4, 0)]);
 }
+
+/// Raft refuses proposals like this while its leader transfers the leadership.
+#[tokio::test]
+async fn a_refused_claim_is_not_proposed_again() {
+    let bench = bench(leading(1, true));
+    let retry = bench.send(sent(7, &[0])).await;
+    bench.proposed().await.land(3);
+    places(retry).await;
+
+    let leader = Some(NodeId(2));
+    let original = bench.send(first_sent(7, 1, &[0])).await;
+    bench.proposed().await.fail(ProposeError::NotLeader { leader });
+    bench.settle().await;
+
+    assert!(bench.group.script.lock().proposed.is_empty());
+    assert_eq!(original.await.unwrap(), Err(AppendError::NotLeader { leader }));
+    assert_eq!(bench.held(), 0);
+}
