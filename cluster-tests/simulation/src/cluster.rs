@@ -14,6 +14,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tristream_base::disk::{Damage, SimulatedDisk};
+use tristream_base::spin;
 use tristream_server::config::Log;
 use turmoil::Sim;
 
@@ -273,7 +274,7 @@ impl Cluster {
         self.sim.client(CLIENTS, async move {
             let mut running = JoinSet::new();
             for client in clients {
-                running.spawn_local(client);
+                running.spawn_local(spin::guarded("client", client));
             }
             while let Some(ended) = running.join_next().await {
                 ended??;

@@ -90,7 +90,8 @@ pub struct Arguments {
     /// for none.
     #[arg(long, default_value_t = 40)]
     tries: usize,
-    /// Write these fewest faults of the first broken seed to this file, as a script.
+    /// Write the faults of the first broken seed to this file as a script, and again whenever fewer
+    /// of them are found to break it.
     #[arg(long)]
     save: Option<PathBuf>,
     #[command(flatten)]
@@ -133,7 +134,7 @@ fn time_without_a_core() -> Duration {
 
 /// Runs one seed here.
 fn one_seed(arguments: &OneSeed) -> anyhow::Result<bool> {
-    // A simulation step that never ends must be reported, so the process has a time limit.
+    // `spin` cannot see a loop that never yields, so the process also has a time limit.
     let patience = arguments.run.patience;
     thread::spawn(move || {
         let mut seconds = 0_u64;

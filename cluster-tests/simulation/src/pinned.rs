@@ -12,7 +12,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 53] = planted![
+pub const PLANTED: [(&str, &str); 55] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -37,6 +37,8 @@ pub const PLANTED: [(&str, &str); 53] = planted![
     "version-raised-early",
     "stale-directory-that-votes",
     "shortened-log-that-votes",
+    "lost-segment-that-votes",
+    "refused-claim-repeated",
     "addressee-unchecked",
     "learner-promoted-early",
     "learner-counts-in-a-quorum",

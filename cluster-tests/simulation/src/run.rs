@@ -19,7 +19,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tracing::Level;
 use tristream_base::disk::SimulatedDisk;
-use tristream_base::planted;
+use tristream_base::{planted, spin};
 use tristream_checker::history::{self, History, Hope, RecordId};
 use tristream_checker::losses::{self, Losses};
 use tristream_checker::promises::{self, About, Verdict, three_copies_again};
@@ -216,6 +216,7 @@ pub fn run(settings: Settings) -> anyhow::Result<Report> {
     let running = thread.spawn(move || {
         tristream_interpose::replace(settings.seed);
         Plant::switch_on(settings.plant);
+        spin::watch();
         storm_and_calm(&settings, &trace)
     })?;
     running.join().map_err(|_| anyhow::anyhow!("the simulation itself panicked"))?

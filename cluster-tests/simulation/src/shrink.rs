@@ -6,9 +6,14 @@
 
 use std::collections::BTreeSet;
 
+use tristream_base::spin;
+
 /// A part of the message with which openraft stops a node that becomes the leader of a term that is
 /// already in its log.
 const TERM_LED_TWICE: &str = "must be greater than the leader id of last_log_id";
+
+/// What is broken if a task runs on and on while time stands still.
+pub(super) const TASK_SPINS: &str = "task_spins";
 
 /// The name of what a violation breaks: a promise, or another end of a run.
 fn word(violation: &str) -> &str {
@@ -24,6 +29,9 @@ fn word(violation: &str) -> &str {
     ];
     if violation.starts_with("panic") && violation.contains(TERM_LED_TWICE) {
         return "term_led_twice";
+    }
+    if violation.starts_with("panic") && violation.contains(spin::SPINS) {
+        return TASK_SPINS;
     }
     let first_line = violation.lines().next().unwrap_or_default();
     let other = OTHERS.iter().find(|(words, _)| first_line.contains(words));

@@ -137,6 +137,11 @@ pinned! {
     // Two nodes acknowledge records without the third. One of them loses the end of its log, and
     // starts beside the third while the other is down.
     shortened_log_that_votes "shortened-log-that-votes",
+    // The same with a whole segment and a power loss. A nearly full disk has just made compaction
+    // rewrite all earlier segments, so that no footer tells of the lost one.
+    lost_segment_that_votes "lost-segment-that-votes",
+    // First attempts arrive after their retries, while leaders transfer their leaderships.
+    refused_claim_repeated "refused-claim-repeated",
     // In this script and the next, one of the two remaining voters loses power while the successor
     // is a learner. The other one must then acknowledge nothing.
     addressee_unchecked "addressee-unchecked",

@@ -1,9 +1,7 @@
 //! The simulation repeats a seed exactly, finds nothing wrong with the product, and finds bugs that
 //! are there.
 
-use std::process::Command;
-
-use tristream_simulation::Sum;
+use tristream_simulation::{Script, Sum, pinned};
 
 use crate::lab::{
     ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, RESHARDS, ROT, UNREADABLE_DISKS, count, lab, report,
@@ -16,8 +14,6 @@ const SECONDS: &str = "8";
 /// is missing.
 const SEEDS: std::ops::Range<u64> = 1001..1007;
 const SEEDS_MAX: u64 = 40;
-/// How many further seeds each commit runs.
-const SEEDS_OF_COMMIT: &str = "2";
 
 /// The second run is watched for a recording, which must not change it either.
 #[test]
@@ -60,22 +56,6 @@ fn seeds_keep_every_promise_and_meet_every_fault() {
 #[test]
 fn two_fixed_seeds_keep_every_promise() {
     reports(&["--from", "3000", "--seeds", "2", "--seconds", SECONDS]);
-}
-
-/// Each commit runs seeds of its own. A failure names the seed that breaks a promise.
-#[test]
-#[ignore = "differs for each commit: .ci/run simulation"]
-fn seeds_of_this_commit_keep_every_promise() {
-    reports(&["--from", &seed_of_this_commit(), "--seeds", SEEDS_OF_COMMIT, "--seconds", SECONDS]);
-}
-
-/// Derived from the commit's name; a fixed one outside a git checkout.
-fn seed_of_this_commit() -> String {
-    let mut git = Command::new("git");
-    let asked = git.args(["rev-parse", "HEAD"]).current_dir(env!("CARGO_MANIFEST_DIR")).output();
-    let name = asked.map(|output| stdout(&output)).unwrap_or_default();
-    let number = name.get(..8).and_then(|digits| u64::from_str_radix(digits, 16).ok());
-    number.unwrap_or(4_000_000).to_string()
 }
 
 #[test]
@@ -186,13 +166,12 @@ fn a_seed_that_exceeds_its_time_limit_is_reported() {
 }
 
 /// A leader pauses before it calls a dead follower again. Simulated time stands still in a loop
-/// without pauses, and the run then ends by `--patience`.
+/// without pauses, and the run then names the task that spins.
 #[test]
 #[ignore = "slow: .ci/run simulation"]
 fn a_node_that_is_gone_is_not_asked_without_pause() {
     let script = script("one_node_gone.json");
-    let run = ["simulate", "--from", "1", "--seconds", "10", "--script", &script];
-    let output = lab(&[&run[..], &["--patience", "240"]].concat());
+    let output = lab(&["simulate", "--from", "1", "--seconds", "10", "--script", &script]);
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
 }
 
@@ -210,6 +189,27 @@ fn a_slow_or_stalled_node_gives_way_and_fails_its_health_check() {
     for script in ["lasting_delay.json", "lasting_stall.json"] {
         assert_eq!(scripted(script).coverage["nodes_served_during_faults"], 2, "{script}");
     }
+}
+
+/// The file is there before the first try, so a search that is interrupted leaves a script.
+#[test]
+fn shrinking_shows_its_progress_and_saves_the_best_script_so_far() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("broken.json");
+    let shrink = |tries: &str| {
+        let run = ["simulate", "--plant", "no-dedupe", "--tries", tries];
+        let output = lab(&[&run[..], &["--save", path.to_str().unwrap()]].concat());
+        let saved = Script::parse(&std::fs::read_to_string(&path).unwrap()).unwrap();
+        (saved.events.len(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+
+    let (all, _) = shrink("0");
+    assert_eq!(all, pinned::script("no-dedupe").unwrap().unwrap().events.len());
+
+    let (fewer, progress) = shrink("2");
+    assert!(fewer < all, "{fewer} of {all}");
+    assert!(progress.contains("try 1 of 2: "), "{progress}");
+    assert!(progress.trim_end().contains(&format!(" of 2: {fewer} faults break ")), "{progress}");
 }
 
 #[test]

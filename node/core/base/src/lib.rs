@@ -23,6 +23,7 @@ pub mod net;
 pub mod offload;
 pub mod opaque;
 pub mod quotas;
+pub mod spin;
 pub mod tasks;
 pub mod trust;
 pub mod warnings;

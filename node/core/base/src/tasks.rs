@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::failpoint::Failpoints;
 use crate::metrics::Metrics;
+use crate::spin;
 
 /// The pause before a loop that has panicked runs again. It doubles with each panic, and is the
 /// shortest again once the loop has run for as long as the longest.
@@ -156,17 +157,20 @@ impl Tasks {
     }
 
     /// Runs `work` until it ends, or until the node stops, which drops it at its next await.
+    #[track_caller]
     pub fn spawn(&self, kind: Kind, work: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.run(kind, Some(stop), Box::pin(work));
     }
 
     /// Runs `work` to its end, also while the node stops: `shutdown` waits for it.
+    #[track_caller]
     pub fn spawn_to_end(&self, kind: Kind, work: impl Future<Output = ()> + Send + 'static) {
         self.run(kind, None, Box::pin(work));
     }
 
     /// Spawns a permanent loop as a [`Kind::Helper`]: see [`Tasks::restarting`].
+    #[track_caller]
     pub fn spawn_loop<Parts, Run>(
         &self,
         name: &'static str,
@@ -240,8 +244,10 @@ impl Tasks {
     /// The work is boxed, so that tokio's code for tasks is compiled once and not for each kind of
     /// work.
     #[allow(clippy::disallowed_methods)]
+    #[track_caller]
     fn run(&self, kind: Kind, stop: Option<CancellationToken>, work: BoxFuture<'static, ()>) {
         let tasks = self.clone();
+        let work = spin::guarded(kind, work);
         self.tracker.spawn(async move {
             // A task keeps its waker, so one poll registers it. Each further one would take the
             // token's lock.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::{AsyncRuntime, Select4};
 use openraft_rt_tokio::TokioRuntime;
+use tristream_base::spin;
 
 /// See the module.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl AsyncRuntime for Runtime {
     where
         T: Future<Output: Send + 'static> + Send + 'static,
     {
-        TokioRuntime::spawn(future)
+        TokioRuntime::spawn(spin::guarded("openraft", future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
