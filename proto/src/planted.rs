@@ -151,6 +151,10 @@ mod table {
             "The leader of the tables evaluates writes before the earlier ones are applied.",
         RepeatedIdIsRetry "repeated-id-is-retry"
             "A shard takes a second first attempt with the same call ID for a retry.",
+        ResendIsNewCall "resend-is-new-call"
+            "A request that a client's transport has sent again counts as another first attempt.",
+        LateChangeRuns "late-change-runs"
+            "An attempt changes a stream although a later attempt of its call has been answered.",
         ForgottenCall "forgotten-call"
             "The tables run a repeated write again.",
         OldEpochAccepted "old-epoch-accepted"

@@ -61,6 +61,8 @@ pub(super) struct Board {
     pub(super) has_archive: OnceLock<()>,
     /// The first violation of `first_attempts_are_calls`.
     pub(super) merged_calls: OnceLock<String>,
+    /// The first violation of `late_attempts_do_nothing`.
+    pub(super) late_change: OnceLock<String>,
     /// How much of a backlog has yet to be put.
     pub(super) backlog_kbytes: AtomicU64,
     state: Mutex<State>,
@@ -123,6 +125,7 @@ impl Board {
             has_scripted_shards: shards.is_some(),
             has_archive: OnceLock::new(),
             merged_calls: OnceLock::new(),
+            late_change: OnceLock::new(),
             backlog_kbytes: AtomicU64::new(0),
             state: Mutex::new(state),
             secrecy: Mutex::default(),

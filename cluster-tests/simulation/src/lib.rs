@@ -46,6 +46,7 @@
 //! | the clients of iterators, tables and consumer groups, from `tristream-chaos` | `testbed.rs` |
 //! | the receivers of a queue | `receivers.rs` |
 //! | creates and deletes streams, and removes nodes | `operator.rs` |
+//! | sends first attempts of changes after their retries | `late_changes.rs` |
 //! | splits and merges shards | `resharder.rs` |
 //! | watches each node's list of shards | `surveyor.rs` |
 //! | changes retention, sizes, tags and consumers | `tuner.rs` |
@@ -75,6 +76,7 @@ mod growth;
 mod growth_faults;
 mod inject;
 mod kinesis;
+mod late_changes;
 mod link_faults;
 mod links;
 mod names;

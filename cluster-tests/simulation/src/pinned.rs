@@ -12,7 +12,7 @@ macro_rules! planted {
 }
 
 /// The bugs that have a script of their own in `scripts/planted/`, and the scripts.
-pub const PLANTED: [(&str, &str); 55] = planted![
+pub const PLANTED: [(&str, &str); 57] = planted![
     "ack-before-quorum",
     "ack-before-fsync",
     "ignored-fsync-error",
@@ -32,6 +32,8 @@ pub const PLANTED: [(&str, &str); 55] = planted![
     "empty-folder-that-votes",
     "no-dedupe",
     "repeated-id-is-retry",
+    "resend-is-new-call",
+    "late-change-runs",
     "window-not-handed-to-children",
     "split-without-seal",
     "version-raised-early",

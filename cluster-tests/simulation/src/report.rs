@@ -36,7 +36,7 @@ pub struct Report {
 
 /// Events that a sweep must show, besides a fault of each kind and a crash at each step of a
 /// reshard.
-const MUST_HAPPEN: [&str; 78] = [
+const MUST_HAPPEN: [&str; 80] = [
     "nodes_served_during_faults",
     "acked_records",
     "terms",
@@ -57,6 +57,8 @@ const MUST_HAPPEN: [&str; 78] = [
     "reshards",
     "settings_changed",
     "calls_sent_again",
+    "requests_resent",
+    "late_changes",
     "shards_read_to_their_end",
     "trims",
     "purges",

@@ -181,15 +181,17 @@ pub fn older_nodes(seed: u64) -> Vec<usize> {
     }
 }
 
-/// The clients of a seed besides those of streams: a table, lost responses and the check of
-/// availability in every seed, a consumer group and a queue each in one of two, encryption and
-/// repeated IDs each in one of three, and a flood in a few.
+/// The clients of a seed besides those of streams: a table, lost responses, resends and the check
+/// of availability in every seed, a consumer group and a queue each in one of two, encryption and
+/// repeated IDs each in one of three, late changes in the other two, and a flood in a few.
 pub fn workloads(seed: u64) -> Vec<Workload> {
     let has_group = SmallRng::seed_from_u64(seed ^ 0x6209).random();
     let all = [
         (Workload::Table, true),
         (Workload::Availability, true),
         (Workload::LostResponses, true),
+        (Workload::Resends, true),
+        (Workload::LateChanges, seed % 3 != 1),
         (Workload::Flood, seed % 16 == 9 && !super::has_archive(seed)),
         (Workload::Group, has_group),
         (Workload::Queue, SmallRng::seed_from_u64(seed ^ 0x90e1).random()),
@@ -340,6 +342,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     }
 
     violations.extend(board.merged_calls.get().cloned());
+    violations.extend(board.late_change.get().cloned());
 
     let simulated_ms = cluster.now();
     drop(cluster);

@@ -101,6 +101,10 @@ pub enum Workload {
     Availability,
     /// Producers that lose responses, and so retry calls that are stored.
     LostResponses,
+    /// A producer whose transport sends a request again without counting it, as PHP's does.
+    Resends,
+    /// A client whose first attempts to create and delete streams arrive after their retries.
+    LateChanges,
     /// Copies of one process, which send the same calls with the same IDs.
     RepeatedIds,
     /// A producer that fills the queue of a shard once, and meanwhile retries a call that is

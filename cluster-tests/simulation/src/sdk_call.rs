@@ -26,6 +26,9 @@ const THROTTLED: &str = "ProvisionedThroughputExceededException";
 /// SDKs wait no longer than this for `x-amz-retry-after`.
 const RETRY_AFTER_MAX_MS: u64 = 5_000;
 
+/// An SDK whose transport resends requests.
+const RESENDING_AGENT: &str = "aws-sdk-php/3.416.2 ua/2.1";
+
 /// A call of PutRecord or PutRecords.
 pub(super) struct SdkCall<'a> {
     board: &'a Board,
@@ -35,6 +38,7 @@ pub(super) struct SdkCall<'a> {
     invocation: String,
     attempts: u32,
     attempts_max: u32,
+    agent: &'static str,
     /// What the latest attempt says about each record.
     outcomes: Vec<Outcome>,
     /// Whether any attempt may have stored a record.
@@ -85,10 +89,16 @@ impl<'a> SdkCall<'a> {
             invocation,
             attempts: Default::default(),
             attempts_max,
+            agent: "",
             outcomes: Default::default(),
             may_be_stored: Default::default(),
             is_stored: Default::default(),
         }
+    }
+
+    /// The same call by an SDK that may [`SdkCall::resend`].
+    pub(super) fn with_resends(self) -> SdkCall<'a> {
+        SdkCall { agent: RESENDING_AGENT, ..self }
     }
 
     pub(super) fn has_attempts_left(&self) -> bool {
@@ -103,8 +113,24 @@ impl<'a> SdkCall<'a> {
             self.board.send_again(&self.batch);
             self.board.count("calls_sent_again", 1);
         }
+        self.send(zone).await
+    }
+
+    /// Sends the latest attempt again with the same number, and returns what `attempt` does.
+    pub(super) async fn resend(&mut self, zone: usize) -> anyhow::Result<Option<Duration>> {
+        self.board.send_again(&self.batch);
+        self.board.count("requests_resent", 1);
+        self.send(zone).await
+    }
+
+    async fn send(&mut self, zone: usize) -> anyhow::Result<Option<Duration>> {
         let counted = format!("attempt={}; max={}", self.attempts, self.attempts_max);
-        let headers = [("amz-sdk-invocation-id", &*self.invocation), ("amz-sdk-request", &counted)];
+        let mut headers =
+            vec![("amz-sdk-invocation-id", &*self.invocation), ("amz-sdk-request", &counted)];
+        if !self.agent.is_empty() {
+            headers.push(("user-agent", self.agent));
+        }
+
         let response = call(zone, self.operation, &self.body, Some(&headers)).await;
         self.outcomes = match &response {
             Ok(response) if response.status == 200 => self.results(&response.json()?)?,

@@ -20,6 +20,7 @@ use super::sdk_call::SdkCall;
 const BATCH_MAX: usize = 8;
 /// The default of the SDKs.
 const ATTEMPTS: u32 = 3;
+const RESENDER_PAUSE_MAX_MS: u64 = 600;
 /// The calls of a flood are nearly as large as a call can be.
 const FLOOD_RECORDS: usize = 9;
 const FLOOD_RECORD_BYTES: usize = 1_000_000;
@@ -48,6 +49,26 @@ pub(super) async fn producer(number: u64, seed: u64, board: Arc<Board>) -> turmo
         }
         last = call.end().or(last);
         sleep(Duration::from_millis(random.random_range(0..PUT_PAUSE_MAX_MS))).await;
+    }
+    Ok(())
+}
+
+/// Puts records until the audit, through a transport that loses the response to half of its
+/// requests and then sends them again at once. No attempt follows, so each error ends a call.
+pub(super) async fn resender(seed: u64, board: Arc<Board>) -> turmoil::Result {
+    let mut random = SmallRng::seed_from_u64(seed ^ 0x2e5e);
+    board.reached(Phase::Storm).await;
+
+    let mut made = 0;
+    while board.phase() < Phase::Audit {
+        let batch = board.send_batch("resender", &mut made, &mut random, BATCH_MAX);
+        let mut call = SdkCall::new(&board, batch, None, 1, &mut random).with_resends();
+        call.attempt(random.random_range(0..3)).await?;
+        while random.random_bool(0.5) {
+            call.resend(random.random_range(0..3)).await?;
+        }
+        call.end();
+        sleep(Duration::from_millis(random.random_range(0..RESENDER_PAUSE_MAX_MS))).await;
     }
     Ok(())
 }

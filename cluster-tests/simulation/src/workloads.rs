@@ -9,17 +9,19 @@ use tristream_chaos::workloads::{iterators, leases, members};
 
 use super::board::Board;
 use super::cluster::Client;
-use super::fault::Fault;
+use super::fault::{Event, Fault};
 use super::names::AZS;
 use super::recoverer::{self, interrupted, reading};
 use super::run::Settings;
 use super::script::Workload;
 use super::{
-    backlog, clients, clones, crowd, encryption, fan_out, kinesis, operator, pollers, receivers,
-    resharder, reshards, sdk_producers, surveyor, tuner,
+    backlog, clients, clones, crowd, encryption, fan_out, kinesis, late_changes, operator, pollers,
+    receivers, resharder, reshards, sdk_producers, surveyor, tuner,
 };
 
 const PRODUCERS: u64 = 2;
+/// Half of the time for which the metadata remembers a call.
+const CLOCK_JUMPS_MAX_MS: u64 = 5 * 60_000;
 
 /// All clients of a run, except those of the archive and of the phase with lasting faults.
 pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
@@ -40,6 +42,9 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
     let lossy = if settings.workloads.contains(&Workload::LostResponses) { PRODUCERS } else { 0 };
     for number in 0..=lossy {
         all.push(sdk_producers::producer(number, seed, board.clone()).boxed_local());
+    }
+    if settings.workloads.contains(&Workload::Resends) {
+        all.push(sdk_producers::resender(seed, board.clone()).boxed_local());
     }
 
     if settings.script.iter().any(|it| {
@@ -86,7 +91,11 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         Workload::RepeatedIds => {
             settings.older.is_empty().then(|| clones::run(seed, board.clone()).boxed_local())
         }
+        Workload::LateChanges => {
+            remembers_calls(settings).then(|| late_changes::run(seed, board.clone()).boxed_local())
+        }
         Workload::LostResponses
+        | Workload::Resends
         | Workload::Renewal
         | Workload::Archive
         | Workload::LateArchive
@@ -94,6 +103,17 @@ pub(super) fn all_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client
         | Workload::Availability => None,
     }));
     all
+}
+
+/// Whether the metadata can tell a late attempt throughout the run. An older program cannot, and
+/// calls are remembered for ten minutes by the nodes' clocks.
+fn remembers_calls(settings: &Settings) -> bool {
+    let jump_ms = |event: &Event| match event.fault {
+        Fault::ClockJump { by, .. } | Fault::ClockJumpEverywhere { by } => by.unsigned_abs(),
+        _ => 0,
+    };
+    let jumps_ms: u64 = settings.script.iter().map(jump_ms).sum();
+    settings.older.is_empty() && jumps_ms <= CLOCK_JUMPS_MAX_MS
 }
 
 /// A client that `tristream chaos` has too.
@@ -123,6 +143,8 @@ fn recovery_clients(settings: &Settings, board: &Arc<Board>) -> Vec<Client> {
         Workload::Queue
         | Workload::Table
         | Workload::LostResponses
+        | Workload::Resends
+        | Workload::LateChanges
         | Workload::RepeatedIds
         | Workload::Pollers
         | Workload::Flood

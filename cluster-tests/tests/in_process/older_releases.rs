@@ -13,7 +13,7 @@ use super::replacement::waits_for;
 
 const STREAM: &str = "orders";
 const ADVICE: &str =
-    "runs a release before 0.9.2, which cannot run beside this one: stop all nodes";
+    "runs a release before 0.10.0, which cannot run beside this one: stop all nodes";
 
 /// Stops all three nodes, and starts `seats` with the newest cluster version.
 pub(super) async fn upgrade_by_full_stop(

@@ -111,7 +111,8 @@ impl Console {
             return self.put(&change, record(key, data, call)?).await;
         }
 
-        let admin = self.parts.handles.admin.for_attempt(Attempt { call, is_retry: true });
+        let attempt = Attempt { call, is_retry: true, number: None };
+        let admin = self.parts.handles.admin.for_attempt(attempt);
         let result = self.change_metadata(&admin, &change).await;
 
         // What an earlier attempt has changed can make this one fail before it is proposed.

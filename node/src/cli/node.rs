@@ -128,8 +128,9 @@ pub(super) struct Args {
     /// Number of nodes that share the default memory limit. Also applies with --config.
     #[arg(long, env = "TRISTREAM_NODES_ON_MACHINE", value_name = "N", default_value = "1")]
     nodes_on_machine: NonZeroU64,
-    /// Also deduplicate the calls of the C++ SDK. It repeats its call IDs after a fork, and a new
-    /// call with the same body is then acknowledged but not stored. Also applies with --config.
+    /// Also deduplicate the calls of the C++ SDK, and the resends of Kotlin before 1.8.17. Both can
+    /// repeat their call IDs after a fork or a snapshot, and a new call with the same body is then
+    /// acknowledged but not stored. Also applies with --config.
     #[arg(long, env = "TRISTREAM_DEDUPE_ALL_SDKS", value_parser = clap::builder::BoolishValueParser::new())]
     dedupe_all_sdks: bool,
     #[command(flatten)]

@@ -8,6 +8,7 @@ mod power;
 mod published;
 mod reads;
 mod remote;
+mod resends;
 mod responses;
 mod stale_readers;
 mod zone_delay;

@@ -36,11 +36,17 @@ async fn call(address: &str, operation: &str, body: Value) -> anyhow::Result<Val
     attempt(address, operation, &body, &rand::random::<u128>().to_string(), 1).await
 }
 
+/// The description of the stream `s`, or null.
+async fn summary(address: &str) -> anyhow::Result<Value> {
+    let mut output = call(address, "DescribeStreamSummary", json!({"StreamName": "s"})).await?;
+    Ok(output["StreamDescriptionSummary"].take())
+}
+
 /// Waits until the stream `s` has this status. An empty one stands for no stream.
 async fn wait_for_status(address: &str, status: &str) -> anyhow::Result<()> {
     admin::wait(status, PATIENCE, async || {
-        let summary = call(address, "DescribeStreamSummary", json!({"StreamName": "s"})).await?;
-        let found = summary["StreamDescriptionSummary"]["StreamStatus"].as_str();
+        let summary = summary(address).await?;
+        let found = summary["StreamStatus"].as_str();
         Ok((found.unwrap_or_default() == status).then_some(()))
     })
     .await
@@ -161,6 +167,62 @@ async fn the_retry_of_a_change_gets_the_result_of_its_first_attempt() -> anyhow:
         let refused = attempt(&nodes[1], "CreateStream", &again, id, number).await?;
         assert_eq!(refused["__type"], "ResourceInUseException");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_attempt_that_arrives_after_its_retry_changes_nothing() -> anyhow::Result<()> {
+    let (_cluster, nodes) = start().await?;
+    let node = &nodes[0];
+    let name = json!({"StreamName": "s"});
+    let creation = json!({"StreamName": "s", "ShardCount": 1});
+    let retry = async |operation, body, id| attempt(node, operation, body, id, 2).await;
+    let late = async |operation, body, id| attempt(&nodes[1], operation, body, id, 1).await;
+
+    // One deletion finds no stream, and one deletes it. Neither takes the next stream.
+    assert_eq!(retry("DeleteStream", &name, "none").await?["__type"], "ResourceNotFoundException");
+    assert_eq!(retry("CreateStream", &creation, "created").await?, json!({}));
+    assert_eq!(
+        retry("CreateStream", &creation, "taken").await?["__type"],
+        "ResourceInUseException"
+    );
+    assert_eq!(retry("DeleteStream", &name, "deleted").await?, json!({}));
+    wait_for_status(node, "").await?;
+
+    for id in ["created", "taken"] {
+        late("CreateStream", &creation, id).await?;
+    }
+    assert_eq!(
+        call(node, "DeleteStream", name.clone()).await?["__type"],
+        "ResourceNotFoundException"
+    );
+
+    create(node).await?;
+    call(node, "PutRecord", record()).await?;
+    for id in ["none", "deleted"] {
+        late("DeleteStream", &name, id).await?;
+    }
+    assert_eq!(summary(node).await?["StreamStatus"], "ACTIVE");
+    assert_eq!(count_records(node).await?, 1);
+
+    // The same for changes that later calls have undone.
+    let scaling = |count: u32| json!({"StreamName": "s", "TargetShardCount": count, "ScalingType": "UNIFORM_SCALING"});
+    let retention = |hours: u32| json!({"StreamName": "s", "RetentionPeriodHours": hours});
+    let doubling = scaling(2);
+    let shortening = retention(24);
+    call(node, "IncreaseStreamRetentionPeriod", retention(48)).await?;
+    retry("DecreaseStreamRetentionPeriod", &shortening, "id").await?;
+    call(node, "IncreaseStreamRetentionPeriod", retention(72)).await?;
+    retry("UpdateShardCount", &doubling, "id").await?;
+    wait_for_status(node, "ACTIVE").await?;
+    call(node, "UpdateShardCount", scaling(1)).await?;
+    wait_for_status(node, "ACTIVE").await?;
+
+    let before = summary(node).await?;
+    late("DecreaseStreamRetentionPeriod", &shortening, "id").await?;
+    late("UpdateShardCount", &doubling, "id").await?;
+    assert_eq!(before["RetentionPeriodHours"], 72);
+    assert_eq!(summary(node).await?, before);
     Ok(())
 }
 

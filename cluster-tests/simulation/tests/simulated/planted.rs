@@ -100,6 +100,8 @@ pinned! {
         // No node can read its disk while a closed shard, already purged, wakes for a trim.
         failed_read_is_damage "failed-read-is-damage",
     ]
+    resend_is_new_call "resend-is-new-call",
+    late_change_runs "late-change-runs",
     barrier_ignores_vote "barrier-ignores-vote",
     progress_unchecked "progress-unchecked",
     backlog_blocks "backlog-blocks",

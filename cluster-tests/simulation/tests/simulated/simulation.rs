@@ -1,7 +1,7 @@
 //! The simulation repeats a seed exactly, finds nothing wrong with the product, and finds bugs that
 //! are there.
 
-use tristream_simulation::{Script, Sum, pinned};
+use tristream_simulation::{Script, Sum};
 
 use crate::lab::{
     ARCHIVE, DISKS, OF_DISKS, REPLACEMENTS, RESHARDS, ROT, UNREADABLE_DISKS, count, lab, report,
@@ -191,25 +191,39 @@ fn a_slow_or_stalled_node_gives_way_and_fails_its_health_check() {
     }
 }
 
+/// These are saved seeds, so their faults are many. The planted bugs `lost-segment-that-votes` and
+/// `refused-claim-repeated` have short scripts for the same two causes.
+#[test]
+#[ignore = "slow: .ci/run simulation"]
+fn a_lost_segment_and_a_refused_claim_break_nothing() {
+    for script in ["lost_segment.json", "claim_during_a_transfer.json"] {
+        assert!(scripted(script).faults() > 20, "{script}");
+    }
+}
+
 /// The file is there before the first try, so a search that is interrupted leaves a script.
 #[test]
 fn shrinking_shows_its_progress_and_saves_the_best_script_so_far() {
     let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("broken.json");
+    let given = directory.path().join("given.json").display().to_string();
+    let saved = directory.path().join("saved.json").display().to_string();
+
+    // The planted bug needs no fault.
+    let crash = r#"{"at": 500, "fault": "process_crash", "node": 0, "back_after": 100}"#;
+    let script = format!(r#"{{"seconds": 2, "workloads": ["resends"], "events": [{crash}]}}"#);
+    std::fs::write(&given, script).unwrap();
+
     let shrink = |tries: &str| {
-        let run = ["simulate", "--plant", "no-dedupe", "--tries", tries];
-        let output = lab(&[&run[..], &["--save", path.to_str().unwrap()]].concat());
-        let saved = Script::parse(&std::fs::read_to_string(&path).unwrap()).unwrap();
-        (saved.events.len(), String::from_utf8_lossy(&output.stderr).into_owned())
+        let run = ["simulate", "--plant", "resend-is-new-call", "--script", &given];
+        let output = lab(&[&run[..], &["--tries", tries, "--save", &saved]].concat());
+        let script = Script::parse(&std::fs::read_to_string(&saved).unwrap()).unwrap();
+        (script.events.len(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
+    assert_eq!(shrink("0").0, 1);
 
-    let (all, _) = shrink("0");
-    assert_eq!(all, pinned::script("no-dedupe").unwrap().unwrap().events.len());
-
-    let (fewer, progress) = shrink("2");
-    assert!(fewer < all, "{fewer} of {all}");
-    assert!(progress.contains("try 1 of 2: "), "{progress}");
-    assert!(progress.trim_end().contains(&format!(" of 2: {fewer} faults break ")), "{progress}");
+    let (faults, progress) = shrink("2");
+    assert_eq!(faults, 0);
+    assert!(progress.contains("try 1 of 2: 0 faults break "), "{progress}");
 }
 
 #[test]

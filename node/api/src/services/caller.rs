@@ -27,7 +27,7 @@ pub struct Caller<'a> {
     pub signer: &'a str,
     /// The ID that the client sends with every attempt of this call.
     pub call_id: Option<&'a str>,
-    /// The request's mark, if it has a `call_id` and says that it is the first attempt.
+    /// The request's mark, if it has a `call_id` and is a first attempt that is taken for no resend.
     pub first_attempt: Option<FirstAttempt>,
     /// The ARN of a verified caller.
     pub arn: Option<&'a str>,
@@ -52,7 +52,7 @@ impl<'a> Caller<'a> {
 
         let call_id = retry::call_id(parts);
         let first_attempt = match cluster {
-            Some(api) if call_id.is_some() && retry::is_first_attempt(parts) => {
+            Some(api) if call_id.is_some() && retry::begins_call(parts) => {
                 Some(FirstAttempt::minted(api.entropy.u64()))
             }
             _ => None,

@@ -95,12 +95,10 @@ impl<'a> Destination<'a> {
 
     /// The error for a request that is refused before its operation runs.
     pub(crate) fn refusal(&self, exception: Exception) -> Exception {
-        let is_kinesis = std::ptr::eq(self.service, &kinesis::SERVICE);
-        let is_put = is_kinesis && self.operation.is_some_and(kinesis::is_put);
-
-        // An earlier attempt of a retried put may have been stored, and the error must allow for
-        // it.
-        if is_put { Attempts::of(self.parts).refusal(exception) } else { exception }
+        match self.operation {
+            Some(operation) => Attempts::with_effects(self.parts, operation).refusal(exception),
+            None => exception,
+        }
     }
 
     /// Serves the request.

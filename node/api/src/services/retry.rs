@@ -3,17 +3,19 @@
 //! Pure. Invariant: no other module reads a client's ID of a call. Must not know what the call asks
 //! for.
 
+mod clients;
+
 use http::StatusCode;
 use http::request::Parts;
 use tristream_aws::Exception;
 use tristream_aws::request::invocation_id;
 use tristream_base::planted;
 
-/// The KPL sends an ID, but puts the records of a failed call into a new one.
-const KPL_AGENT: &str = "KinesisProducerLibrary";
-/// The C++ SDK draws its IDs from a generator that a fork copies, so different calls get the same
-/// ID.
-const REPEATING_AGENT: &str = "aws-sdk-cpp/";
+use self::clients::{Client, Resends};
+
+/// The operations whose names begin like this change nothing, in every service.
+const READS: [&str; 8] =
+    ["BatchGet", "Describe", "Get", "List", "Query", "Scan", "Subscribe", "TransactGet"];
 
 /// Marks a request whose ID counts, whichever SDK has sent it.
 #[derive(Clone, Copy)]
@@ -22,40 +24,55 @@ pub(crate) struct TrustsAllSdks;
 /// The ID that all attempts of a call have.
 pub(super) fn call_id(parts: &Parts) -> Option<&str> {
     let id = invocation_id(&parts.headers)?;
-    let is_trusted = !header(parts, "user-agent").contains(REPEATING_AGENT)
-        || parts.extensions.get::<TrustsAllSdks>().is_some();
+    let is_trusted = trusts_all(parts) || !with_client(parts, |it| it.has_useless_ids());
     is_trusted.then_some(id)
 }
 
-/// Whether the request says `amz-sdk-request: attempt=1`. Two such requests are two calls, whatever
-/// their IDs.
-pub(super) fn is_first_attempt(parts: &Parts) -> bool {
-    count(parts, "attempt=") == Some(1)
+/// Whether the request is a first attempt that is not taken for a resend. Two such requests are two
+/// calls, whatever their IDs.
+pub(super) fn begins_call(parts: &Parts) -> bool {
+    with_client(parts, |client| {
+        let is_one_with_its_resends = match resends(client) {
+            Resends::No => false,
+            Resends::WithUniqueIds => true,
+            Resends::WithRepeatedIds => trusts_all(parts),
+        };
+        !is_one_with_its_resends && attempt_number(parts, client) == Some(1)
+    })
 }
 
 /// The other attempts of a call. A call without an ID has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Attempts {
-    /// There may have been an earlier one.
+    /// There may have been an earlier one, or this one may have been sent before.
     pub(crate) is_retry: bool,
     /// The client makes another one after a 5xx.
     pub(crate) will_repeat: bool,
+    /// The number of this one, from 1, if the client counts them.
+    pub(crate) number: Option<u32>,
 }
 
 impl Attempts {
-    /// SDKs count their attempts in `amz-sdk-request: attempt=1; max=3`. Older ones count retries
-    /// in a header such as `aws-sdk-retry: 0/0`.
     pub(crate) fn of(parts: &Parts) -> Attempts {
-        if call_id(parts).is_none() || header(parts, "user-agent").contains(KPL_AGENT) {
-            return Attempts::default();
-        }
-        let is_first = |name| header(parts, name).starts_with("0/");
-        let attempt = count(parts, "attempt=")
-            .or_else(|| (is_first("aws-sdk-retry") || is_first("amz-sdk-retry")).then_some(1));
-        Attempts {
-            is_retry: attempt != Some(1) && !planted!(RefusalBeforeDeduplication),
-            will_repeat: count(parts, "max=").is_none_or(|max| attempt.unwrap_or(1) < max),
-        }
+        with_client(parts, |client| {
+            if call_id(parts).is_none() || client.retries_in_new_calls() {
+                return Attempts::default();
+            }
+
+            let number = attempt_number(parts, client);
+            let is_only_request = number == Some(1) && resends(client) == Resends::No;
+            Attempts {
+                is_retry: !is_only_request && !planted!(RefusalBeforeDeduplication),
+                will_repeat: count(parts, "max=").is_none_or(|max| number.unwrap_or(1) < max),
+                number,
+            }
+        })
+    }
+
+    /// The other attempts that may have had an effect. A read has none.
+    pub(crate) fn with_effects(parts: &Parts, operation: &str) -> Attempts {
+        let is_read = READS.iter().any(|verb| operation.starts_with(verb));
+        if is_read { Attempts::default() } else { Attempts::of(parts) }
     }
 
     /// The error for a put that was refused before it reached a shard, or for a change that was
@@ -68,6 +85,29 @@ impl Attempts {
         Exception::internal().with_message(format!(
             "An earlier attempt of this call may have taken effect. This attempt was refused: {why}"
         ))
+    }
+}
+
+fn trusts_all(parts: &Parts) -> bool {
+    parts.extensions.get::<TrustsAllSdks>().is_some()
+}
+
+fn with_client<T>(parts: &Parts, look: impl FnOnce(&Client<'_>) -> T) -> T {
+    look(&Client([&header(parts, "user-agent"), &header(parts, "x-amz-user-agent")]))
+}
+
+fn resends(client: &Client<'_>) -> Resends {
+    if planted!(ResendIsNewCall) { Resends::No } else { client.resends() }
+}
+
+/// SDKs count their attempts in `amz-sdk-request: attempt=1; max=3`. Older ones count their retries
+/// in a header such as `aws-sdk-retry: 0/0`.
+fn attempt_number(parts: &Parts, client: &Client<'_>) -> Option<u32> {
+    let retries = |name| header(parts, name).split_once('/')?.0.parse::<u32>().ok();
+    match count(parts, "attempt=") {
+        Some(retries) if client.counts_from_zero() => retries.checked_add(1),
+        Some(number) => Some(number),
+        None => retries("aws-sdk-retry").or_else(|| retries("amz-sdk-retry"))?.checked_add(1),
     }
 }
 
@@ -89,16 +129,60 @@ mod tests {
 
     use super::*;
 
+    fn request(agent: &str, counter: (&str, &str)) -> Parts {
+        let head = http::Request::builder().header("amz-sdk-invocation-id", 1);
+        let head = head.header("user-agent", agent).header(counter.0, counter.1);
+        head.body(()).unwrap().into_parts().0
+    }
+
+    /// Whether the request begins a call, and whether it may have been preceded by another one.
+    fn meaning(parts: &Parts) -> (bool, bool) {
+        (begins_call(parts), Attempts::of(parts).is_retry)
+    }
+
+    #[test]
+    fn the_client_decides_what_a_first_attempt_means() {
+        let first = ("amz-sdk-request", "attempt=1; max=3");
+        let zeroth = ("amz-sdk-request", "attempt=0; max=3");
+        for (agent, counter, expected) in [
+            ("Boto3/1.45.0", first, (true, false)),
+            ("", first, (true, false)),
+            ("", zeroth, (false, true)),
+            ("aws-sdk-java/1.11.600", ("amz-sdk-retry", "0/0/500"), (true, false)),
+            ("aws-sdk-php/3.416.2", first, (false, true)),
+            ("aws-sdk-php/3.390.0", ("aws-sdk-retry", "0/0"), (false, true)),
+            ("aws-sdk-dotnet-framework/4.0.8.1", first, (false, true)),
+            ("aws-sdk-kotlin/1.8.16", first, (true, true)),
+            ("aws-sdk-kotlin/1.8.17", first, (false, true)),
+            ("aws-sdk-ruby3/3.247.0", zeroth, (true, false)),
+            ("aws-sdk-ruby3/3.247.0", first, (false, true)),
+            ("aws-sdk-ruby3/3.248.0", first, (true, false)),
+        ] {
+            assert_eq!(meaning(&request(agent, counter)), expected, "{agent} {counter:?}");
+        }
+    }
+
+    #[test]
+    fn trusting_all_sdks_joins_only_the_requests_of_clients_that_resend() {
+        for (agent, begins) in
+            [("aws-sdk-kotlin/1.6.72", false), ("aws-sdk-cpp/1.11.700", false), ("Boto3/1", true)]
+        {
+            let mut parts = request(agent, ("amz-sdk-request", "attempt=1"));
+            parts.extensions.insert(TrustsAllSdks);
+            assert_eq!(meaning(&parts), (begins, !begins), "{agent}");
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn attempts_are_counted_among_any_other_pairs(attempt in 1..5, max in 1..5, other in "[ -~]{0,20}", gap in " ?") {
+        fn attempts_are_counted_among_any_other_pairs(attempt in 1..5u32, max in 1..5u32, other in "[ -~]{0,20}", gap in " ?") {
             let mut parts = http::Request::new(()).into_parts().0;
             parts.headers.insert("amz-sdk-request", format!("{other};{gap}attempt={attempt};{gap}max={max}").parse().unwrap());
             prop_assert_eq!(Attempts::of(&parts), Attempts::default());
             parts.headers.insert("amz-sdk-invocation-id", 1.into());
-            prop_assert_eq!(Attempts::of(&parts), Attempts { is_retry: attempt > 1, will_repeat: attempt < max });
+            prop_assert_eq!(Attempts::of(&parts), Attempts { is_retry: attempt > 1, will_repeat: attempt < max, number: Some(attempt) });
         }
 
         #[test]

@@ -34,7 +34,7 @@ use tristream_proto::domain::{StoredRecord, Timestamp};
 use tristream_queues::Ledger;
 use tristream_router::Reads;
 use tristream_router::{Error, Router};
-use tristream_state::metadata::{Command, Queue, QueueChange, Stream};
+use tristream_state::metadata::{Attempt, Command, Queue, QueueChange, Stream};
 
 use self::service::Service;
 use self::supply::Supply;
@@ -100,13 +100,22 @@ pub struct Queues {
     reads: Reads,
     tables: Tables,
     service: Arc<Opaque<Service>>,
+    /// The client's request for which this handle changes a queue: see [`Queues::for_attempt`].
+    attempt: Option<Attempt>,
 }
 
 impl Queues {
     /// The queues of a node, which leads none before [`Queues::start`].
     pub fn new(reads: Reads, tables: Tables) -> Queues {
         let router = tables.router.clone();
-        Queues { router, reads, tables, service: Arc::new(Opaque::new(Service::default())) }
+        let service = Arc::new(Opaque::new(Service::default()));
+        Queues { router, reads, tables, service, attempt: None }
+    }
+
+    /// A handle whose change of a queue is remembered with the client's call, so that a retry does
+    /// not repeat it. It must make only one change.
+    pub fn for_attempt(&self, attempt: Attempt) -> Queues {
+        Queues { attempt: Some(attempt), ..self.clone() }
     }
 
     /// Looks up a queue by its ID. Returns `None` only after a quorum has confirmed that it does
@@ -153,9 +162,9 @@ impl Queues {
         change: QueueChange,
         deadline: Duration,
     ) -> Result<(), Error> {
-        self.router
-            .change(Command::ChangeQueue { id: queue.id, change }, queue.stream.clone(), deadline)
-            .await
+        let command = Command::ChangeQueue { id: queue.id, change };
+        let command = self.router.of_call(self.attempt, command, &queue.stream);
+        self.router.change(command, queue.stream.clone(), deadline).await
     }
 
     /// Delivers records as soon as there are any. If a response is lost, its records are

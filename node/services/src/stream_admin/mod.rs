@@ -354,20 +354,6 @@ impl StreamAdmin {
         StreamAdmin { attempt: Some(attempt), ..self.clone() }
     }
 
-    /// A change of the stream `name`, with its call, if the cluster can remember that.
-    fn to_propose(&self, command: Command, name: &StreamName) -> Command {
-        let version = self.router.view().cluster_version;
-        match self.attempt {
-            Some(attempt) if version >= metadata::cluster_version::RECENT => Command::OfCall {
-                attempt,
-                name: name.clone(),
-                now: self.router.now(),
-                change: Box::new(command),
-            },
-            _ => command,
-        }
-    }
-
     /// Commits a change of the stream `name`, and waits until this node's view has it.
     async fn change(
         &self,
@@ -375,7 +361,8 @@ impl StreamAdmin {
         name: StreamName,
         deadline: Duration,
     ) -> Result<(), Error> {
-        self.router.change(self.to_propose(command, &name), name, deadline).await
+        let command = self.router.of_call(self.attempt, command, &name);
+        self.router.change(command, name, deadline).await
     }
 }
 

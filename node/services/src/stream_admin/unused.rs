@@ -81,7 +81,7 @@ impl StreamAdmin {
             {
                 return Ok(());
             }
-            let command = self.to_propose(command(view.applied), name);
+            let command = self.router.of_call(self.attempt, command(view.applied), name);
             let (index, outcome) = self.router.proposed(&command, until).await?;
             self.router.applied(index, until).await;
             if outcome != Outcome::StaleMap {

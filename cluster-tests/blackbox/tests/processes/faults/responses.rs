@@ -1,11 +1,13 @@
 //! What an SDK is told under faults is true, without any private header.
 
 use anyhow::{Context, ensure};
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tristream_blackbox::clients::raw_http::{self, Answer};
+use tristream_blackbox::clients::{leases, queues};
 use tristream_blackbox::clusters::admin;
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
 
@@ -41,7 +43,7 @@ async fn oldest(address: &str) -> anyhow::Result<Value> {
 }
 
 /// How many records a job reads that stops at a lag of 0.
-async fn count(address: &str) -> anyhow::Result<usize> {
+pub(super) async fn count(address: &str) -> anyhow::Result<usize> {
     let mut read = oldest(address).await?;
     let mut count = 0;
     admin::wait("a lag of 0", LIMIT, async || {
@@ -171,6 +173,41 @@ async fn without_a_majority_a_batch_fails_as_a_whole() -> anyhow::Result<()> {
     assert_eq!((first.status, last.status), (503, 500));
     ensure!(first.header("x-amz-retry-after").is_some());
     ensure!(!last.json()?.to_string().contains("nothing was stored"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_a_resent_write_is_not_told_that_it_had_no_effect() -> anyhow::Result<()>
+{
+    let mut cluster = start(&FLAGS).await?;
+    let address = cluster.kinesis("az-c")?;
+    leases::create(&address).await?;
+    let queue = queues::create(&cluster).await?;
+    cluster.kill("az-a").await?;
+    cluster.kill("az-b").await?;
+    wait_unhealthy(&address).await?;
+
+    let lease = json!({"TableName": leases::TABLE, "Item": {"leaseKey": {"S": "k"}}});
+    let status = async |agent: &str, operation: &str, body: &Value| {
+        let id = ("amz-sdk-invocation-id", "1");
+        let headers = [("user-agent", agent), id, ("amz-sdk-request", "attempt=1; max=3")];
+        if operation == "PutItem" {
+            return anyhow::Ok(leases::attempt(&address, operation, body, &headers).await?.status);
+        }
+        let connection = TcpStream::connect(&address).await?;
+        Ok(raw_http::kinesis_with(connection, &address, operation, body, &headers).await?.status)
+    };
+    let calls = [
+        ("PutItem", lease),
+        ("ReceiveQueueRecords", json!({"QueueARN": queue})),
+        ("DeleteQueue", json!({"QueueARN": queue})),
+        ("DeleteStream", json!({"StreamName": "s"})),
+    ];
+    let statuses = |agent| try_join_all(calls.iter().map(|(name, body)| status(agent, name, body)));
+
+    let (counted, resent) = tokio::try_join!(statuses("Boto3/1"), statuses("aws-sdk-php/3.416.2"))?;
+    assert_eq!(counted, [503; 4]);
+    assert_eq!(resent, [500; 4]);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use tristream_router as router;
 use tristream_services::access::{Class, Need, Resource};
 use tristream_tables::{Call, OPERATIONS, Permission, Response, permissions, request_tags};
 
-use super::{Caller, Context, Done, Handler, NO_OPERATION, Request, Service};
+use super::{Attempts, Caller, Context, Done, Handler, NO_OPERATION, Request, Service};
 
 /// DynamoDB.
 pub static SERVICE: Service = Service {
@@ -26,18 +26,24 @@ pub static SERVICE: Service = Service {
 
 async fn serve(request: Request<'_>) -> Done {
     let known = OPERATIONS.iter().find(|name| Some(**name) == request.operation);
-    let result = admit_and_call(request, known.unwrap_or(&NO_OPERATION))
-        .await
-        .unwrap_or_else(Response::from);
+    let name = known.copied().unwrap_or(NO_OPERATION);
+    let others = Attempts::with_effects(request.parts, name);
+    let failure = |exception| Response::from(others.refusal(exception));
+    let result = admit_and_call(request, name, failure).await.unwrap_or_else(failure);
     let status = StatusCode::from_u16(result.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let code = result.code();
     let checksum = crc32fast::hash(&result.body);
     let mut response = Protocol::Json10.response(status, result.body.into());
     response.headers_mut().insert("x-amz-crc32", checksum.into());
-    Done::new(response, known.unwrap_or(&NO_OPERATION), code)
+    Done::new(response, name, code)
 }
 
-async fn admit_and_call(request: Request<'_>, name: &'static str) -> Result<Response, Exception> {
+/// `failure` makes the response to an admitted call that has failed.
+async fn admit_and_call(
+    request: Request<'_>,
+    name: &'static str,
+    failure: impl Fn(Exception) -> Response,
+) -> Result<Response, Exception> {
     let admitted = request.admit(&SERVICE.model, name, class(name)).await?;
     let caller = request.caller.of_call(&admitted);
     let call = Call {
@@ -69,7 +75,7 @@ async fn admit_and_call(request: Request<'_>, name: &'static str) -> Result<Resp
     }
 
     let running = admitted.begin(|| json!({"tableArn": arn}));
-    let response = run(request.context, call, caller).await.unwrap_or_else(Response::from);
+    let response = run(request.context, call, caller).await.unwrap_or_else(failure);
     running.finish(Some(response.code()).filter(|code| *code != "ok"));
     Ok(response)
 }

@@ -12,7 +12,7 @@ use super::{Api, Call, Stream, put};
 use crate::services::Attempts;
 
 /// Whether this operation of Kinesis stores records.
-pub(crate) fn is_put(operation: &str) -> bool {
+pub(super) fn is_put(operation: &str) -> bool {
     matches!(operation, "PutRecord" | "PutRecords")
 }
 

@@ -12,7 +12,7 @@ use tristream_proto::wire::{GetTrafficRequest, GetTrafficResponse};
 use tristream_router::Error;
 use tristream_services::queues::{self, Action, Receive, Received};
 use tristream_services::tables;
-use tristream_state::metadata::{Queue, QueueChange, Stream};
+use tristream_state::metadata::{Attempt, Queue, QueueChange, Stream};
 use tristream_tables::{Call, Response};
 
 /// The lease tables, and the jobs in them.
@@ -61,6 +61,8 @@ impl Tables for tables::Tables {
 
 /// The queues of all streams.
 pub trait Queues: Send + Sync + 'static {
+    /// See [`queues::Queues::for_attempt`].
+    fn for_attempt(self: Arc<Self>, attempt: Attempt) -> Arc<dyn Queues>;
     /// See [`queues::Queues::queue`].
     fn queue(&self, id: u64) -> BoxFuture<'_, Result<Option<Arc<Queue>>, Error>>;
     /// See [`queues::Queues::create_queue`].
@@ -93,6 +95,10 @@ pub trait Queues: Send + Sync + 'static {
 }
 
 impl Queues for queues::Queues {
+    fn for_attempt(self: Arc<Self>, attempt: Attempt) -> Arc<dyn Queues> {
+        Arc::new(queues::Queues::for_attempt(&self, attempt))
+    }
+
     fn queue(&self, id: u64) -> BoxFuture<'_, Result<Option<Arc<Queue>>, Error>> {
         Box::pin(queues::Queues::queue(self, id))
     }

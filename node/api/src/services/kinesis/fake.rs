@@ -377,6 +377,10 @@ impl Streams for Fake {
         self
     }
 
+    fn end_attempts(&self, _: metadata::Attempt, _: Duration) -> BoxFuture<'_, Result<(), Error>> {
+        soon(Ok(()))
+    }
+
     fn fresh_view(&self) -> BoxFuture<'_, Fresh> {
         let state = self.state.lock();
         assert!(!state.panics, "asked to panic");

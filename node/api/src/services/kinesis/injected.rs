@@ -61,7 +61,8 @@ impl<'a> Injected<'a> {
     /// The error that takes the place of the operation. Only the shards can throttle a retried put.
     pub(super) fn refusal(&self, attempt: &mut Attempt) -> Option<Error> {
         let (fault, error) = self.error()?;
-        if attempt.others.is_retry && matches!(error, Error::Throttled { .. }) {
+        let is_retried_put = attempt.others.is_retry && is_put(self.operation);
+        if is_retried_put && matches!(error, Error::Throttled { .. }) {
             attempt.throttle = Some(fault);
             return None;
         }

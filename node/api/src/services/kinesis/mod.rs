@@ -133,7 +133,6 @@ use self::queues::{Side, Verb};
 use self::retried_changes::{EMPTY, Repeat};
 use super::{Attempts, Handler, Service};
 
-pub(crate) use attempt::is_put;
 pub use backends::{CloudWatch, Queues, Tables};
 pub use call::Call;
 pub use error::Error;
@@ -244,7 +243,7 @@ enum Work {
     Plain(Run),
     /// With the call that the request is an attempt of, so that a retry is not carried out twice.
     OfCall(RunCall),
-    /// A change of a stream, and the reply to a retry that finds it done.
+    /// One change of the metadata, and the reply to a retry that finds it done.
     Change(Run, Repeat),
     /// By `channels::serve`, which also decides on its permissions.
     Channel,
@@ -255,12 +254,12 @@ enum Work {
 const OPERATIONS: &[(&str, Target, Work)] = &[
     ("PutRecord", Target::Stream, OfCall(|api, input, call| Box::pin(put_record::run(api, input, call)))),
     ("PutRecords", Target::Stream, OfCall(|api, input, call| Box::pin(put_records::run(api, input, call)))),
-    ("AddTagsToStream", Target::Stream, Plain(|api, input| Box::pin(add_tags_to_stream::run(api, input)))),
+    ("AddTagsToStream", Target::Stream, Change(|api, input| Box::pin(add_tags_to_stream::run(api, input)), EMPTY)),
     ("CreateStream", Target::NewStream, Change(|api, input| Box::pin(create_stream::run(api, input)), EMPTY)),
-    ("DecreaseStreamRetentionPeriod", Target::Stream, Plain(|api, input| Box::pin(decrease_stream_retention_period::run(api, input)))),
-    ("DeleteResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(delete_resource_policy::run(api, input)))),
+    ("DecreaseStreamRetentionPeriod", Target::Stream, Change(|api, input| Box::pin(decrease_stream_retention_period::run(api, input)), EMPTY)),
+    ("DeleteResourcePolicy", Target::Resource, Change(|api, input| Box::pin(delete_resource_policy::run(api, input)), EMPTY)),
     ("DeleteStream", Target::Stream, Change(|api, input| Box::pin(delete_stream::run(api, input)), EMPTY)),
-    ("DeregisterStreamConsumer", Target::Consumer, Plain(|api, input| Box::pin(deregister_stream_consumer::run(api, input)))),
+    ("DeregisterStreamConsumer", Target::Consumer, Change(|api, input| Box::pin(deregister_stream_consumer::run(api, input)), EMPTY)),
     ("DescribeAccountSettings", Target::Account, Plain(|api, input| Box::pin(describe_account_settings::run(api, input)))),
     ("DescribeLimits", Target::Account, Plain(|api, input| Box::pin(describe_limits::run(api, input)))),
     ("DescribeStream", Target::Stream, Plain(|api, input| Box::pin(describe_stream::run(api, input)))),
@@ -271,34 +270,34 @@ const OPERATIONS: &[(&str, Target, Work)] = &[
     ("GetRecords", Target::Iterator, Plain(|api, input| Box::pin(get_records::run(api, input)))),
     ("GetResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(get_resource_policy::run(api, input)))),
     ("GetShardIterator", Target::Stream, Plain(|api, input| Box::pin(get_shard_iterator::run(api, input)))),
-    ("IncreaseStreamRetentionPeriod", Target::Stream, Plain(|api, input| Box::pin(increase_stream_retention_period::run(api, input)))),
+    ("IncreaseStreamRetentionPeriod", Target::Stream, Change(|api, input| Box::pin(increase_stream_retention_period::run(api, input)), EMPTY)),
     ("ListShards", Target::Pages, Plain(|api, input| Box::pin(list_shards::run(api, input)))),
     ("ListStreamConsumers", Target::Pages, Plain(|api, input| Box::pin(list_stream_consumers::run(api, input)))),
     ("ListStreams", Target::Account, Plain(|api, input| Box::pin(list_streams::run(api, input)))),
     ("ListTagsForResource", Target::Resource, Plain(|api, input| Box::pin(list_tags_for_resource::run(api, input)))),
     ("ListTagsForStream", Target::Stream, Plain(|api, input| Box::pin(list_tags_for_stream::run(api, input)))),
     ("MergeShards", Target::Stream, Change(|api, input| Box::pin(merge_shards::run(api, input)), EMPTY)),
-    ("PutResourcePolicy", Target::Resource, Plain(|api, input| Box::pin(put_resource_policy::run(api, input)))),
-    ("RegisterStreamConsumer", Target::Stream, Plain(|api, input| Box::pin(register_stream_consumer::run(api, input)))),
-    ("RemoveTagsFromStream", Target::Stream, Plain(|api, input| Box::pin(remove_tags_from_stream::run(api, input)))),
+    ("PutResourcePolicy", Target::Resource, Change(|api, input| Box::pin(put_resource_policy::run(api, input)), EMPTY)),
+    ("RegisterStreamConsumer", Target::Stream, Change(|api, input| Box::pin(register_stream_consumer::run(api, input)), register_stream_consumer::repeat)),
+    ("RemoveTagsFromStream", Target::Stream, Change(|api, input| Box::pin(remove_tags_from_stream::run(api, input)), EMPTY)),
     ("SplitShard", Target::Stream, Change(|api, input| Box::pin(split_shard::run(api, input)), EMPTY)),
     ("StartStreamEncryption", Target::Stream, Plain(|api, input| Box::pin(start_stream_encryption::run(api, input)))),
     ("StopStreamEncryption", Target::Stream, Plain(|api, input| Box::pin(stop_stream_encryption::run(api, input)))),
     ("SubscribeToShard", Target::Consumer, Plain(|api, input| Box::pin(subscribe_to_shard::run(api, input)))),
-    ("TagResource", Target::Resource, Plain(|api, input| Box::pin(tag_resource::run(api, input)))),
-    ("UntagResource", Target::Resource, Plain(|api, input| Box::pin(untag_resource::run(api, input)))),
+    ("TagResource", Target::Resource, Change(|api, input| Box::pin(tag_resource::run(api, input)), EMPTY)),
+    ("UntagResource", Target::Resource, Change(|api, input| Box::pin(untag_resource::run(api, input)), EMPTY)),
     ("UpdateAccountSettings", Target::Account, Plain(|api, input| Box::pin(update_account_settings::run(api, input)))),
-    ("UpdateMaxRecordSize", Target::Stream, Plain(|api, input| Box::pin(update_max_record_size::run(api, input)))),
+    ("UpdateMaxRecordSize", Target::Stream, Change(|api, input| Box::pin(update_max_record_size::run(api, input)), EMPTY)),
     ("UpdateShardCount", Target::Stream, Change(|api, input| Box::pin(update_shard_count::run(api, input)), update_shard_count::repeat)),
     ("UpdateStreamMode", Target::Stream, Plain(|api, input| Box::pin(update_stream_mode::run(api, input)))),
-    ("UpdateStreamRecordDistributionStrategy", Target::Stream, Plain(|api, input| Box::pin(update_stream_record_distribution_strategy::run(api, input)))),
+    ("UpdateStreamRecordDistributionStrategy", Target::Stream, Change(|api, input| Box::pin(update_stream_record_distribution_strategy::run(api, input)), EMPTY)),
     ("UpdateStreamWarmThroughput", Target::Stream, Plain(|api, input| Box::pin(update_stream_warm_throughput::run(api, input)))),
     ("AcknowledgeDeadLetterQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Dead, Verb::Acknowledge)))),
     ("AcknowledgeQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Live, Verb::Acknowledge)))),
     ("CreateChannel", Target::Account, Work::Channel),
-    ("CreateQueue", Target::NewQueue, Plain(|api, input| Box::pin(queues::create(api, input)))),
+    ("CreateQueue", Target::NewQueue, Change(|api, input| Box::pin(queues::create(api, input)), queues::repeat_creation)),
     ("DeleteChannel", Target::Account, Work::Channel),
-    ("DeleteQueue", Target::Queue, Plain(|api, input| Box::pin(queues::delete(api, input)))),
+    ("DeleteQueue", Target::Queue, Change(|api, input| Box::pin(queues::delete(api, input)), EMPTY)),
     ("DescribeChannel", Target::Account, Work::Channel),
     ("DescribeQueue", Target::Queue, Plain(|api, input| Box::pin(queues::describe(api, input)))),
     ("ListChannels", Target::Account, Work::Channel),
@@ -308,7 +307,7 @@ const OPERATIONS: &[(&str, Target, Work)] = &[
     ("RestoreDeadLetterQueueRecords", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Dead, Verb::Restore)))),
     ("UpdateChannel", Target::Account, Work::Channel),
     ("UpdateDeadLetterQueueRecordsVisibility", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Dead, Verb::Hide)))),
-    ("UpdateQueue", Target::Queue, Plain(|api, input| Box::pin(queues::update(api, input)))),
+    ("UpdateQueue", Target::Queue, Change(|api, input| Box::pin(queues::update(api, input)), queues::repeat_update)),
     ("UpdateQueueRecordsVisibility", Target::QueueRecords, Plain(|api, input| Box::pin(queues::settle(api, input, Side::Live, Verb::Hide)))),
 ];
 
@@ -324,10 +323,6 @@ impl Operation {
         self.name
     }
 
-    fn is_change(self) -> bool {
-        matches!(self.work, Change(..))
-    }
-
     /// Carries it out for a request that is an attempt of `call`.
     pub async fn run(self, api: &Api, input: Members, call: Call) -> Result<Reply, Error> {
         self.attempt(api, input, &mut Attempt::new(api, call, Attempts::default())).await
@@ -339,7 +334,11 @@ impl Operation {
         input: Members,
         attempt: &mut Attempt,
     ) -> Result<Reply, Error> {
-        rates::check(api, self.name, &input)?;
+        // A change counts itself, because its retry may be done although it is over the limit.
+        if !matches!(self.work, Change(..)) {
+            rates::check(api, self.name, &input)?;
+        }
+
         match self.work {
             Plain(run) => {
                 // The body's text lives on in the input: no need to hold it twice.

@@ -17,7 +17,9 @@ use tristream_services::access::QueueArn;
 use tristream_state::metadata::{Queue, QueueChange, View};
 
 pub(super) use self::access::{first_stream, permit, permit_creation};
-pub(super) use self::control::{create, delete, describe, list, update};
+pub(super) use self::control::{
+    create, delete, describe, list, repeat_creation, repeat_update, update,
+};
 pub(super) use self::records::{Side, Verb, receive, settle};
 use super::validate::{Checks, Text};
 use super::{Api, CONTROL_DEADLINE, Error, Name, Reply, Stream};

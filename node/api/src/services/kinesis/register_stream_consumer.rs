@@ -4,11 +4,11 @@
 //! reads it, unless `aws_quirks` is set.
 
 use tristream_router as router;
-use tristream_state::metadata::{Change, StreamStatus};
+use tristream_state::metadata::{Change, DoneCall, StreamStatus, View};
 
 use super::consumers::shape;
 use super::validate::{Checks, NAME, STREAM_ARN};
-use super::{Api, CONTROL_DEADLINE, Error, Members, Reply, tags};
+use super::{Api, CONTROL_DEADLINE, Error, Members, Reply, Stream, tags};
 
 /// Registers a consumer.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
@@ -45,8 +45,23 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         }
         Err(error) => return Err(api.refused(&name, error).await),
     }
-    let stream = api.newest(&name).await?.stream;
-    let registered = stream.settings.consumer(&consumer);
-    let registered = registered.ok_or_else(|| api.no_such_consumer(&consumer))?;
-    Ok(Members::new().with("Consumer", shape(api, &stream, registered, "CREATING")).into())
+    output(api, &api.newest(&name).await?.stream, &consumer)
+}
+
+/// The output that the first attempt of a call has got, unless the consumer is gone.
+pub(super) fn repeat(
+    api: &Api,
+    mut input: Members,
+    view: &View,
+    _: &DoneCall,
+) -> Result<Reply, Error> {
+    let name = api.stream_in(&input.text("StreamARN")?.unwrap_or_default())?;
+    let stream = name.find(view).ok_or_else(|| api.no_such_stream(&name))?;
+    output(api, &stream, &input.text("ConsumerName")?.unwrap_or_default())
+}
+
+fn output(api: &Api, stream: &Stream, consumer: &str) -> Result<Reply, Error> {
+    let registered = stream.settings.consumer(consumer);
+    let registered = registered.ok_or_else(|| api.no_such_consumer(consumer))?;
+    Ok(Members::new().with("Consumer", shape(api, stream, registered, "CREATING")).into())
 }

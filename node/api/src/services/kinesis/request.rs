@@ -12,9 +12,7 @@ use tristream_aws::{Exception, Members, Protocol, event_stream};
 
 use super::access::Named;
 use super::injected::{Delivery, Injected, LostResponse};
-use super::{
-    Attempt, Call, Error, MODEL, Operation, Put, Reply, channels, is_put, put_body, settled,
-};
+use super::{Attempt, Call, Error, MODEL, Operation, Put, Reply, channels, put_body, settled};
 use crate::services::{Attempts, Done, NO_OPERATION, Request};
 
 const DENIED: &str = "<AccessDeniedException>\n  <Message>Unable to determine service/operation \
@@ -61,8 +59,7 @@ pub async fn serve(request: Request<'_>) -> Done {
         let (api, needs) = named.permit(operation, &admitted, cluster, own).await?;
         Ok((admitted, api, needs))
     };
-    let is_deduplicated = is_put(name) || operation.is_change();
-    let others = if is_deduplicated { Attempts::of(request.parts) } else { Attempts::default() };
+    let others = Attempts::with_effects(request.parts, name);
     let (admitted, api, needs) = match permit.await {
         Ok(permitted) => permitted,
         Err(refused) => return Refused::Exception(others.refusal(refused), protocol).done(name),

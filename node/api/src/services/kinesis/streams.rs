@@ -120,6 +120,12 @@ pub trait Streams: Send + Sync + 'static {
     fn with_round_trips(&self, time: Duration) -> Duration;
     /// See `StreamAdmin::for_attempt`.
     fn for_attempt(self: Arc<Self>, attempt: Attempt) -> Arc<dyn Streams>;
+    /// See `Router::end_attempts`.
+    fn end_attempts(
+        &self,
+        attempt: Attempt,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Result<(), Error>>;
     /// See `Reads::read`.
     fn read<'a>(
         &'a self,
@@ -161,6 +167,14 @@ pub trait Streams: Send + Sync + 'static {
 impl Streams for Handles {
     fn for_attempt(self: Arc<Self>, attempt: Attempt) -> Arc<dyn Streams> {
         Arc::new(Handles { admin: self.admin.for_attempt(attempt), ..Handles::clone(&self) })
+    }
+
+    fn end_attempts(
+        &self,
+        attempt: Attempt,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.router.end_attempts(attempt, deadline))
     }
 
     fn with_round_trips(&self, time: Duration) -> Duration {

@@ -6,7 +6,7 @@
 //! account first, so the operation does that already before it proposes the change.
 
 use tristream_router as router;
-use tristream_state::metadata::{DoneCall, is_full, rescale_plan};
+use tristream_state::metadata::{DoneCall, View, is_full, rescale_plan};
 
 use super::address::Address;
 use super::control::Changeable;
@@ -53,7 +53,12 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
 }
 
 /// The output that the first attempt of a call has got.
-pub(super) fn repeat(api: &Api, mut input: Members, done: &DoneCall) -> Result<Reply, Error> {
+pub(super) fn repeat(
+    api: &Api,
+    mut input: Members,
+    _: &View,
+    done: &DoneCall,
+) -> Result<Reply, Error> {
     let name = Address::take(&mut input)?.resolve(api)?;
     let target = input.integer("TargetShardCount")?.unwrap_or_default();
     Ok(output(api, &name, done.open_shards, target))

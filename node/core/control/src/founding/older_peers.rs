@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
-use tristream_base::net::{PeerChannel, Repeated, older_release};
+use tokio::time::{Instant, sleep};
+use tristream_base::net::{Repeated, older_release};
 use tristream_proto::wire;
-use tristream_proto::wire::peer_client::PeerClient;
 
-use super::{Others, PROBE_TIMEOUT, ProbeResponder, Responses, probe_all};
+use super::{Others, ProbeResponder, Responses, probe_all};
 
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -25,7 +24,7 @@ pub(super) async fn probe_without_older(
     let mut reports = Repeated::default();
     loop {
         let (responses, missing) = probe_all(others, request).await;
-        let Some(name) = find_older(others, &responses, &request.cluster, me).await else {
+        let Some(name) = find_older(others, &responses, &request.cluster, me) else {
             return (responses, missing);
         };
 
@@ -40,32 +39,20 @@ pub(super) async fn probe_without_older(
 
 /// The name of a node that is too old. One of another `cluster` does not count, unless this node
 /// has none yet.
-async fn find_older<'a>(
+fn find_older<'a>(
     others: &'a Others,
     responses: &Responses,
     cluster: &str,
     me: &ProbeResponder,
 ) -> Option<&'a str> {
-    for (name, channel) in others {
+    for (name, _) in others {
         let Some(response) = responses.get(name) else { continue };
         let is_foreign = !cluster.is_empty() && response.cluster != cluster;
-        if !is_foreign && is_older(channel, response, me.cluster_version_max).await {
+        let is_older =
+            older_release::by_cluster_version(response.cluster_version_max, me.cluster_version_max);
+        if is_older && !is_foreign {
             return Some(name);
         }
     }
     None
-}
-
-async fn is_older(channel: &PeerChannel, response: &wire::ProbeResponse, own: u32) -> bool {
-    if response.cluster_version_max >= own {
-        return false;
-    }
-    if older_release::by_cluster_version(response.cluster_version_max, own) {
-        return true;
-    }
-
-    // A node tells the number of its release only once it serves.
-    let mut client = PeerClient::new(channel.open()).max_decoding_message_size(usize::MAX);
-    let report = timeout(PROBE_TIMEOUT, client.led_groups(wire::LedGroupsRequest {})).await;
-    matches!(report, Ok(Ok(report)) if older_release::by_number(&report.get_ref().version))
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, StreamName};
 use tristream_raft::ProposeError;
-use tristream_state::metadata::{Command, Outcome};
+use tristream_state::metadata::{Attempt, Command, Outcome, cluster_version};
 
 use super::leader_search::Route;
 use super::retry::{AttemptError, Repeat, Turn};
@@ -31,6 +31,32 @@ impl Router {
         judge(outcome, name)?;
         self.applied(index, until).await;
         Ok(())
+    }
+
+    /// A change of the stream `name` with the client's request that it is made for, as far as the
+    /// cluster version can remember that.
+    pub fn of_call(&self, attempt: Option<Attempt>, change: Command, name: &StreamName) -> Command {
+        let version = self.view().cluster_version;
+        let Some(mut attempt) = attempt else { return change };
+        if version < cluster_version::RECENT {
+            return change;
+        }
+        if version < cluster_version::LATE_ATTEMPTS {
+            attempt.number = None;
+        }
+        Command::OfCall { attempt, name: name.clone(), now: self.now(), change: Box::new(change) }
+    }
+
+    /// Keeps a request and the earlier attempts of its call from making their change later. Does
+    /// nothing unless the client counts its attempts, and the cluster version can remember that.
+    #[boxed]
+    pub async fn end_attempts(&self, attempt: Attempt, deadline: Duration) -> Result<(), Error> {
+        let Attempt { call, number: Some(number), .. } = attempt else { return Ok(()) };
+        if self.view().cluster_version < cluster_version::LATE_ATTEMPTS {
+            return Ok(());
+        }
+        let command = Command::EndAttempts { call, number, now: self.now() };
+        self.commit(&command, deadline).await.map(drop)
     }
 
     /// Commits a command that concerns no stream, and waits until this node's view has it. Returns
@@ -134,6 +160,9 @@ pub fn judge(outcome: Outcome, name: StreamName) -> Result<(), Error> {
         Outcome::BadRange { reason } => Err(Error::BadRange(reason)),
         Outcome::ChangeLimit { reason } => Err(Error::ChangeLimit(reason)),
         Outcome::StaleMap => Err(Error::NotActive(name)),
+        Outcome::Superseded => {
+            Err(Error::Unavailable("another request of this call has been answered".to_owned()))
+        }
         Outcome::Invalid { reason } => Err(Error::Invalid(reason)),
     }
 }

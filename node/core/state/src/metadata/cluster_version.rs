@@ -12,7 +12,10 @@ pub const FIRST: u32 = 1;
 /// A change that older programs cannot read (a command, a field of one, a format that peers or
 /// other nodes' disks get) raises it, and the version of the program with it. A new command also
 /// names it in `Command::since`.
-pub const NEWEST: u32 = 10;
+pub const NEWEST: u32 = 11;
+
+/// The first version in which a change does nothing once a later attempt of its call was answered.
+pub const LATE_ATTEMPTS: u32 = 11;
 
 /// The first version that remembers which request was the first attempt of a call.
 pub const FIRST_ATTEMPTS: u32 = 10;

@@ -341,6 +341,16 @@ pub enum Command {
         /// The change.
         change: Box<Command>,
     },
+    /// Notes that a retry was answered without a change. It and the earlier attempts of its call
+    /// are refused as [`Outcome::Superseded`] from now on.
+    EndAttempts {
+        /// The call.
+        call: CallId,
+        /// The retry's [`Attempt::number`].
+        number: u32,
+        /// When, by the proposer's clock.
+        now: Timestamp,
+    },
 }
 
 /// One request of a call that changes a stream.
@@ -349,8 +359,12 @@ pub struct Attempt {
     /// The call.
     pub call: CallId,
     /// Whether there may have been an earlier attempt. If not, the request is a new call, whatever
-    /// its ID.
+    /// its ID, unless its own retry has arrived before it.
     pub is_retry: bool,
+    /// Its number among the call's attempts, from 1, if the client counts them. Since cluster
+    /// version 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub number: Option<u32>,
 }
 
 impl Command {
@@ -372,6 +386,10 @@ impl Command {
     /// The first cluster version whose nodes know the command.
     pub fn since(&self) -> u32 {
         match self {
+            Command::EndAttempts { .. } => cluster_version::LATE_ATTEMPTS,
+            Command::OfCall { attempt: Attempt { number: Some(_), .. }, change, .. } => {
+                cluster_version::LATE_ATTEMPTS.max(change.since())
+            }
             Command::OfCall { change, .. } => cluster_version::RECENT.max(change.since()),
             Command::DeleteUnusedStream { .. }
             | Command::ProvisionUnusedStream { .. }
@@ -479,6 +497,8 @@ pub enum Outcome {
     /// The map has changed, or a job was noted, since the command was made. The caller makes a new
     /// one.
     StaleMap,
+    /// This or a later attempt of the call has been answered without a change.
+    Superseded,
     /// The command is invalid, and always will be.
     Invalid {
         /// Why.

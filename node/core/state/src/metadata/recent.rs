@@ -1,5 +1,5 @@
-//! What the metadata remembers of the last minutes: the streams that were deleted, and the calls
-//! that have changed streams.
+//! What the metadata remembers of the last minutes: the streams that were deleted, the calls that
+//! have changed streams, and the retries that were answered without a change.
 //!
 //! Pure. Invariant: entries are forgotten by the times in commands, so all replicas forget alike.
 //! Must not know what a change does.
@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tristream_proto::domain::{CallId, StreamName, Timestamp};
 
-use super::Stream;
+use super::{Attempt, Stream};
 
 /// Longer than an SDK retries, and than the clocks of two nodes differ.
 const REMEMBERED: Duration = Duration::from_secs(10 * 60);
@@ -24,6 +24,9 @@ pub struct Recent {
     deleted: BTreeMap<StreamName, u64>,
     /// Oldest first.
     calls: VecDeque<DoneCall>,
+    /// Oldest first. They have a limit of their own, so that refusals displace no done call.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    ended: VecDeque<EndedAttempts>,
 }
 
 /// A call whose change has taken effect.
@@ -33,11 +36,22 @@ pub struct DoneCall {
     at: Timestamp,
     /// The open shards that the stream had before the change.
     pub open_shards: usize,
+    /// A retry has made the change, and the first attempt may still be on its way.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) awaits_first_attempt: bool,
+}
+
+/// The attempts of a call up to `number`, which must not make their change any more.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct EndedAttempts {
+    id: CallId,
+    at: Timestamp,
+    number: u32,
 }
 
 impl Recent {
     pub(super) fn is_empty(&self) -> bool {
-        self.deleted.is_empty() && self.calls.is_empty()
+        self.deleted.is_empty() && self.calls.is_empty() && self.ended.is_empty()
     }
 
     pub(super) fn note_deleted(&mut self, stream: &Stream) {
@@ -64,11 +78,39 @@ impl Recent {
         self.calls.iter().rfind(|call| call.id == id && now.since(call.at) <= REMEMBERED)
     }
 
-    pub(super) fn note_call(&mut self, id: CallId, now: Timestamp, open_shards: usize) {
-        self.calls.retain(|call| now.since(call.at) <= REMEMBERED);
-        if self.calls.len() >= CALLS_MAX {
-            self.calls.pop_front();
+    pub(super) fn note_call(&mut self, attempt: Attempt, now: Timestamp, open_shards: usize) {
+        let awaits_first_attempt = attempt.is_retry && attempt.number.is_some();
+        make_room(&mut self.calls, now, |call| call.at);
+        self.calls.push_back(DoneCall {
+            id: attempt.call,
+            at: now,
+            open_shards,
+            awaits_first_attempt,
+        });
+    }
+
+    pub(super) fn note_first_attempt(&mut self, id: CallId) {
+        for call in self.calls.iter_mut().filter(|call| call.id == id) {
+            call.awaits_first_attempt = false;
         }
-        self.calls.push_back(DoneCall { id, at: now, open_shards });
+    }
+
+    /// Whether this or a later attempt of a call was answered without a change shortly before `now`.
+    pub(super) fn has_ended(&self, id: CallId, number: u32, now: Timestamp) -> bool {
+        let mut of_call = self.ended.iter().filter(|ended| ended.id == id);
+        of_call.any(|ended| number <= ended.number && now.since(ended.at) <= REMEMBERED)
+    }
+
+    pub(super) fn note_ended(&mut self, id: CallId, number: u32, now: Timestamp) {
+        make_room(&mut self.ended, now, |ended| ended.at);
+        self.ended.push_back(EndedAttempts { id, at: now, number });
+    }
+}
+
+/// Forgets the entries that are too old, and then the oldest one if no further one fits.
+fn make_room<T>(entries: &mut VecDeque<T>, now: Timestamp, time_of: impl Fn(&T) -> Timestamp) {
+    entries.retain(|entry| now.since(time_of(entry)) <= REMEMBERED);
+    if entries.len() >= CALLS_MAX {
+        entries.pop_front();
     }
 }

@@ -141,6 +141,7 @@ fn may_grow(command: &Command) -> bool {
         | Command::Enforce
         | Command::EnforceWithTls
         | Command::ResumeJobs
+        | Command::EndAttempts { .. }
         | Command::Agree { .. }
         | Command::SetArchive { .. }
         | Command::MarkStream { .. }

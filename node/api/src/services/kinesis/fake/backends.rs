@@ -9,7 +9,7 @@ use tristream_proto::domain::FirstAttempt;
 use tristream_proto::wire::{GetTrafficRequest, GetTrafficResponse};
 use tristream_router::Error;
 use tristream_services::queues::{Action, Receive, Received};
-use tristream_state::metadata::{Queue, QueueChange, Stream};
+use tristream_state::metadata::{Attempt, Queue, QueueChange, Stream};
 use tristream_tables::{Call, Request, Response};
 
 use super::{Fake, soon};
@@ -43,6 +43,10 @@ impl Tables for Fake {
 }
 
 impl Queues for Fake {
+    fn for_attempt(self: Arc<Self>, _: Attempt) -> Arc<dyn Queues> {
+        self
+    }
+
     fn queue(&self, _: u64) -> BoxFuture<'_, Result<Option<Arc<Queue>>, Error>> {
         soon(Err(no_quorum()))
     }

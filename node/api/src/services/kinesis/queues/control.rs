@@ -4,7 +4,7 @@
 //! then.
 
 use tristream_router as router;
-use tristream_state::metadata::{Queue, QueueChange, QueueStart, StreamMode};
+use tristream_state::metadata::{DoneCall, Queue, QueueChange, QueueStart, StreamMode, View};
 
 use super::shapes::{self, Attributes, description};
 use super::{checked_arn, still_creating};
@@ -55,6 +55,21 @@ pub(crate) async fn create(api: &Api, mut input: Members) -> Result<Reply, Error
         }
         Err(error) => Err(api.refused(&stream.name, error).await),
     }
+}
+
+/// The output that the first attempt of CreateQueue has got, unless the queue is gone.
+pub(crate) fn repeat_creation(
+    api: &Api,
+    mut input: Members,
+    view: &View,
+    _: &DoneCall,
+) -> Result<Reply, Error> {
+    let name = input.text("QueueName")?.unwrap_or_default();
+    let created = view.queues.values().find(|it| api.owns(it) && it.name == name);
+    let created = created.ok_or_else(|| api.no_such_queue(&name))?;
+    let stream = Name::from(created.stream.clone()).find(view);
+    let stream = stream.ok_or_else(|| api.no_such_queue(&name))?;
+    Ok(description(api, created, &stream, "CREATING").into())
 }
 
 pub(crate) async fn describe(api: &Api, mut input: Members) -> Result<Reply, Error> {
@@ -113,6 +128,17 @@ pub(crate) async fn update(api: &Api, mut input: Members) -> Result<Reply, Error
     api.change_queue(&queue, QueueChange::Attributes { visibility_seconds, receives_max }).await?;
     let mut queue = Queue::clone(&queue);
     attributes.apply(&mut queue);
+    Ok(description(api, &queue, &stream, "UPDATING").into())
+}
+
+/// The output of UpdateQueue, with the attributes that the queue has now.
+pub(crate) fn repeat_update(
+    api: &Api,
+    mut input: Members,
+    view: &View,
+    _: &DoneCall,
+) -> Result<Reply, Error> {
+    let (queue, stream) = api.queue_in(view, &input.text("QueueARN")?.unwrap_or_default())?;
     Ok(description(api, &queue, &stream, "UPDATING").into())
 }
 

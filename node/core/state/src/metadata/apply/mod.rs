@@ -162,6 +162,9 @@ fn carry_out(view: &View, command: &Command) -> Applied {
         Command::OfCall { attempt, name, now, change } => {
             calls::carry_out_once(view, *attempt, name, *now, change)
         }
+        Command::EndAttempts { call, number, now } => {
+            Ok(Some(calls::end_attempts(view, *call, *number, *now)))
+        }
     }
 }
 

@@ -271,6 +271,7 @@ fn a_call_is_remembered_for_ten_minutes_and_only_for_its_retries() {
         attempt: crate::metadata::Attempt {
             call: tristream_proto::domain::CallId([1; 16]),
             is_retry,
+            number: None,
         },
         name: name("a"),
         now: Timestamp(minute * 60_000),
@@ -280,4 +281,35 @@ fn a_call_is_remembered_for_ten_minutes_and_only_for_its_retries() {
     let refused = (Outcome::AlreadyExists, false);
     let expected = [(Outcome::Done, true), (Outcome::Done, false), refused.clone(), refused];
     assert_eq!(run(&commands).1, expected);
+}
+
+const CALL: tristream_proto::domain::CallId = tristream_proto::domain::CallId([1; 16]);
+
+/// An attempt of one call, which creates the stream `stream`. Attempts differ in that only so that
+/// each would succeed.
+fn counted(number: u32, stream: &str) -> Command {
+    Command::OfCall {
+        attempt: crate::metadata::Attempt {
+            call: CALL,
+            is_retry: number > 1,
+            number: Some(number),
+        },
+        name: name(stream),
+        now: Timestamp(0),
+        change: Box::new(create(stream, 1)),
+    }
+}
+
+#[test]
+fn only_one_first_attempt_is_taken_for_the_original_of_a_retry() {
+    let (view, _) = run(&[counted(2, "a"), counted(1, "b"), counted(1, "c")]);
+    assert_eq!(Vec::from_iter(view.streams.keys().map(StreamName::as_str)), ["a", "c"]);
+}
+
+#[test]
+fn a_retry_that_has_changed_nothing_ends_the_attempts_up_to_it() {
+    let end = Command::EndAttempts { call: CALL, number: 2, now: Timestamp(0) };
+    let (_, outcomes) = run(&[end, counted(1, "a"), counted(2, "a"), counted(3, "a")]);
+    let superseded = (Outcome::Superseded, false);
+    assert_eq!(outcomes[1..], [superseded.clone(), superseded, (Outcome::Done, true)]);
 }
