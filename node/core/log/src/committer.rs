@@ -74,7 +74,7 @@ impl Committer {
             // `writing_since` lets other tasks notice a disk that has stalled.
             *self.shared.writing_since.lock() = None;
             let event = self.next_event().await;
-            *self.shared.writing_since.lock() = Some(Instant::now());
+            self.note_progress();
 
             let result = match event {
                 Event::Batch(writes) => self.commit(writes).await,
@@ -91,6 +91,12 @@ impl Committer {
                 return;
             }
         }
+    }
+
+    /// Notes that the disk is not stalled. One batch can need four syncs in a row, and a disk that
+    /// completes each of them is only slow.
+    fn note_progress(&self) {
+        *self.shared.writing_since.lock() = Some(Instant::now());
     }
 
     async fn next_event(&self) -> Event {
@@ -251,6 +257,7 @@ impl Committer {
             return Ok(());
         }
 
+        self.note_progress();
         marker.sync().await?;
         self.marked_segment = Some(segment);
         Ok(())
@@ -285,7 +292,9 @@ impl Committer {
         let dir = &self.shared.config.dir;
         let mut writer = Writer::begin(taken.file, header).await?;
         writer.file.sync().await?;
+        self.note_progress();
         let file = writer.name(&*self.shared.disk, dir, &taken.path).await?;
+        self.note_progress();
 
         // The pool keeps its files open, so the name may have gone to a copy of this one.
         if self.counts_links && writer.links == Some(0) {

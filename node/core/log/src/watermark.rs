@@ -146,14 +146,17 @@ impl Marker {
     /// Makes the newest mark durable.
     pub(super) async fn sync(&self) -> io::Result<()> {
         self.syncs.fetch_add(1, Ordering::Relaxed);
-        self.file.sync().await
+        self.file.sync().await.map_err(|error| {
+            let path = self.watermark.path.display();
+            io::Error::new(error.kind(), format!("cannot sync {path}: {error}"))
+        })
     }
 
     /// The same where nothing waits for it. After a failure, the durable watermark lags until a
     /// later sync.
     pub(super) async fn sync_or_warn(&self) {
         if let Err(error) = self.sync().await {
-            tracing::warn!(%error, "cannot sync the watermark of the log; retrying after the next write");
+            tracing::warn!(%error, "the watermark of the log lags until after the next write");
         }
     }
 }

@@ -125,3 +125,26 @@ async fn a_segment_that_has_just_begun_is_missed_after_a_power_loss() {
         assert!(is_shortened(&mut bench).await, "seed {seed}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_disk_does_not_seem_stalled_while_a_segment_begins() {
+    let sync = Duration::from_millis(640);
+    let mut bench = Bench::simulated();
+    bench.watermark = Some(Watermark::new("/node/watermark".into(), "owner"));
+    let log = bench.open().await;
+    bench.simulated.as_ref().unwrap().set_sync_latency(1, sync, sync);
+
+    let group = log.group(GROUP);
+    let mut longest = Duration::ZERO;
+    let watch = async {
+        loop {
+            longest = longest.max(log.stalled_for());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        appended = append(&group, entries(1, 0..1)) => appended.unwrap(),
+        () = watch => {}
+    }
+    assert!((sync / 2..=sync).contains(&longest), "{longest:?}");
+}
