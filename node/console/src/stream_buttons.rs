@@ -111,7 +111,7 @@ impl Console {
             return self.put(&change, record(key, data, call)?).await;
         }
 
-        let attempt = Attempt { call, is_retry: true, number: None };
+        let attempt = Attempt { call, is_retry: true, number: None, has_unique_id: false };
         let admin = self.parts.handles.admin.for_attempt(attempt);
         let result = self.change_metadata(&admin, &change).await;
 

@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 use anyhow::ensure;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 use tristream_blackbox::clients::{leases, raw_http};
 use tristream_blackbox::clusters::admin::{self, PATIENCE};
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
@@ -223,6 +224,25 @@ async fn a_first_attempt_that_arrives_after_its_retry_changes_nothing() -> anyho
     late("UpdateShardCount", &doubling, "id").await?;
     assert_eq!(before["RetentionPeriodHours"], 72);
     assert_eq!(summary(node).await?, before);
+    Ok(())
+}
+
+/// Ruby's retry mode `legacy` sends an ID, and does not count its attempts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_deletion_by_ruby_without_attempt_numbers_changes_nothing() -> anyhow::Result<()> {
+    let (_cluster, nodes) = start().await?;
+    let node = &nodes[0];
+    let delete = async || {
+        let headers = [("user-agent", "aws-sdk-ruby3/3.247.0"), ("amz-sdk-invocation-id", "id")];
+        let connection = TcpStream::connect(node).await?;
+        let name = json!({"StreamName": "s"});
+        raw_http::kinesis_with(connection, node, "DeleteStream", &name, &headers).await?.json()
+    };
+
+    assert_eq!(delete().await?["__type"], "ResourceNotFoundException");
+    create(node).await?;
+    assert_eq!(delete().await?["__type"], "InternalFailure");
+    assert_eq!(summary(node).await?["StreamStatus"], "ACTIVE");
     Ok(())
 }
 

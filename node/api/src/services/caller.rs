@@ -27,7 +27,7 @@ pub struct Caller<'a> {
     pub signer: &'a str,
     /// The ID that the client sends with every attempt of this call.
     pub call_id: Option<&'a str>,
-    /// The request's mark, if it has a `call_id` and is a first attempt that is taken for no resend.
+    /// The request's mark, if it has a `call_id` and begins a call: see `retry::begins_call`.
     pub first_attempt: Option<FirstAttempt>,
     /// The ARN of a verified caller.
     pub arn: Option<&'a str>,

@@ -32,13 +32,16 @@ pub(super) fn call_id(parts: &Parts) -> Option<&str> {
 /// calls, whatever their IDs.
 pub(super) fn begins_call(parts: &Parts) -> bool {
     with_client(parts, |client| {
-        let is_one_with_its_resends = match resends(client) {
-            Resends::No => false,
-            Resends::WithUniqueIds => true,
-            Resends::WithRepeatedIds => trusts_all(parts),
-        };
-        !is_one_with_its_resends && attempt_number(parts, client) == Some(1)
+        !is_one_with_its_resends(parts, client) && attempt_number(parts, client) == Some(1)
     })
+}
+
+fn is_one_with_its_resends(parts: &Parts, client: &Client<'_>) -> bool {
+    match resends(client) {
+        Resends::No => false,
+        Resends::WithUniqueIds => true,
+        Resends::WithRepeatedIds => trusts_all(parts),
+    }
 }
 
 /// The other attempts of a call. A call without an ID has none.
@@ -50,6 +53,8 @@ pub(crate) struct Attempts {
     pub(crate) will_repeat: bool,
     /// The number of this one, from 1, if the client counts them.
     pub(crate) number: Option<u32>,
+    /// No other call has their ID.
+    pub(crate) has_unique_id: bool,
 }
 
 impl Attempts {
@@ -65,6 +70,7 @@ impl Attempts {
                 is_retry: !is_only_request && !planted!(RefusalBeforeDeduplication),
                 will_repeat: count(parts, "max=").is_none_or(|max| number.unwrap_or(1) < max),
                 number,
+                has_unique_id: client.is_ruby() || is_one_with_its_resends(parts, client),
             }
         })
     }
@@ -182,7 +188,7 @@ mod tests {
             parts.headers.insert("amz-sdk-request", format!("{other};{gap}attempt={attempt};{gap}max={max}").parse().unwrap());
             prop_assert_eq!(Attempts::of(&parts), Attempts::default());
             parts.headers.insert("amz-sdk-invocation-id", 1.into());
-            prop_assert_eq!(Attempts::of(&parts), Attempts { is_retry: attempt > 1, will_repeat: attempt < max, number: Some(attempt) });
+            prop_assert_eq!(Attempts::of(&parts), Attempts { is_retry: attempt > 1, will_repeat: attempt < max, number: Some(attempt), has_unique_id: false });
         }
 
         #[test]

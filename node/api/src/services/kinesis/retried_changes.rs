@@ -8,6 +8,7 @@ use tristream_state::metadata::{self, DoneCall, View};
 
 use super::attempt::Attempt;
 use super::{Api, CONTROL_DEADLINE, Error, Members, Reply, Run, rates};
+use crate::services::Attempts;
 
 /// The reply to a request whose call was done before, from a view that has its change.
 pub(super) type Repeat = fn(&Api, Members, &View, &DoneCall) -> Result<Reply, Error>;
@@ -32,7 +33,8 @@ pub(super) async fn run(
         return within_rate(api, operation, input, change).await;
     };
 
-    let attempt = metadata::Attempt { call, is_retry, number: request.others.number };
+    let Attempts { number, has_unique_id, .. } = request.others;
+    let attempt = metadata::Attempt { call, is_retry, number, has_unique_id };
     let streams = api.streams.clone().for_attempt(attempt);
     let queues = api.queues.clone().for_attempt(attempt);
     let for_attempt = Api { streams, queues, ..api.clone() };
@@ -45,7 +47,11 @@ pub(super) async fn run(
     // contradict it. One may also get there first, which the confirmed view then shows.
     let mut view = api.streams.watch_view().borrow().clone();
     if view.recent.call(call, api.clock.now()).is_none() {
-        api.streams.end_attempts(attempt, CONTROL_DEADLINE).await?;
+        // Without numbers, the attempt that follows a throttled one looks like an earlier one.
+        let is_throttled = result.as_ref().is_err_and(is_limit);
+        if number.is_some() || !is_throttled {
+            api.streams.end_attempts(attempt, CONTROL_DEADLINE).await?;
+        }
         view = api.streams.confirmed_view().await?;
     }
 
@@ -68,7 +74,13 @@ async fn within_rate(
 /// Whether an error is true whatever the other attempts do: it leaves the outcome open, or all
 /// attempts get it.
 fn needs_no_other_attempt(error: &Error) -> bool {
-    let is_undecided = matches!(error, Error::Unavailable(_) | Error::Unknown(_));
+    let is_undecided =
+        matches!(error, Error::Unavailable(_) | Error::Unknown(_) | Error::Internal(_));
     let is_malformed = matches!(error, Error::Serialization(_) | Error::Validation(_));
     is_undecided || is_malformed
+}
+
+/// Whether the caller gets a `LimitExceededException`, which SDKs retry.
+fn is_limit(error: &Error) -> bool {
+    matches!(error, Error::LimitExceeded(_) | Error::ShardLimit { .. })
 }

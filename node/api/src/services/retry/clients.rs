@@ -87,6 +87,12 @@ impl Client<'_> {
         self.is(CPP)
     }
 
+    /// Ruby resends nothing, but its retry mode `legacy` does not count attempts either. Its IDs
+    /// are unique: they come from `SecureRandom`, in aws-sdk-core's invocation_id.rb.
+    pub(super) fn is_ruby(&self) -> bool {
+        self.is(RUBY)
+    }
+
     pub(super) fn counts_from_zero(&self) -> bool {
         self.release(RUBY).is_some_and(|release| release < RUBY_COUNTS_FROM_ONE)
     }

@@ -42,20 +42,19 @@ impl Router {
             return change;
         }
         if version < cluster_version::LATE_ATTEMPTS {
-            attempt.number = None;
+            attempt = attempt.unordered();
         }
         Command::OfCall { attempt, name: name.clone(), now: self.now(), change: Box::new(change) }
     }
 
-    /// Keeps a request and the earlier attempts of its call from making their change later. Does
-    /// nothing unless the client counts its attempts, and the cluster version can remember that.
+    /// Keeps the earlier requests of a call from making their change later. Does nothing unless
+    /// they can be recognized, and the cluster version can remember that.
     #[boxed]
     pub async fn end_attempts(&self, attempt: Attempt, deadline: Duration) -> Result<(), Error> {
-        let Attempt { call, number: Some(number), .. } = attempt else { return Ok(()) };
-        if self.view().cluster_version < cluster_version::LATE_ATTEMPTS {
+        if !attempt.is_ordered() || self.view().cluster_version < cluster_version::LATE_ATTEMPTS {
             return Ok(());
         }
-        let command = Command::EndAttempts { call, number, now: self.now() };
+        let command = Command::EndAttempts { attempt, now: self.now() };
         self.commit(&command, deadline).await.map(drop)
     }
 

@@ -341,13 +341,11 @@ pub enum Command {
         /// The change.
         change: Box<Command>,
     },
-    /// Notes that a retry was answered without a change. It and the earlier attempts of its call
-    /// are refused as [`Outcome::Superseded`] from now on.
+    /// Notes that a retry was answered without a change. The earlier requests of its call are
+    /// refused as [`Outcome::Superseded`] from now on.
     EndAttempts {
-        /// The call.
-        call: CallId,
-        /// The retry's [`Attempt::number`].
-        number: u32,
+        /// The retry.
+        attempt: Attempt,
         /// When, by the proposer's clock.
         now: Timestamp,
     },
@@ -365,6 +363,21 @@ pub struct Attempt {
     /// version 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u32>,
+    /// Whether it is known that no other call has this ID. Since cluster version 11.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unique_id: bool,
+}
+
+impl Attempt {
+    /// Whether an earlier request of its call can be told from a later one, or from another call.
+    pub fn is_ordered(&self) -> bool {
+        self.number.is_some() || self.has_unique_id
+    }
+
+    /// The request as a cluster before version 11 knows it.
+    pub fn unordered(self) -> Attempt {
+        Attempt { number: None, has_unique_id: false, ..self }
+    }
 }
 
 impl Command {
@@ -387,7 +400,7 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Command::EndAttempts { .. } => cluster_version::LATE_ATTEMPTS,
-            Command::OfCall { attempt: Attempt { number: Some(_), .. }, change, .. } => {
+            Command::OfCall { attempt, change, .. } if attempt.is_ordered() => {
                 cluster_version::LATE_ATTEMPTS.max(change.since())
             }
             Command::OfCall { change, .. } => cluster_version::RECENT.max(change.since()),
@@ -497,7 +510,7 @@ pub enum Outcome {
     /// The map has changed, or a job was noted, since the command was made. The caller makes a new
     /// one.
     StaleMap,
-    /// This or a later attempt of the call has been answered without a change.
+    /// A later request of the call has been answered without a change.
     Superseded,
     /// The command is invalid, and always will be.
     Invalid {

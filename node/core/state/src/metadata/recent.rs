@@ -26,7 +26,7 @@ pub struct Recent {
     calls: VecDeque<DoneCall>,
     /// Oldest first. They have a limit of their own, so that refusals displace no done call.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
-    ended: VecDeque<EndedAttempts>,
+    ended: VecDeque<EndedAttempt>,
 }
 
 /// A call whose change has taken effect.
@@ -41,12 +41,12 @@ pub struct DoneCall {
     pub(super) awaits_first_attempt: bool,
 }
 
-/// The attempts of a call up to `number`, which must not make their change any more.
+/// A request that was answered without a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct EndedAttempts {
+struct EndedAttempt {
     id: CallId,
     at: Timestamp,
-    number: u32,
+    number: Option<u32>,
 }
 
 impl Recent {
@@ -79,7 +79,9 @@ impl Recent {
     }
 
     pub(super) fn note_call(&mut self, attempt: Attempt, now: Timestamp, open_shards: usize) {
-        let awaits_first_attempt = attempt.is_retry && attempt.number.is_some();
+        let has_seen_first = self.ended_numbers(attempt.call, now).contains(&Some(1));
+        let awaits_first_attempt = attempt.is_retry && attempt.number.is_some() && !has_seen_first;
+
         make_room(&mut self.calls, now, |call| call.at);
         self.calls.push_back(DoneCall {
             id: attempt.call,
@@ -95,15 +97,27 @@ impl Recent {
         }
     }
 
-    /// Whether this or a later attempt of a call was answered without a change shortly before `now`.
-    pub(super) fn has_ended(&self, id: CallId, number: u32, now: Timestamp) -> bool {
-        let mut of_call = self.ended.iter().filter(|ended| ended.id == id);
-        of_call.any(|ended| number <= ended.number && now.since(ended.at) <= REMEMBERED)
+    /// Whether a later request of the same call has been answered without a change.
+    pub(super) fn is_superseded(&self, attempt: Attempt, now: Timestamp) -> bool {
+        let ended = self.ended_numbers(attempt.call, now);
+        if attempt.has_unique_id {
+            // Several requests may have the same number, or none, and any of them can be late.
+            return ended.iter().any(|number| *number >= attempt.number);
+        }
+
+        // Each number arrives once, so a second request with it belongs to a copy of the client.
+        let is_earlier = ended.iter().any(|number| *number > attempt.number);
+        is_earlier && !ended.contains(&attempt.number)
     }
 
-    pub(super) fn note_ended(&mut self, id: CallId, number: u32, now: Timestamp) {
+    fn ended_numbers(&self, id: CallId, now: Timestamp) -> Vec<Option<u32>> {
+        let is_of_call = |it: &&EndedAttempt| it.id == id && now.since(it.at) <= REMEMBERED;
+        self.ended.iter().filter(is_of_call).map(|ended| ended.number).collect()
+    }
+
+    pub(super) fn note_ended(&mut self, attempt: Attempt, now: Timestamp) {
         make_room(&mut self.ended, now, |ended| ended.at);
-        self.ended.push_back(EndedAttempts { id, at: now, number });
+        self.ended.push_back(EndedAttempt { id: attempt.call, at: now, number: attempt.number });
     }
 }
 

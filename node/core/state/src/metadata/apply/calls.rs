@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tristream_base::planted;
-use tristream_proto::domain::{CallId, StreamName, Timestamp};
+use tristream_proto::domain::{StreamName, Timestamp};
 
 use super::{Applied, carry_out};
 use crate::metadata::command::{Attempt, Command, Outcome};
@@ -23,16 +23,14 @@ pub(super) fn carry_out_once(
         return Ok(None);
     }
 
-    if let Some(number) = attempt.number
-        && !planted!(LateChangeRuns)
-    {
+    if attempt.is_ordered() && !planted!(LateChangeRuns) {
         // Clients can repeat their IDs, so only one first attempt counts as a retry's original.
         if done.is_some_and(|call| call.awaits_first_attempt) {
             let mut after = view.clone();
             Arc::make_mut(&mut after.recent).note_first_attempt(attempt.call);
             return Ok(Some(after));
         }
-        if view.recent.has_ended(attempt.call, number, now) {
+        if view.recent.is_superseded(attempt, now) {
             return Err(Outcome::Superseded);
         }
     }
@@ -43,8 +41,8 @@ pub(super) fn carry_out_once(
     Ok(Some(after))
 }
 
-pub(super) fn end_attempts(view: &View, call: CallId, number: u32, now: Timestamp) -> View {
+pub(super) fn with_ended(view: &View, attempt: Attempt, now: Timestamp) -> View {
     let mut after = view.clone();
-    Arc::make_mut(&mut after.recent).note_ended(call, number, now);
+    Arc::make_mut(&mut after.recent).note_ended(attempt, now);
     after
 }

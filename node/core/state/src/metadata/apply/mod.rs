@@ -33,9 +33,13 @@ type Applied = Result<Option<View>, Outcome>;
 /// The view after `command`, or `None` when it changes nothing; and the outcome of the command.
 /// Does not move `View::applied`, and does not compare `checked_at`: the machine does both.
 pub fn apply(view: &View, command: &Command) -> (Option<View>, Outcome) {
-    match carry_out(view, command) {
-        Ok(after) => (after, Outcome::Done),
-        Err(refused) => (None, refused),
+    match (carry_out(view, command), command) {
+        (Ok(after), _) => (after, Outcome::Done),
+        // The late attempt has now arrived, so the next one with its number is of another call.
+        (Err(Outcome::Superseded), Command::OfCall { attempt, now, .. }) => {
+            (Some(calls::with_ended(view, *attempt, *now)), Outcome::Superseded)
+        }
+        (Err(refused), _) => (None, refused),
     }
 }
 
@@ -162,9 +166,7 @@ fn carry_out(view: &View, command: &Command) -> Applied {
         Command::OfCall { attempt, name, now, change } => {
             calls::carry_out_once(view, *attempt, name, *now, change)
         }
-        Command::EndAttempts { call, number, now } => {
-            Ok(Some(calls::end_attempts(view, *call, *number, *now)))
-        }
+        Command::EndAttempts { attempt, now } => Ok(Some(calls::with_ended(view, *attempt, *now))),
     }
 }
 

@@ -272,6 +272,7 @@ fn a_call_is_remembered_for_ten_minutes_and_only_for_its_retries() {
             call: tristream_proto::domain::CallId([1; 16]),
             is_retry,
             number: None,
+            has_unique_id: false,
         },
         name: name("a"),
         now: Timestamp(minute * 60_000),
@@ -283,33 +284,69 @@ fn a_call_is_remembered_for_ten_minutes_and_only_for_its_retries() {
     assert_eq!(run(&commands).1, expected);
 }
 
-const CALL: tristream_proto::domain::CallId = tristream_proto::domain::CallId([1; 16]);
+/// An attempt of the one call of a client that counts them, and may have copies.
+fn counted(number: u32) -> crate::metadata::Attempt {
+    let call = tristream_proto::domain::CallId([1; 16]);
+    let is_retry = number > 1;
+    crate::metadata::Attempt { call, is_retry, number: Some(number), has_unique_id: false }
+}
 
-/// An attempt of one call, which creates the stream `stream`. Attempts differ in that only so that
-/// each would succeed.
-fn counted(number: u32, stream: &str) -> Command {
-    Command::OfCall {
-        attempt: crate::metadata::Attempt {
-            call: CALL,
-            is_retry: number > 1,
-            number: Some(number),
-        },
-        name: name(stream),
-        now: Timestamp(0),
-        change: Box::new(create(stream, 1)),
-    }
+/// The streams differ only so that each attempt would succeed.
+fn creating(attempt: crate::metadata::Attempt, stream: &str) -> Command {
+    let change = Box::new(create(stream, 1));
+    Command::OfCall { attempt, name: name(stream), now: Timestamp(0), change }
+}
+
+fn ended(attempt: crate::metadata::Attempt) -> Command {
+    Command::EndAttempts { attempt, now: Timestamp(0) }
+}
+
+fn created(commands: &[Command]) -> Vec<String> {
+    run(commands).0.streams.keys().map(ToString::to_string).collect()
 }
 
 #[test]
 fn only_one_first_attempt_is_taken_for_the_original_of_a_retry() {
-    let (view, _) = run(&[counted(2, "a"), counted(1, "b"), counted(1, "c")]);
-    assert_eq!(Vec::from_iter(view.streams.keys().map(StreamName::as_str)), ["a", "c"]);
+    let commands =
+        [creating(counted(2), "a"), creating(counted(1), "b"), creating(counted(1), "c")];
+    assert_eq!(created(&commands), ["a", "c"]);
 }
 
 #[test]
-fn a_retry_that_has_changed_nothing_ends_the_attempts_up_to_it() {
-    let end = Command::EndAttempts { call: CALL, number: 2, now: Timestamp(0) };
-    let (_, outcomes) = run(&[end, counted(1, "a"), counted(2, "a"), counted(3, "a")]);
-    let superseded = (Outcome::Superseded, false);
-    assert_eq!(outcomes[1..], [superseded.clone(), superseded, (Outcome::Done, true)]);
+fn a_refused_retry_stops_each_earlier_attempt_once() {
+    let commands = [
+        ended(counted(3)),
+        creating(counted(1), "late"),
+        creating(counted(2), "late"),
+        creating(counted(1), "copy"),
+    ];
+    assert_eq!(created(&commands), ["copy"]);
+    assert_eq!(run(&commands).1[1].0, Outcome::Superseded);
+}
+
+#[test]
+fn a_copy_that_was_taken_for_a_late_attempt_succeeds_with_its_retry_and_holds_up_no_other() {
+    let commands = [
+        ended(counted(2)),
+        ended(counted(3)),
+        creating(counted(1), "refused"),
+        creating(counted(2), "a"),
+        creating(counted(1), "b"),
+    ];
+    assert_eq!(created(&commands), ["a", "b"]);
+}
+
+#[test]
+fn a_refusal_stops_all_requests_with_a_unique_id_up_to_its_number() {
+    let unique = |number| crate::metadata::Attempt {
+        is_retry: true,
+        number,
+        has_unique_id: true,
+        ..counted(1)
+    };
+    for number in [None, Some(1)] {
+        let late = creating(unique(number), "late");
+        let next = creating(unique(Some(2)), "next");
+        assert_eq!(created(&[ended(unique(number)), late.clone(), late, next]), ["next"]);
+    }
 }
