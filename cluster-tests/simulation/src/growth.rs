@@ -165,6 +165,8 @@ impl Cluster {
         if can_spare {
             self.growth.standings[node] = Standing::Lost;
             self.power_loss(&[(node, 0)]);
+            // A process that was started in this very tick does not count as running yet.
+            self.sim.crash(name(node));
         }
         can_spare
     }

@@ -1,6 +1,6 @@
 //! Clusters grow, shrink and repair themselves, and keep every promise meanwhile.
 
-use crate::lab::{REPAIR, THREE_SIX_THREE, count, report};
+use crate::lab::{REPAIR, THREE_SIX_THREE, count, report, scripted};
 
 /// Two of the removed nodes are founders, and each end of a move loses power.
 #[test]
@@ -38,4 +38,11 @@ fn a_repaired_cluster_survives_the_loss_of_another_zone() {
 fn thirty_nodes_keep_every_promise() {
     let report = report(&["--seed", "2", "--nodes", "30", "--seconds", "1"]);
     assert_eq!(count([&report], "nodes_added"), 27, "{report:?}");
+}
+
+/// The node is lost in the tick of its restart, before its process has begun to run.
+#[test]
+#[ignore = "slow: .ci/run simulation"]
+fn a_node_that_is_lost_at_its_restart_stays_lost() {
+    assert_eq!(scripted("lost_at_its_restart.json").coverage["fault_lost_node"], 1);
 }
