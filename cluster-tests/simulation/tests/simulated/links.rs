@@ -35,3 +35,12 @@ fn a_node_serves_while_it_copies_a_backlog() {
     let counts = ["fault_backlog", "nodes_served_during_faults"].map(|it| count([&*BACKLOG], it));
     assert_eq!(counts, [1, 3], "{:?}", *BACKLOG);
 }
+
+/// The other follower is down, so the new leaders need the node that is behind.
+#[test]
+#[ignore = "slow: .ci/run simulation"]
+fn the_backlog_of_a_new_leader_holds_up_no_other_shard() {
+    let report = scripted("backlog_at_a_failover.json");
+    let counts = ["fault_backlog", "nodes_served_during_faults"].map(|it| count([&report], it));
+    assert_eq!(counts, [1, 2], "{report:?}");
+}

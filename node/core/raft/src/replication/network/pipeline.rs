@@ -27,9 +27,8 @@ use crate::convert;
 use crate::replication::peer_stream::{IN_FLIGHT_MAX, Reply, Session};
 use crate::types::Types;
 
-/// A session sends no further request while this many bytes of committed entries are in flight. No
-/// put waits for those, and a replica that copies a long log would otherwise keep `IN_FLIGHT_MAX`
-/// full requests in memory.
+/// A session sends no further request while this many catch-up bytes are in flight. A replica that
+/// copies a long log would otherwise keep `IN_FLIGHT_MAX` full requests in memory.
 const CATCH_UP_BYTES_MAX: usize = 2 * REPLICATION_BYTES_TARGET;
 /// A request with fewer catch-up bytes is live.
 const BACKLOG_BYTES_MIN: usize = 16 << 10;
@@ -65,7 +64,7 @@ pub(super) struct Pipeline<'s> {
     /// The next request.
     waiting: Option<Request>,
     /// The *catch-up bytes* of each request that the peer has not accepted yet: the size of its
-    /// entries that are committed already.
+    /// entries that are not new.
     in_flight: VecDeque<usize>,
     input_ended: bool,
     commit_can_wait: bool,
@@ -205,9 +204,14 @@ impl<'s> Pipeline<'s> {
     }
 }
 
+/// The size of the entries that are not new. Until a leader has committed an entry of its own, it
+/// names no commit index, and those are the entries of earlier terms.
 fn catch_up_bytes(request: &Request) -> usize {
-    let committed = request.entries.iter().filter(|it| Some(it.log_id) <= request.leader_commit);
-    committed
-        .map(|it| if let EntryPayload::Normal(it) = &it.payload { it.0.len() } else { 0 })
-        .sum()
+    let term = request.vote.leader_id().term;
+    let old = request.entries.iter().filter(|entry| match request.leader_commit {
+        Some(committed) => entry.log_id <= committed,
+        None => entry.log_id.committed_leader_id().term < term,
+    });
+
+    old.map(|it| if let EntryPayload::Normal(it) = &it.payload { it.0.len() } else { 0 }).sum()
 }
