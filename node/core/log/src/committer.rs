@@ -264,9 +264,13 @@ impl Committer {
     }
 
     /// Whether the segment has room for this block and a footer. An empty segment accepts a block
-    /// of any size.
+    /// of any size, and a bad one accepts none.
     fn fits(&self, active: &Writer, block_bytes: u64, frames: usize) -> bool {
         let state = self.shared.state.lock();
+        if state.bad_segments.contains(&active.header.sequence) {
+            return false;
+        }
+
         let account = state.segments.get(&active.header.sequence);
         let footer = account.map_or(0, |account| account.footer_bytes_about(frames));
 

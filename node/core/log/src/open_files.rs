@@ -10,10 +10,11 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tristream_base::disk::{Disk, File, Open};
 
-use super::segment;
+use super::segment::{self, footer};
 
 /// Most files that are kept open.
 const OPEN_MAX: usize = 64;
@@ -32,11 +33,29 @@ struct State {
     /// because the pool checks a handle's reference count for readers, and would miss those of a
     /// second handle.
     lent: BTreeMap<u64, Weak<dyn File>>,
+    /// The footers that were rebuilt because the disk could not read them.
+    footers: BTreeMap<u64, KeptFooter>,
     /// Segments that compaction is removing.
     leaving: BTreeSet<u64>,
     /// How many segments have left.
     departures: u64,
     uses: u64,
+}
+
+/// A footer in memory, without its trailer.
+#[derive(Clone)]
+pub(super) struct KeptFooter {
+    offset: u64,
+    bytes: Bytes,
+}
+
+impl KeptFooter {
+    /// This range of the file, if it lies within the footer.
+    pub(super) fn get(&self, offset: u64, len: usize) -> Option<Bytes> {
+        let from = usize::try_from(offset.checked_sub(self.offset)?).ok()?;
+        let to = from.checked_add(len)?;
+        (to <= self.bytes.len()).then(|| self.bytes.slice(from..to))
+    }
 }
 
 impl Files {
@@ -72,6 +91,17 @@ impl Files {
         }
     }
 
+    /// Keeps the footer of a segment in memory, until the segment is removed.
+    pub(super) fn keep_footer(&self, sequence: u64, encoded: &footer::Encoded) {
+        let kept = KeptFooter { offset: encoded.trailer.blocks_end, bytes: encoded.footer.clone() };
+        self.state.lock().footers.insert(sequence, kept);
+    }
+
+    /// The footer of a segment, if it is kept in memory.
+    pub(super) fn footer(&self, sequence: u64) -> Option<KeptFooter> {
+        self.state.lock().footers.get(&sequence).cloned()
+    }
+
     fn open(&self, sequence: u64) -> io::Result<Arc<dyn File>> {
         self.disk.open(&segment::path(&self.dir, sequence), Open::Existing)
     }
@@ -91,6 +121,7 @@ impl Files {
     pub(super) fn left(&self, sequence: u64) {
         let mut state = self.state.lock();
         state.leaving.remove(&sequence);
+        state.footers.remove(&sequence);
         state.departures += 1;
     }
 }

@@ -179,6 +179,20 @@ impl Pool {
         self.shared.is_bulk()
     }
 
+    /// Removes a segment durably, with its file.
+    pub(super) async fn discard(&self, path: &Path, mut file: Arc<dyn File>) -> io::Result<()> {
+        let unused = Arc::get_mut(&mut file).is_some();
+        self.shared.disk.remove(path)?;
+        self.shared.disk.sync_dir(&self.shared.dir).await?;
+
+        if unused {
+            // Closing the file would free its blocks on this thread, and stall other tasks for a
+            // tenth of a second. After an error, the close still frees them.
+            let _ = file.set_len(0).await;
+        }
+        Ok(())
+    }
+
     /// Removes a segment durably. Its file becomes a ready one if it has the right length, the pool
     /// has room, and no reader holds `file`: a reader would see the bytes change.
     ///
@@ -192,16 +206,7 @@ impl Pool {
         } else {
             None
         };
-        let Some(coming) = coming else {
-            shared.disk.remove(path)?;
-            shared.disk.sync_dir(&shared.dir).await?;
-            if unused {
-                // Closing the file would free its blocks on this thread, and stall other tasks for
-                // a tenth of a second. After an error, the close still frees them.
-                let _ = file.set_len(0).await;
-            }
-            return Ok(());
-        };
+        let Some(coming) = coming else { return self.discard(path, file).await };
         let free = shared.path("free", coming.number);
         shared.disk.rename(path, &free)?;
         // The removal of the segment's old name must be durable before the file is overwritten.

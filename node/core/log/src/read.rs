@@ -242,7 +242,9 @@ impl Shared {
             Ok(file) => {
                 let health = self.read_health.clone();
                 let metrics = self.metrics.clone();
-                Ok(Some(std::sync::Arc::new(watched::Watched { file, segment, health, metrics })))
+                let footer = self.files.footer(segment);
+                let watched = watched::Watched { file, segment, footer, health, metrics };
+                Ok(Some(std::sync::Arc::new(watched)))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if self.state.lock().segments.contains_key(&segment) {

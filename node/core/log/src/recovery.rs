@@ -24,6 +24,7 @@ mod rebuild;
 mod replay;
 mod tail;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -53,8 +54,10 @@ pub(super) struct Survey {
     log: Option<u64>,
     last_sequence: u64,
     replay: Replay,
-    /// Footers to write again, because they were damaged or never written.
+    /// Footers to write again, because they were damaged, unreadable or never written.
     lost: Vec<(u64, footer::Encoded)>,
+    /// The segments whose footers were unreadable.
+    bad_segments: BTreeSet<u64>,
     /// Segments that `recover` must remove, because a rewritten segment replaces them or they were
     /// dropped.
     replaced: Vec<u64>,
@@ -115,6 +118,7 @@ pub(super) async fn survey(
         last_sequence,
         replay: Replay::default(),
         lost: Vec::new(),
+        bad_segments: BTreeSet::new(),
         replaced,
         used_again,
         dropped_batches: DroppedBatches::default(),
@@ -163,6 +167,7 @@ impl Survey {
         self.proven = 0;
         self.torn = false;
         self.lost.clear();
+        self.bad_segments.clear();
         self.unproven.clear();
     }
 
@@ -242,6 +247,9 @@ impl Survey {
         self.replay.faulty(&loaded.faulty, &loaded.directory);
         self.replay.segments.insert(header.sequence, account);
         self.lost.extend(loaded.lost.map(|encoded| (header.sequence, encoded)));
+        if loaded.extent.failed_read.is_some() {
+            self.bad_segments.insert(header.sequence);
+        }
         Ok(loaded.extent)
     }
 
@@ -318,6 +326,7 @@ impl Survey {
 
         let mut state = self.replay.finish()?;
         state.next_segment = next_segment;
+        state.bad_segments = self.bad_segments;
         report(&state, metrics);
         Ok(Recovered { log, files: self.files, state, active, next_batch })
     }
@@ -341,6 +350,14 @@ impl Survey {
             let written_bytes = segment_writer::write_footer(&*file, encoded).await?;
             metrics.observe_log_footer(written_bytes);
             file.sync().await?;
+
+            // A write does not mend every bad sector.
+            if self.bad_segments.contains(sequence) {
+                self.files.keep_footer(*sequence, encoded);
+                metrics.observe_footer_repaired();
+                let segment = segment::name(*sequence);
+                tracing::warn!(segment, "rebuilt the unreadable footer of a log segment");
+            }
         }
         Ok(())
     }

@@ -96,12 +96,18 @@ impl Shared {
     pub(super) async fn repair(&self, group: GroupId, entry: Entry) -> io::Result<()> {
         let room = self.room_for(entry.payload.len()).await?;
         let (durable, answer) = oneshot::channel();
+        let index = entry.id.index;
         let frame = Frame::repair(group, entry);
         {
             let mut state = self.state.lock();
             if !check_repair(&mut state, group, &frame)? {
                 return Ok(());
             }
+
+            // The committer ends a bad segment before it writes this repair.
+            let bad_segment = segment_to_replace(&state, group, index);
+            state.bad_segments.extend(bad_segment);
+
             let frames = vec![(state.ticket(), frame)];
             let done = Done::new(Box::new(move |result| {
                 // The caller may have stopped waiting.
@@ -153,8 +159,7 @@ impl Shared {
 
         let Some(directory) = unless_cut_off(self.scan_again(&header, len).await)?.flatten() else {
             // If the footer could not be read, report the disk's error.
-            intact?;
-            return Err(footer::lost(&header));
+            return Err(intact.err().unwrap_or_else(|| footer::lost(&header)));
         };
         let encoded = footer::encode(&header, &directory, len, last_batch);
         let written = async {
@@ -166,10 +171,20 @@ impl Shared {
         // The new footer may list different checkpoints than the old one, because recovery leaves
         // out damaged ones. Its sections may therefore have moved, so store the new trailer. Each
         // entry keeps its row in the table.
-        if let Some(segment) = self.state.lock().segments.get_mut(&sequence) {
+        let mut state = self.state.lock();
+        if let Some(segment) = state.segments.get_mut(&sequence) {
             segment.stage = Stage::Sealed(encoded.trailer);
             segment.is_footer_rebuilt = true;
+
+            // A write does not mend every bad sector.
+            if intact.is_err() {
+                self.files.keep_footer(sequence, &encoded);
+                state.bad_segments.insert(sequence);
+                self.compaction.notify_one();
+            }
         }
+        drop(state);
+
         self.metrics.observe_footer_repaired();
         tracing::warn!(segment = name(sequence), "rewrote the damaged footer of a log segment");
         Ok(true)
@@ -256,6 +271,19 @@ pub(super) fn lies_at(state: &State, group: GroupId, id: EntryId, place: Place) 
                     .is_some_and(|segment| matches!(segment.stage, Stage::Sealed(_)))
         }),
     }
+}
+
+/// The segment of an entry whose bytes would stop a scan: they are unreadable, or lack their head.
+/// A scan passes over a damaged payload.
+fn segment_to_replace(state: &State, group: GroupId, index: u64) -> Option<u64> {
+    let known = state.groups.get(&group)?;
+    let has_intact_head = known.faulty.get(&index).is_some_and(Option::is_some);
+    if has_intact_head {
+        return None;
+    }
+
+    let place = known.place(index).map(|place| place.segment);
+    place.or_else(|| Some(known.run(index)?.segment))
 }
 
 /// Whether the entry in this frame is faulty or unreadable here; an error when the frame holds

@@ -66,6 +66,8 @@ pub(super) struct Scanner {
     pub(super) at: u64,
     window: Bytes,
     window_at: u64,
+    /// The bytes to read at a time. After a failed read, only those that are needed are read.
+    window_bytes: u64,
 }
 
 impl Scanner {
@@ -73,7 +75,17 @@ impl Scanner {
     pub(super) fn new(file: Arc<dyn File>, header: Header, end: u64) -> Scanner {
         let at = super::segment::HEADER_BYTES;
         let prev_crc = Some(header.crc());
-        Scanner { file, header, prev_crc, end, at, window: Bytes::new(), window_at: 0 }
+        let window = Bytes::new();
+        Scanner {
+            file,
+            header,
+            prev_crc,
+            end,
+            at,
+            window,
+            window_at: 0,
+            window_bytes: WINDOW_BYTES,
+        }
     }
 
     /// The next block.
@@ -153,11 +165,23 @@ impl Scanner {
     async fn get(&mut self, at: u64, len: u64) -> io::Result<Bytes> {
         let inside = at >= self.window_at && at + len <= self.window_at + self.window.len() as u64;
         if !inside {
-            let ahead = (self.end - at).min(WINDOW_BYTES);
-            self.window = self.file.read_at(at, len.max(ahead) as usize).await?;
+            self.window = self.read_window(at, len).await?;
             self.window_at = at;
         }
         let from = (at - self.window_at) as usize;
         Ok(self.window.slice(from..from + len as usize))
+    }
+
+    /// Reads at least `len` bytes. A bad sector after those must not fail the scan, because it may
+    /// lie beyond the last block.
+    async fn read_window(&mut self, at: u64, len: u64) -> io::Result<Bytes> {
+        let ahead = (self.end - at).min(self.window_bytes);
+        if ahead > len {
+            match self.file.read_at(at, ahead as usize).await {
+                Ok(window) => return Ok(window),
+                Err(_) => self.window_bytes = 0,
+            }
+        }
+        self.file.read_at(at, len as usize).await
     }
 }

@@ -88,6 +88,8 @@ pub(super) struct State {
     pub(super) segments: BTreeMap<u64, Segment>,
     /// The segments that compaction has begun to drop, so that their files may be gone.
     pub(super) dropping: BTreeSet<u64>,
+    /// The segments with bytes that could not be read, and have been replaced.
+    pub(super) bad_segments: BTreeSet<u64>,
     /// Maps a segment that compaction has replaced to its replacement, while queued writes that
     /// remove entries still refer to the old segment.
     pub(super) rewritten: BTreeMap<u64, u64>,

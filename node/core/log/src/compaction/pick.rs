@@ -19,7 +19,7 @@ use tristream_base::invariant;
 use tristream_proto::domain::GroupId;
 
 use super::rewrite::rewrite_now;
-use super::{pressure, relocate, rewrite};
+use super::{bad_segments, pressure, relocate, rewrite};
 use crate::frame::{Frame, What};
 use crate::group::{Dying, keep};
 use crate::segment::footer::Trailer;
@@ -44,6 +44,8 @@ pub(crate) enum Step {
     Drop(Vec<u64>),
     /// Rewrite these adjacent segments into one.
     Rewrite(Vec<u64>),
+    /// Replace this bad segment.
+    Replace(u64),
 }
 
 /// Compacts until no step is left.
@@ -66,6 +68,10 @@ pub(super) async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
                     // The next step drops the others without them.
                     postpone(&mut shared.state.lock(), &unreadable);
                 }
+            }
+            Some(Step::Replace(sequence)) => {
+                done.insert(sequence);
+                bad_segments::replace(shared, sequence).await?;
             }
             Some(Step::Rewrite(segments)) if shared.pool.low().is_none() => {
                 done.extend(segments.iter().copied());
@@ -93,7 +99,7 @@ pub(super) async fn compact(shared: &Arc<Shared>) -> io::Result<()> {
     Ok(())
 }
 
-fn postpone(state: &mut State, segments: &BTreeSet<u64>) {
+pub(super) fn postpone(state: &mut State, segments: &BTreeSet<u64>) {
     for sequence in segments {
         if let Some(known) = state.segments.get_mut(sequence) {
             known.is_postponed = true;
@@ -149,6 +155,12 @@ pub(crate) fn plan(state: &State, done: &BTreeSet<u64>, config: &crate::Config) 
     if config.rewrite_bytes_per_second == 0 {
         return None;
     }
+
+    let mut bad = state.bad_segments.iter().filter_map(|sequence| state.segments.get(sequence));
+    if let Some(known) = bad.find(ready) {
+        return Some(Step::Replace(known.header.sequence));
+    }
+
     let adjacent: Vec<Option<&Segment>> =
         order.iter().map(|sequence| state.segments.get(sequence).filter(ready)).collect();
     let mostly_dead = adjacent
@@ -327,7 +339,12 @@ async fn record_dropped(
 pub(super) async fn remove(shared: &Shared, sequence: u64) -> io::Result<()> {
     let path = segment::path(&shared.config.dir, sequence);
     let file = shared.files.take(sequence)?;
-    let given = shared.pool.give(&path, file).await;
+    let is_bad = shared.state.lock().bad_segments.remove(&sequence);
+    let given = if is_bad {
+        shared.pool.discard(&path, file).await
+    } else {
+        shared.pool.give(&path, file).await
+    };
     shared.files.left(sequence);
     given?;
     tracing::debug!(segment = sequence, "log segment dropped");

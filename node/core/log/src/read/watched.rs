@@ -18,6 +18,7 @@ use tristream_base::disk::File;
 use tristream_base::metrics::Metrics;
 
 use crate::Shared;
+use crate::open_files::KeptFooter;
 
 /// A read that takes this long is considered to hang.
 const HANG_TIME: Duration = Duration::from_secs(2);
@@ -126,6 +127,8 @@ fn disk_error(read: &io::Result<Bytes>) -> Option<&io::Error> {
 pub(super) struct Watched {
     pub(super) file: Arc<dyn File>,
     pub(super) segment: u64,
+    /// Takes the place of the footer on the disk.
+    pub(super) footer: Option<KeptFooter>,
     pub(super) health: Arc<Health>,
     pub(super) metrics: Arc<Metrics>,
 }
@@ -163,6 +166,10 @@ impl File for Watched {
 
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         Box::pin(async move {
+            if let Some(bytes) = self.footer.as_ref().and_then(|footer| footer.get(offset, len)) {
+                return Ok(bytes);
+            }
+
             let range = offset..offset.saturating_add(len as u64);
             let read = self.timed(range.clone(), self.file.read_at(offset, len)).await;
             self.note(range, &read);

@@ -27,6 +27,8 @@ pub(super) struct Extent {
     pub(super) upto: u64,
     /// The offset at which damage stopped the scan, if any.
     pub(super) damaged_at: Option<u64>,
+    /// Why the footer could not be read, if the disk has failed.
+    pub(super) failed_read: Option<String>,
 }
 
 /// A full segment as it was read.
@@ -156,6 +158,11 @@ pub(super) fn check_extents(
     let mut before = None::<&Extent>;
     for extent in extents {
         if !dropped_batches.covers(reached, extent.follows) {
+            // The footer might have had these batches, so nothing proves damage.
+            if let Some(why) = before.and_then(|before| before.failed_read.clone()) {
+                return Err(io::Error::other(why));
+            }
+
             let batch = reached + 1;
             let why = match before.and_then(|before| before.damaged_at.map(|at| (before, at))) {
                 Some((before, at)) => unreadable(before.sequence, at, batch),
@@ -182,21 +189,45 @@ pub(super) fn unreadable(sequence: u64, at: u64, batch: u64) -> String {
     )
 }
 
-/// Reads a full segment from its footer. If the footer is missing or damaged, scans the blocks up
-/// to the batch `bound`.
+/// Reads a full segment from its footer. If the footer is missing, damaged or unreadable, scans the
+/// blocks up to the batch `bound`.
 pub(super) async fn load(
     file: &Arc<dyn File>,
     header: &Header,
     bound: Option<u64>,
 ) -> io::Result<Loaded> {
-    if let Some(trailer) = Trailer::read(&**file, header).await?
-        && let Some(directory) = trailer.read_directory(&**file, header).await?
-    {
-        let extent = extent(header, trailer.last_batch, None);
-        let faulty = Faulty::new();
-        return Ok(Loaded { directory, trailer, extent, lost: None, faulty });
+    let trailer = match Trailer::read(&**file, header).await {
+        Ok(Some(trailer)) => trailer,
+        Ok(None) => return scan(file, header, bound).await,
+        Err(error) => return scan_instead(file, header, bound, error).await,
+    };
+
+    match trailer.read_directory(&**file, header).await {
+        Ok(Some(directory)) => {
+            let extent = extent(header, trailer.last_batch, None);
+            Ok(Loaded { directory, trailer, extent, lost: None, faulty: Faulty::new() })
+        }
+        Ok(None) => scan(file, header, bound).await,
+        // This bound keeps the scan from reading the footer as a further block.
+        Err(error) => scan_instead(file, header, Some(trailer.last_batch), error).await,
     }
-    scan(file, header, bound).await
+}
+
+/// Scans a segment because reading its footer has failed with `error`.
+async fn scan_instead(
+    file: &Arc<dyn File>,
+    header: &Header,
+    bound: Option<u64>,
+    error: io::Error,
+) -> io::Result<Loaded> {
+    let mut loaded = match scan(file, header, bound).await {
+        // With the footer, the damage might only have made some entries faulty.
+        Err(damage) if damage.kind() == io::ErrorKind::InvalidData => return Err(error),
+        loaded => loaded?,
+    };
+
+    loaded.extent.failed_read = Some(error.to_string());
+    Ok(loaded)
 }
 
 async fn scan(file: &Arc<dyn File>, header: &Header, bound: Option<u64>) -> io::Result<Loaded> {
@@ -232,7 +263,13 @@ async fn scan(file: &Arc<dyn File>, header: &Header, bound: Option<u64>) -> io::
 }
 
 fn extent(header: &Header, upto: u64, damaged_at: Option<u64>) -> Extent {
-    Extent { sequence: header.sequence, follows: header.follows, upto, damaged_at }
+    Extent {
+        sequence: header.sequence,
+        follows: header.follows,
+        upto,
+        damaged_at,
+        failed_read: None,
+    }
 }
 
 /// Adds a frame to the directory, and also to `faulty` if it is an entry with a damaged payload.
@@ -258,7 +295,7 @@ mod tests {
     use super::*;
 
     fn extent(sequence: u64, follows: u64, upto: u64) -> Extent {
-        Extent { sequence, follows, upto, damaged_at: None }
+        Extent { sequence, follows, upto, damaged_at: None, failed_read: None }
     }
 
     #[test]

@@ -84,6 +84,7 @@ pub(super) async fn read(
         follows: header.follows,
         upto: proven,
         damaged_at: None,
+        failed_read: None,
     };
     replay.segments.insert(header.sequence, full(account));
     Ok(Tail { extent, unproven, torn })

@@ -8,14 +8,14 @@ use super::segment::ALIGN_BYTES;
 use super::segment::footer::offset_of;
 use super::*;
 
-const GROUP: GroupId = GroupId(7);
+pub(super) const GROUP: GroupId = GroupId(7);
 
-fn large(term: u64, index: u64) -> Entry {
+pub(super) fn large(term: u64, index: u64) -> Entry {
     Entry { payload: vec![index as u8; 1000].into(), ..entry(term, index) }
 }
 
 /// A log with several sealed segments, which reads come from; nothing is rewritten.
-async fn sealed_log(bench: &mut Bench, count: u64) -> Log {
+pub(super) async fn sealed_log(bench: &mut Bench, count: u64) -> Log {
     bench.config.segment_bytes = 10 * ALIGN_BYTES;
     bench.config.tail_bytes = 0;
     bench.config.rewrite_bytes_per_second = 0;
