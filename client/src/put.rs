@@ -193,6 +193,7 @@ async fn put_once(
         deadline_ms: u32::try_from(limits.deadline.as_millis()).unwrap_or(u32::MAX).max(1),
         takes_part: false,
         throttles_new: false,
+        transfer_ms: 0,
     };
     let request = Request::new(convert::Put::encode(&request, records));
 

@@ -7,7 +7,18 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from . import disks, http2, networks, pairwise, resends, shared_disks, strain, sweeps
+from . import (
+    disks,
+    http2,
+    networks,
+    pairwise,
+    resends,
+    sectors,
+    shared_disks,
+    storage_keys,
+    strain,
+    sweeps,
+)
 from .faults import EXITS, Fault, Injected, backlog, cut
 from .offered import GRACE, HEALTHY
 
@@ -294,6 +305,23 @@ def of_shared_disks() -> Iterator[Cell]:
             yield cell
 
 
+def of_sectors_and_keys() -> Iterator[Cell]:
+    for zones, count in (("one", 1), ("all", 3)):
+        cell = partial(Cell, may_exit=True, node_flags=())
+        if count > 1:
+            cell = partial(cell, flawless=(), serving=())
+
+        shimmed = partial(cell, wrap=disks.with_shim, wrapped=count)
+        records = partial(sectors.under_records, count)
+        footers = partial(sectors.in_footers, count)
+        yield shimmed(f"sectors/record-{zones}", records, settings=sectors.SETTINGS)
+        yield shimmed(f"sectors/footer-{zones}", footers, settings=sectors.SMALL_SEGMENTS)
+
+        keyless = partial(storage_keys.missing, count)
+        keyed = partial(cell, wrap=storage_keys.with_key, wrapped=3)
+        yield keyed(f"keys/missing-{zones}", keyless, seconds=15)
+
+
 def of_clients() -> Iterator[Cell]:
     for kind, balancer in itertools.product(
         ("kill", "pause", "partition", "stop"), ("up", "haproxy")
@@ -335,6 +363,7 @@ GROUPS = (
     bandwidths,
     of_disks,
     of_shared_disks,
+    of_sectors_and_keys,
     of_clients,
     of_resends,
 )

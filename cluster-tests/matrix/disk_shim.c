@@ -1,5 +1,6 @@
 // Makes the system calls of a node fail or hang, as the file `disk-fault` in its working directory
-// says. disks.py compiles it, and loads it with LD_PRELOAD.
+// says, and its reads of the sectors in `disk-bad-sectors` fail. disks.py compiles it, and loads it
+// with LD_PRELOAD.
 
 #define _GNU_SOURCE
 #include <errno.h>
@@ -13,6 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <ucontext.h>
 #include <unistd.h>
@@ -38,7 +40,29 @@ static int fails(const char *calls) {
     return 1;
 }
 
+// If a read touches a bad sector, sets errno and returns true. Each line has an inode and an offset.
+static int is_bad(int file, size_t count, off64_t offset) {
+    FILE *list = fopen("disk-bad-sectors", "r");
+    if (!list) return 0;
+
+    struct stat status = {};
+    fstat(file, &status);
+
+    int touches = 0;
+    ino_t inode;
+    off64_t sector;
+    while (fscanf(list, "%lu %ld", &inode, &sector) == 2) {
+        int overlaps = offset < sector + 512 && sector < offset + (off64_t)count;
+        touches |= inode == status.st_ino && overlaps;
+    }
+    fclose(list);
+
+    if (touches) errno = EIO;
+    return touches;
+}
+
 ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
+    if (is_bad(file, count, offset)) return -1;
     return fails("reads") ? -1 : syscall(SYS_pread64, file, bytes, count, offset);
 }
 

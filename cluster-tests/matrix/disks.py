@@ -11,7 +11,6 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
-import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from urllib3.exceptions import HTTPError
@@ -65,10 +64,7 @@ def shimmed(fault: str) -> Iterator[None]:
 
 def impatient_sdk(node: Node) -> Any:
     """A client that makes one attempt, so that no retry hides a failure."""
-    config = Config(retries={"total_max_attempts": 1}, read_timeout=8)
-    keys = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
-    url = f"http://{node.api}"
-    return boto3.client("kinesis", "us-east-1", endpoint_url=url, config=config, **keys)
+    return sdk_at(node, Config(retries={"total_max_attempts": 1}, read_timeout=8))
 
 
 def exits(node: Node) -> int:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import boto3
+from botocore.config import Config
 
 from .clients import STREAM
 from .cluster import BALANCERS, Node, run, wait, within
@@ -27,9 +28,10 @@ SMALL_ONLY = "tbf rate 100mbit burst 1400 limit 1mb"
 TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 
 
-def sdk_at(node: Node) -> Any:
+def sdk_at(node: Node, config: Config | None = None) -> Any:
     keys = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
-    return boto3.client("kinesis", "us-east-1", endpoint_url=f"http://{node.api}", **keys)
+    url = f"http://{node.api}"
+    return boto3.client("kinesis", "us-east-1", endpoint_url=url, config=config, **keys)
 
 
 def create(sdk: Any, name: str, shards: int) -> None:

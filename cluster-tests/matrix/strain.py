@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from .cluster import Node, run, wait
@@ -23,6 +24,7 @@ from .networks import cables, create, same_leaders, sdk_at
 
 STREAM = "strain"
 SHARD = "shardId-000000000000"
+PUT_BYTES_MAX = 10 * 2**20
 PERIOD_MICROS, QUOTA_MICROS = 100_000, 2000
 
 
@@ -35,6 +37,11 @@ def put(sdk: Any, size: int, key: str = "k", shard_of_3: int = 0) -> None:
     sdk.put_record(
         StreamName=STREAM, PartitionKey=key, ExplicitHashKey=place, Data=os.urandom(size)
     )
+
+
+def arn_of(sdk: Any) -> str:
+    summary = sdk.describe_stream_summary(StreamName=STREAM)["StreamDescriptionSummary"]
+    return str(summary["StreamARN"])
 
 
 def read_keys(sdk: Any) -> list[str]:
@@ -140,14 +147,19 @@ def forgotten_connections(scene: Scene) -> Iterator[None]:
 
 @contextmanager
 def large_put(scene: Scene) -> Iterator[None]:
-    """At 10 Mbit/s, a put of 4 MB succeeds at every node, and is stored once."""
+    """At 10 Mbit/s, the largest puts succeed at every node without a retry, and are stored once."""
     sdk, sent = sdk_at(scene.one), []
     create(sdk, STREAM, 1)
+    sdk.update_max_record_size(StreamARN=arn_of(sdk), MaxRecordSizeInKiB=PUT_BYTES_MAX // 1024)
+
     with cables(scene, link(10)):
-        for node in scene.cluster.nodes:
-            keys = [f"{node.name}/{number}" for number in range(4)]
-            records = [{"PartitionKey": key, "Data": os.urandom(10**6)} for key in keys]
-            response = sdk_at(node).put_records(StreamName=STREAM, Records=records)
+        for node, count in itertools.product(scene.cluster.nodes, (1, 10)):
+            keys = [f"{node.name}/{count}/{number}" for number in range(count)]
+            size = PUT_BYTES_MAX // count - len(keys[0])
+            records = [{"PartitionKey": key, "Data": os.urandom(size)} for key in keys]
+
+            once = sdk_at(node, Config(retries={"total_max_attempts": 1}))
+            response = once.put_records(StreamName=STREAM, Records=records)
             if response["FailedRecordCount"]:
                 raise RuntimeError(f"records failed at {node.name}: {response['Records']}")
             sent += keys

@@ -24,6 +24,7 @@ from harness import (
     to_s3,
     wait,
 )
+from test_errors import put
 from test_roles import allow, create, role
 
 S3 = "S3DestinationConfiguration"
@@ -141,6 +142,16 @@ def test_a_channel_is_described_updated_tagged_listed_and_deleted(o):
     assert summary()["ChannelCount"] == 0
     api.delete_channel(ChannelARN=start(api, settings("life"))[0])
     api.delete_stream(StreamName="life")
+
+
+def test_a_deleted_channel_has_delivered_its_open_period(o):
+    on_demand(o, "closed")
+    arn, _ = start(o.kinesis, settings("closed", seconds=900))
+    put(o, "closed", numbered(40))
+
+    o.kinesis.delete_channel(ChannelARN=arn)
+
+    assert ns(o.rows("closed", 40)) == [*range(40)]
 
 
 def test_a_refusal_names_its_cause(c):

@@ -111,7 +111,7 @@ SKIPS = {
     "sieve": ("IF NEW.n <> 1 THEN RETURN NEW; END IF", "02", 1, "Redshift.LoadError"),
     "routed": ("INSERT INTO routed_child SELECT NEW.n", "012", 0, None),
     "gap": ("INSERT INTO gap_child SELECT NEW.n WHERE NEW.n <> 1", "02", 1, "Redshift.LoadError"),
-    "moved": ("INSERT INTO moved_other SELECT NEW.n", "012", 0, "Redshift.RowsSkipped"),
+    "moved": ("INSERT INTO moved_other SELECT NEW.n", "012", 3, "Redshift.LoadError"),
 }
 # The rows that are slow for a while, and the size of the batch. `turns` counts the trigger's calls.
 SLOW = {

@@ -12,7 +12,6 @@ import pytest
 
 from harness import HERE, Cluster, ns, numbered, parse, processors, to_s3, wait
 from queues import Queue, numbers
-from test_channels import on_demand, settings, start
 from test_errors import put
 from test_remedies import held, update
 from test_rotations import append
@@ -195,16 +194,6 @@ def test_a_record_that_crashes_its_worker_dies_alone(o, receives):
             queue.release(records)
     queue.has(o, waiting=0, in_flight=0, dead=len(bad), seconds=10)
     assert numbers(queue.take(len(bad), "dead_letter_queue")) == bad
-
-
-def test_a_channel_is_replaced_without_a_gap(o):
-    on_demand(o, "replaced")
-    old, _ = start(o.kinesis, settings("replaced", seconds=900))
-    put(o, "replaced", numbered(40))
-    o.kinesis.delete_channel(ChannelARN=old)
-    _, group = start(o.kinesis, settings("successor", "replaced"))
-    shell(o, block("guides/channels", "group seek"), GROUP=group)
-    assert ns(o.rows("successor", 40)) == [*range(40)]
 
 
 def test_a_blocking_record_is_skipped(o):

@@ -355,6 +355,9 @@ pub struct PutRequest {
     /// The leader throttles the put, unless it has seen an earlier attempt.
     #[prost(bool, tag = "9")]
     pub throttles_new: bool,
+    /// Milliseconds by which the leader may extend the deadline while it is sending to the other replicas.
+    #[prost(uint32, tag = "10")]
+    pub transfer_ms: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutResponse {
@@ -758,6 +761,10 @@ pub enum WarningKind {
     StoppedReplica = 4,
     /// Replicas that should move have no node to go to.
     StuckReplicas = 5,
+    /// It lacks a storage key that another replica has, and so is not whole.
+    MissingKey = 6,
+    /// The authority of its TLS port is about to change.
+    NewAuthority = 7,
 }
 impl WarningKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -772,6 +779,8 @@ impl WarningKind {
             Self::StalledDisk => "WARNING_KIND_STALLED_DISK",
             Self::StoppedReplica => "WARNING_KIND_STOPPED_REPLICA",
             Self::StuckReplicas => "WARNING_KIND_STUCK_REPLICAS",
+            Self::MissingKey => "WARNING_KIND_MISSING_KEY",
+            Self::NewAuthority => "WARNING_KIND_NEW_AUTHORITY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -783,6 +792,8 @@ impl WarningKind {
             "WARNING_KIND_STALLED_DISK" => Some(Self::StalledDisk),
             "WARNING_KIND_STOPPED_REPLICA" => Some(Self::StoppedReplica),
             "WARNING_KIND_STUCK_REPLICAS" => Some(Self::StuckReplicas),
+            "WARNING_KIND_MISSING_KEY" => Some(Self::MissingKey),
+            "WARNING_KIND_NEW_AUTHORITY" => Some(Self::NewAuthority),
             _ => None,
         }
     }
@@ -3566,6 +3577,9 @@ pub struct Posture {
     /// The IDs of its storage keys.
     #[prost(string, repeated, tag = "9")]
     pub storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether those keys are local: they were generated, or lie in the secrets directory, so nobody may have a copy.
+    #[prost(bool, tag = "10")]
+    pub has_local_storage_keys: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefusedCalls {
@@ -3621,7 +3635,7 @@ pub struct SetSecretsRequest {
 pub struct EnforceRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeAccessRequest {
-    #[prost(oneof = "change_access_request::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "change_access_request::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub change: ::core::option::Option<change_access_request::Change>,
 }
 /// Nested message and enum types in `ChangeAccessRequest`.
@@ -3649,7 +3663,16 @@ pub mod change_access_request {
         Attach(super::Attachment),
         #[prost(message, tag = "8")]
         Detach(super::Attachment),
+        #[prost(message, tag = "9")]
+        ResumeKeys(super::Resumption),
     }
+}
+/// Resumes the keys that a restore has paused.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Resumption {
+    /// The access key IDs that stay paused, or the names of their users.
+    #[prost(string, repeated, tag = "1")]
+    pub exceptions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewUser {
@@ -3723,6 +3746,9 @@ pub struct AccessKey {
     pub id: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub created_ms: u64,
+    /// A restore has paused it.
+    #[prost(bool, tag = "3")]
+    pub is_paused: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckAccessRequest {
@@ -9540,6 +9566,9 @@ pub struct BackupBeginResponse {
     /// The IDs of the storage keys that a restore needs.
     #[prost(string, repeated, tag = "9")]
     pub storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of them that may exist only on the cluster's disks.
+    #[prost(string, repeated, tag = "10")]
+    pub local_storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupTablesRequest {
@@ -10112,7 +10141,11 @@ pub mod backup_server {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WriteRestorePointRequest {}
+pub struct WriteRestorePointRequest {
+    /// Whether this point and all later ones hold the storage keys that they need. If absent, the last choice stays.
+    #[prost(bool, optional, tag = "1")]
+    pub includes_storage_keys: ::core::option::Option<bool>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WriteRestorePointResponse {
     #[prost(string, tag = "1")]
@@ -10131,6 +10164,13 @@ pub struct WriteRestorePointResponse {
     /// The IDs of the storage keys that a restore needs.
     #[prost(string, repeated, tag = "7")]
     pub storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of them that may exist only on the cluster's disks, and those that the point holds.
+    #[prost(string, repeated, tag = "8")]
+    pub local_storage_key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "9")]
+    pub included_storage_key_ids: ::prost::alloc::vec::Vec<
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CutShardsRequest {
@@ -10248,6 +10288,9 @@ pub struct RestorePoint {
     pub groups: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "6")]
     pub next_group: u64,
+    /// Copies of the storage keys that the records need, each as JSON, if the operator has chosen that.
+    #[prost(string, repeated, tag = "7")]
+    pub storage_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod archive_client {

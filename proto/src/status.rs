@@ -13,7 +13,7 @@ use crate::wire::{
     ArchiveStatus, ClusterStatusResponse, GroupStatus, HealthChange, MoveStatus, NodeStatus,
 };
 
-pub use whole::shortfall;
+pub use whole::{replica_shortfall, shortfall};
 
 /// The status of a cluster, ready to be serialized.
 #[derive(Serialize)]

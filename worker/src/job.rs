@@ -86,7 +86,8 @@ impl Order {
             }
             Plan::Delivery(mut delivery) => {
                 options.batch_bytes_max = delivery.buffer_bytes;
-                options.batch_window = delivery.buffer_time;
+                options.batch_window =
+                    if job.closed.is_some() { Duration::ZERO } else { delivery.buffer_time };
                 options.batch_records_max = usize::MAX;
                 if let Some(channel) = delivery.channel.take() {
                     Arc::new(ChannelWork::new(job, *delivery, channel, settings)?)

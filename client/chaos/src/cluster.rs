@@ -269,7 +269,8 @@ impl Cluster {
 
     /// Has the node write a restore point, for which every acknowledged record must be archived.
     pub(crate) async fn write_point(&self, node: &Node) -> anyhow::Result<()> {
-        let written = Box::pin(request_point(&node.peer, self.client.access().cloned())).await;
+        let access = self.client.access().cloned();
+        let written = Box::pin(request_point(&node.peer, access, Default::default())).await;
         written.map(drop).map_err(|why| anyhow!("no restore point was written: {}", why.message()))
     }
 

@@ -6,6 +6,7 @@
 //! | its files: reading, writing, removing | `backup/directory.rs` |
 //! | whether the cluster continues it; pure | `backup/history.rs` |
 //! | which earlier backups stay; pure | `backup/kept.rs` |
+//! | which storage keys it holds | `backup/keys.rs` |
 //! | the calls to the cluster | `backup/take.rs` |
 //!
 //! `tristream restore` reads a backup through [`Backup`]. Must not know what an entry or a shard's
@@ -14,6 +15,7 @@
 mod directory;
 mod history;
 mod kept;
+mod keys;
 mod manifest;
 mod point;
 mod take;
@@ -32,6 +34,7 @@ use crate::endpoints::Endpoints;
 use crate::{NAME, screen, when};
 use directory::Writer;
 use kept::Kept;
+use keys::{Choice, KeyFlags};
 use manifest::Manifest;
 
 pub use directory::{Backup, Part, lock_for_reading};
@@ -43,6 +46,10 @@ The backup holds all streams with their settings, and every retained record that
 before it began. Run the command again to update it: only new entries are copied, and expired
 records are removed. A deleted stream stays restorable for 24 hours, with `tristream restore
 --before`. An interrupted run leaves the previous backup usable.
+
+If encrypted streams need a storage key that the cluster has generated, the backup holds that key.
+If the key may exist only on the cluster's disks and is not in the backup, the command writes the
+backup and fails, until --storage-key says what to do.
 
 After `tristream recover` or a restore, use a new directory. The earlier backup may hold records that
 the cluster has lost, so the command refuses to update it.
@@ -70,12 +77,15 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    keys: KeyFlags,
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Some(dir) = &args.dir else {
-        return point::run(&args.endpoints, args.json).await.map(|()| ExitCode::SUCCESS);
+        point::run(&args.endpoints, args.keys.storage_key, args.json).await?;
+        return Ok(ExitCode::SUCCESS);
     };
 
     let ((manifest, complete), added_bytes) = if args.verify {
@@ -84,7 +94,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let endpoints = &args.endpoints;
         let access = args.endpoints.access()?;
         let (writer, previous) = Writer::open(dir)?;
-        let taken = take::run(&endpoints.endpoints, access, &writer, previous.as_ref()).await;
+        let earlier_keys = previous.as_ref().map_or(&[][..], |it| &it.storage_keys);
+        let secrets_dir = endpoints.secrets_dir();
+        let keys = |needs: &_| args.keys.gather(needs, earlier_keys, secrets_dir.as_deref());
+        let taken = take::run(&endpoints.endpoints, access, &writer, previous.as_ref(), keys).await;
         let manifest = taken.map_err(|error| match error.downcast_ref() {
             Some(take::Denied(why)) => {
                 anyhow!("access denied: {why} ({})", endpoints.access_advice())
@@ -100,6 +113,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let begun = when::show(manifest.begun);
     let bytes = manifest.bytes();
     let Manifest { cluster, shards, secret_id, storage_key_ids, kept, .. } = &manifest;
+    let included_ids = Vec::from_iter(manifest.storage_keys.iter().map(|copy| copy.id.clone()));
+    let is_key_kept = args.keys.storage_key == Some(Choice::Kept);
+    let missing_ids = if is_key_kept { &[][..] } else { &manifest.missing_storage_key_ids };
 
     if args.json {
         let summary = json!({
@@ -108,6 +124,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             "manifest": manifest.name(),
             "secret_id": secret_id,
             "storage_key_ids": storage_key_ids,
+            "included_storage_key_ids": included_ids,
+            "missing_storage_key_ids": missing_ids,
             "kept": Vec::from_iter(kept.iter().map(|it| {
                 json!({"begun": when::show(it.begun), "until": when::show(it.until), "streams": it.streams})
             })),
@@ -132,7 +150,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ))?;
     }
 
-    remind_of_keys(secret_id.as_ref(), storage_key_ids);
+    keys::remind(secret_id.as_deref(), storage_key_ids, &included_ids);
     for Kept { begun, until, streams, .. } in kept {
         screen::say(format!(
             "Deleted, and restorable until {}: {}. Use `tristream restore {dir} --before {}`.",
@@ -153,16 +171,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         "the backup is partial, and {dir} holds {kept}. Back up again when `tristream status` shows a leader for \
          every group (into a new directory after a recovery), or use this backup with `tristream restore --partial`"
     );
-    Ok(ExitCode::SUCCESS)
-}
 
-fn remind_of_keys(secret_id: Option<&String>, storage_key_ids: &[String]) {
-    if let Some(id) = secret_id {
-        screen::say(format!(
-            "A restore needs the cluster secret {id}, which is not in the backup. Keep a copy in another place."
-        ));
-    }
-    crate::storage_key::remind_of(storage_key_ids);
+    let how = " where the key can be read from --secrets DIR or --storage-key-file FILE";
+    keys::check_none_missing(missing_ids, how)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Names every damaged file on standard error. Returns the newest backup and, if that is partial,

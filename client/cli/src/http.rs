@@ -27,7 +27,7 @@ const TARGET: &str = "x-amz-target";
 pub(crate) struct Port {
     pub(crate) address: String,
     pub(crate) key: Option<Signer>,
-    /// Set if AWS calls need TLS. The node's own pages never do.
+    /// Set if AWS calls and tokens need TLS.
     pub(crate) tls: Option<NodeTls>,
 }
 
@@ -37,13 +37,13 @@ impl Port {
         Port { address, key: client.access().map(Access::signer), tls: None }
     }
 
-    /// Like [`Port::of`], for AWS calls to a node of the cluster that has this `status`.
+    /// Like [`Port::of`], for AWS calls or tokens to a node of the cluster that has this `status`.
     pub(crate) fn for_calls(client: &Client, status: &Status, address: String) -> Port {
         Port { tls: NodeTls::if_required(client, status, &address), ..Port::of(client, address) }
     }
 
     /// Like [`request`], for one of the node's own pages. A request with a bearer token is not
-    /// signed.
+    /// signed, and uses TLS if the cluster requires that.
     pub(crate) async fn request(
         &self,
         mut head: Builder,
@@ -51,6 +51,12 @@ impl Port {
         limits: Limits,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
         let has_token = head.headers_ref().is_some_and(|all| all.contains_key(AUTHORIZATION));
+        if let Some(tls) = &self.tls
+            && has_token
+        {
+            return tls.open(&self.address, limits).await?.send(head, body, limits).await;
+        }
+
         if let Some(key) = self.key.as_ref()
             && !has_token
         {

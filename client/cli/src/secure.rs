@@ -1,8 +1,8 @@
 //! `tristream secure`: secures a running cluster, and rotates its secret.
 //!
 //! Invariants: the secrets directory changes before any node does, so the command can be repeated
-//! after an interruption. A secret travels over unverified TLS only to a node of an open cluster
-//! that has none.
+//! after an interruption. A secret travels over unverified TLS only on loopback, and only to a node
+//! of an open cluster that has none.
 
 mod report;
 mod rules;
@@ -31,8 +31,9 @@ const HELP: &str = "\
 Without a flag, the cluster refuses all calls without a valid key from then on. This cannot be
 undone. No node restarts, and the command can be repeated after an interruption.
 
-The secret is created in --secrets DIR, or in the directory of `tristream up`. A node receives its
-first secret over TLS that cannot be verified yet, so run this on a node or in a trusted network.
+The secret is created in --secrets DIR, or in the directory of `tristream up`. A node cannot be
+verified before it has the secret, so the command sends it only to nodes on loopback. Copy it to the
+`secret_file` of each other node, for which the command waits.
 
 Examples:
   tristream secure --trial --secrets /etc/tristream/secrets
@@ -102,7 +103,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let text = "All nodes of a cluster have this secret, so it is never again sent to an unverified node.\n";
         // The directory may be read-only, if someone else has put the secret there.
         let _ = durable::write(&dir.join(IN_USE), text.as_bytes(), 0o666);
-        advice = report::next_steps(goal, &state, &dir);
+        let authorities = if goal == Goal::Rotated { args.new_authorities().await } else { vec![] };
+        advice = report::next_steps(goal, &state, &dir, &authorities);
     }
 
     screen::line(if args.json {
@@ -140,6 +142,16 @@ impl Args {
         described.map_err(|error| explain(error, endpoints))
     }
 
+    /// What the nodes say whose TLS port is about to get another authority.
+    async fn new_authorities(&self) -> Vec<String> {
+        let Ok(client) = self.endpoints.quick_client() else { return Vec::new() };
+        let nodes = client.cluster_status().await.unwrap_or_default().nodes;
+        nodes
+            .iter()
+            .filter_map(|it| Some(format!("{}: {}", it.name(), it.new_authority()?)))
+            .collect()
+    }
+
     /// Changes the directory and then the nodes, and returns the state that results.
     async fn reach(&self, goal: Goal, dir: &Path, state: &State) -> anyhow::Result<State> {
         let mut secrets = secrets::ensure(dir)?;
@@ -153,6 +165,10 @@ impl Args {
                 format!("cannot send the secret to {}; repeat this command to continue", node.az)
             })?;
         }
+        if state.stage() == Stage::Open {
+            self.wait_for_copies(dir, &secrets).await?;
+        }
+
         let endpoints = &self.endpoints;
         let access = Some(root_access(&secrets)?);
         let client = connect(&endpoints.endpoints, Options::default(), access)?;
@@ -167,18 +183,39 @@ impl Args {
         self.wait(&client, goal, &secrets).await
     }
 
+    /// Waits until the operator has given the secret to the nodes that cannot be sent it.
+    async fn wait_for_copies(&self, dir: &Path, secrets: &Secrets) -> anyhow::Result<()> {
+        let file = dir.join(secrets::SECRET);
+        self.wait_until(async || {
+            Ok(match self.describe(Some(secrets)).await {
+                Ok(state) => rules::missing_copies(&state, &file).map_or(Ok(()), Err),
+                Err(error) => Err(format!("{error:#}")),
+            })
+        })
+        .await
+    }
+
     async fn wait(&self, client: &Client, goal: Goal, secrets: &Secrets) -> anyhow::Result<State> {
+        self.wait_until(async || match client.describe_security().await {
+            Ok(state) => Ok(rules::obstacle(goal, &state, secrets).map_or(Ok(state), Err)),
+            Err(error) if error.is_denied() => Err(explain(error, &self.endpoints)),
+            Err(error) => Ok(Err(error.to_string())),
+        })
+        .await
+    }
+
+    /// Repeats `check` while it returns a reason to wait, and shows each new reason.
+    async fn wait_until<T>(
+        &self,
+        check: impl AsyncFn() -> anyhow::Result<Result<T, String>>,
+    ) -> anyhow::Result<T> {
         let began = Instant::now();
         let limit = when::lasting(self.timeout.as_secs());
         let mut said = String::new();
         loop {
-            let why = match client.describe_security().await {
-                Ok(state) => match rules::obstacle(goal, &state, secrets) {
-                    Some(why) => why,
-                    None => return Ok(state),
-                },
-                Err(error) if error.is_denied() => return Err(explain(error, &self.endpoints)),
-                Err(error) => error.to_string(),
+            let why = match check().await? {
+                Ok(result) => return Ok(result),
+                Err(why) => why,
             };
             if began.elapsed() >= self.timeout {
                 bail!("after {limit}, {why} (see `tristream status`, and repeat this command)");

@@ -106,7 +106,7 @@ async fn jobs(
 type Faults = BTreeMap<String, Vec<String>>;
 
 async fn faults(client: &Client, status: &wire::ClusterStatusResponse) -> Faults {
-    let nodes = status.nodes.iter().map(|node| Node::of(client, node));
+    let nodes = status.nodes.iter().map(|node| Node::of(client, status, node));
     let asked = nodes.map(|node| async move {
         let words = timeout(FAULTS_MAX, fault::active(&node)).await.unwrap_or_default();
         (node.name, words)

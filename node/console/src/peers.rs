@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use http::header::AUTHORIZATION;
 use http::{Request, StatusCode, request};
+use tristream_base::net::connect_to_node;
 use tristream_http::{Limits, request_over, sign};
 
 use super::Console;
@@ -103,8 +105,25 @@ impl Console {
         body: Bytes,
         limit: Duration,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let address = &self.member(zone).kinesis;
+        let member = self.member(zone);
+        let address = &member.kinesis;
+        let guard = &self.parts.guard;
+        let needs_tls = guard.requires_tls() && has_token(&request);
+
+        let connecting = async {
+            let stream = self.parts.net.connect(address).await?;
+            if !needs_tls {
+                return Ok(stream);
+            }
+            Box::pin(connect_to_node(&guard.parts.trust, stream, &member.az)).await
+        };
         let limits = Limits::new(limit, ANSWER_BYTES_MAX);
-        request_over(self.parts.net.connect(address), address, request, body, limits).await
+        request_over(connecting, address, request, body, limits).await
     }
+}
+
+/// Whether a request has a bearer token, which anyone who sees it can use.
+fn has_token(request: &request::Builder) -> bool {
+    let proof = request.headers_ref().and_then(|headers| headers.get(AUTHORIZATION));
+    proof.is_some_and(|proof| proof.as_bytes().starts_with(b"Bearer "))
 }

@@ -164,7 +164,7 @@ impl Keeper {
             if failures == 0 && elapsed < interval && !is_overdue {
                 continue;
             }
-            let failure = self.backups.write_restore_point(&self.archive).await.err();
+            let failure = self.backups.write_restore_point(&self.archive, None).await.err();
             has_written |= failure.is_none();
             failures = if failure.is_some() { failures + 1 } else { 0 };
             // A start or a failover makes a few attempts fail.

@@ -50,7 +50,7 @@ impl Handles {
             admission: Admission { router: router.clone() },
             queues: Queues::new(reads.clone(), tables.clone()),
             monitoring: Monitoring::new(router.clone(), reads.clone(), moves.clone()),
-            backups: Backups::new(router.clone(), tables.clone()),
+            backups: Backups::new(router.clone(), tables.clone(), admin.clone()),
             router,
             reads,
             moves,

@@ -39,7 +39,7 @@ use tristream_base::world::World;
 use tristream_boxed::boxed;
 use tristream_control::founding::{Arrival, ProbeResponder};
 use tristream_operations::securing::{self, Keeper};
-use tristream_security::Secrets;
+use tristream_security::StorageKeys;
 use tristream_services::access::PlainHttp;
 
 use self::listeners::{Acceptors, Addresses, OptionalListeners};
@@ -60,8 +60,9 @@ pub struct Options {
     keyed_proxy: Option<http::Proxies>,
     archive: Option<tristream_archive::Settings>,
     zone_delay: Duration,
-    storage_keys: Option<Secrets>,
+    storage_keys: Option<StorageKeys>,
     allows_plain_http: bool,
+    public_names: Vec<String>,
     founding_refusal: Option<String>,
 }
 
@@ -102,7 +103,7 @@ impl Options {
     }
 
     /// The keys with which a cluster without a secret encrypts streams.
-    pub fn with_storage_keys(self, storage_keys: Option<Secrets>) -> Options {
+    pub fn with_storage_keys(self, storage_keys: Option<StorageKeys>) -> Options {
         Options { storage_keys, ..self }
     }
 
@@ -110,6 +111,11 @@ impl Options {
     /// secured.
     pub fn allowing_plain_http(self, allows_plain_http: bool) -> Options {
         Options { allows_plain_http, ..self }
+    }
+
+    /// Further host names under which an open node shows its metrics and its status.
+    pub fn with_public_names(self, public_names: Vec<String>) -> Options {
+        Options { public_names, ..self }
     }
 
     /// With a reason, the node may only join a cluster, and fails if it turns out to be a founder.
@@ -137,6 +143,7 @@ pub struct Node {
     kinesis: SocketAddr,
     peer: SocketAddr,
     tls: Option<SocketAddr>,
+    certificate: Option<tristream_base::net::Tls>,
     metrics: Arc<Metrics>,
     trust: Trust,
     is_stopping: Arc<AtomicBool>,
@@ -165,6 +172,7 @@ impl Node {
             zone_delay,
             storage_keys,
             allows_plain_http,
+            public_names,
             founding_refusal,
         } = options;
         config.validate()?;
@@ -240,7 +248,7 @@ impl Node {
         let certificate = optional_listeners.certificate.clone();
         let http_ports =
             acceptors.for_http(kinesis_listener, keyed_proxy, optional_listeners, clients_max);
-        if let Some(certificate) = certificate {
+        if let Some(certificate) = certificate.clone() {
             certificate.follow(metrics.clone(), &tasks);
         }
 
@@ -279,8 +287,10 @@ impl Node {
         if !core_only {
             let names = boot.config.nodes.iter().map(|node| node.kinesis.as_str());
             let net = Arc::new(tristream_base::net::KnownNames::new(clients_net, names));
-            server =
-                console::attach(server, &boot, net, true_clock, faults.clone(), processes.clone());
+            // The settings were validated. If they were not, only local pages pass.
+            let origins = boot.config.origins().unwrap_or_default().with_public(&public_names);
+            let slot = console::attach(&boot, net, true_clock, faults.clone(), processes.clone());
+            server = server.with_console(slot, boot.rpc.lag.subscribe(), origins);
         }
         server.open(http_ports, &http_tasks);
 
@@ -294,6 +304,7 @@ impl Node {
             kinesis,
             peer,
             tls,
+            certificate,
             metrics,
             trust,
             is_stopping,
@@ -326,6 +337,13 @@ impl Node {
     /// Address of the port for Kinesis and admin over TLS, if there is one.
     pub fn tls_addr(&self) -> Option<SocketAddr> {
         self.tls
+    }
+
+    /// Reads the files of the TLS port's certificate now, instead of at the next regular check.
+    pub async fn reload_certificate(&self) {
+        if let Some(certificate) = &self.certificate {
+            certificate.reload(&self.metrics).await;
+        }
     }
 
     /// The metrics of the node. They can be read after it has stopped.

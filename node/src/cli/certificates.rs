@@ -2,8 +2,8 @@
 //! it.
 //!
 //! Invariants: the authority's key is never stored. It is random, or else derives from the cluster
-//! secret, so that nodes on different machines share it. Only the owner can read the
-//! certificate's key.
+//! secret, so that nodes on different machines share it. Another secret's authority signs only
+//! after clients were offered both. Only the owner can read the certificate's key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,6 +35,9 @@ const LEFT_DAYS_MIN: u32 = 30;
 const NAMES_FILE: &str = "names.txt";
 /// Exists if the authority derives from the cluster secret, and has the IDs of those secrets.
 const SECRETS_FILE: &str = "secrets.txt";
+const NO_SECRETS_YET: &str = "none yet\n";
+/// The authority in use and the next one, if no rotation has shown clients both.
+const NEXT_AUTHORITY_FILE: &str = "next-ca.pem";
 
 /// What the certificates of a secured cluster have in common.
 pub(super) struct Cluster {
@@ -46,6 +49,13 @@ pub(super) struct Cluster {
 impl Cluster {
     fn secret_ids(&self) -> String {
         self.secrets.all().iter().map(|secret| format!("{}\n", secret.id())).collect()
+    }
+
+    /// Whether a certificate that derives from the secrets with these IDs has missed a whole
+    /// rotation, so that its clients know none of the current authorities.
+    fn has_left_behind(&self, derived_from: &str) -> bool {
+        derived_from != NO_SECRETS_YET
+            && derived_from.lines().all(|id| self.secrets.get(id).is_none())
     }
 }
 
@@ -91,6 +101,8 @@ pub(super) struct Files {
     pub(super) key: PathBuf,
     /// The names for which the certificate must be valid.
     names: Vec<String>,
+    /// What the operator must do because the authority is about to change.
+    pub(super) notice: Option<String>,
 }
 
 impl Files {
@@ -117,6 +129,7 @@ impl Files {
             certificate: dir.join("node.pem"),
             key: dir.join("node.key"),
             names: NAMES.map(str::to_owned).to_vec(),
+            notice: None,
         };
 
         let existed = files.authority.exists();
@@ -129,14 +142,22 @@ impl Files {
             }
         }
 
+        let is_valid = files.check(UnixTime::now()).is_ok();
+        if let (Some(cluster), Some(ids)) = (cluster, &derived_from)
+            && is_valid
+            && cluster.has_left_behind(ids)
+        {
+            return files.offering(&cluster.secrets, &dir.join(NEXT_AUTHORITY_FILE));
+        }
+
         let secret_ids = cluster.map(Cluster::secret_ids);
         let has_other_secrets = secret_ids.is_some() && secret_ids != derived_from;
-        if has_other_secrets || files.check(UnixTime::now()).is_err() {
+        if has_other_secrets || !is_valid {
             // The names go first, because they are not written again once the certificate is valid.
             let names = files.names[NAMES.len()..].iter().map(|name| format!("{name}\n"));
             durable::write(&list, names.collect::<String>().as_bytes(), 0o644)?;
             if cluster.is_some() && !existed {
-                durable::write(&dir.join(SECRETS_FILE), b"none yet\n", 0o644)?;
+                durable::write(&dir.join(SECRETS_FILE), NO_SECRETS_YET.as_bytes(), 0o644)?;
             }
 
             let secrets = cluster.map(|cluster| &cluster.secrets);
@@ -145,12 +166,34 @@ impl Files {
                 durable::write(&dir.join(SECRETS_FILE), ids.as_bytes(), 0o644)?;
             }
             files.check(UnixTime::now()).context("the new certificate is invalid")?;
-            if existed && (cluster.is_none() || has_other_secrets) {
+            if existed && cluster.is_none() {
                 let path = files.authority.display();
                 tracing::warn!("replaced the TLS certificate: clients must trust the new {path}");
             }
         }
+
+        if cluster.is_some_and(|cluster| cluster.secrets.all().len() > 1) {
+            files.notice = Some(format!(
+                "clients of the TLS port must trust the new {} before the old secret is retired",
+                files.authority.display()
+            ));
+        }
         Ok(files)
+    }
+
+    /// Keeps the certificate, and writes its authority and those of `secrets` to `path`.
+    fn offering(mut self, secrets: &Secrets, path: &Path) -> anyhow::Result<Files> {
+        let mut trusted = durable::read(&self.authority)?.unwrap_or_default();
+        trusted.extend(derived_authorities(secrets)?.iter().map(CertifiedIssuer::pem));
+        durable::write(path, trusted.as_bytes(), 0o644)?;
+
+        self.notice = Some(format!(
+            "the authority of the TLS port derives from a retired secret: have the clients trust \
+             {}, and then delete {} and restart the node",
+            path.display(),
+            self.certificate.display()
+        ));
+        Ok(self)
     }
 
     /// Whether a client that trusts the authority takes the certificate, now and for some days.
@@ -183,12 +226,7 @@ impl Files {
         };
 
         // During a rotation, clients are given both authorities, and the older one signs.
-        let mut authorities = Vec::new();
-        for secret in secrets.into_iter().flat_map(Secrets::all) {
-            let (params, key) =
-                authority::of_tls_ports(secret).map_err(anyhow::Error::from_boxed)?;
-            authorities.push(CertifiedIssuer::self_signed(params, key)?);
-        }
+        let mut authorities = secrets.map(derived_authorities).transpose()?.unwrap_or_default();
         if authorities.is_empty() {
             let mut authority = params(&[], "Tristream on this machine")?;
             authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -209,6 +247,18 @@ impl Files {
         durable::write(&self.certificate, node.pem().as_bytes(), 0o644)?;
         durable::write(&self.key, key.serialize_pem().as_bytes(), 0o600)
     }
+}
+
+/// The authority of each secret, the newest first.
+fn derived_authorities(
+    secrets: &Secrets,
+) -> anyhow::Result<Vec<CertifiedIssuer<'static, KeyPair>>> {
+    let mut authorities = Vec::new();
+    for secret in secrets.all() {
+        let (params, key) = authority::of_tls_ports(secret).map_err(anyhow::Error::from_boxed)?;
+        authorities.push(CertifiedIssuer::self_signed(params, key)?);
+    }
+    Ok(authorities)
 }
 
 fn time(now: UnixTime) -> Duration {
@@ -280,6 +330,45 @@ mod tests {
         fs::remove_file(&named.certificate).expect("removed");
         make(&["other.example"]);
         named.check(UnixTime::now()).expect("the new certificate has the earlier names");
+    }
+
+    /// The files of a node that has the secrets made of these bytes, the newest first.
+    fn derived(dir: &Path, bytes: &[u8]) -> Files {
+        let text =
+            String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}").repeat(32) + "\n"));
+        let cluster = Cluster { secrets: Secrets::parse(&text).expect("secrets"), hosts: vec![] };
+        Files::find_or_make_for(Some(&cluster), dir, &[]).expect("made")
+    }
+
+    fn is_trusted(files: &Files, authority: &[u8]) -> bool {
+        let copy = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&copy, authority).expect("written");
+        let client = Files {
+            authority: copy.path().to_owned(),
+            certificate: files.certificate.clone(),
+            key: files.key.clone(),
+            names: files.names.clone(),
+            notice: None,
+        };
+        client.check(UnixTime::now()).is_ok()
+    }
+
+    #[test]
+    fn a_certificate_that_has_missed_a_rotation_stays_until_the_operator_deletes_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [old, ..] = texts(&derived(dir.path(), &[1]));
+
+        let kept = derived(dir.path(), &[2]);
+        let next = fs::read(dir.path().join(NEXT_AUTHORITY_FILE)).expect("offered");
+        assert!(kept.notice.as_ref().is_some_and(|it| it.contains(NEXT_AUTHORITY_FILE)));
+        assert!(is_trusted(&kept, &old));
+        assert!(is_trusted(&kept, &next));
+
+        fs::remove_file(&kept.certificate).expect("removed");
+        let new = derived(dir.path(), &[2]);
+        assert_eq!(new.notice, None);
+        assert!(!is_trusted(&new, &old));
+        assert!(is_trusted(&new, &next));
     }
 
     #[test]

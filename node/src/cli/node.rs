@@ -34,6 +34,7 @@ use super::streams::{self, StreamFlag};
 use super::tuning::{Setting, Tuning};
 use super::zone_delay::ZoneDelay;
 use super::{listen, restart, tls_file};
+use certificate::Generator;
 use exposure::ExposureFlags;
 pub(super) use proxy::KEY_FILE;
 use proxy::ProxyFlags;
@@ -192,7 +193,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     }
 
     screen::log::start();
-    let mut config = args.settings()?;
+    let (mut config, generator) = args.settings_with_certificate()?;
     config.memory_limit_bytes =
         config.memory_limit_bytes.or_else(|| default_memory_limit(args.nodes_on_machine));
     raise_descriptors();
@@ -208,7 +209,8 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     };
 
     let founding_refusal = args.exposure.check(&config, args.proxy.address())?;
-    certificate::add_default_port(&mut config, &args.tls_names.names());
+    let tls_names = args.tls_names.names();
+    let generator = generator.or_else(|| certificate::add_default_port(&mut config, &tls_names));
     let storage_keys = args.security.storage_keys(&config)?;
 
     let data_dir = config.data_dir.clone();
@@ -228,6 +230,8 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let options = options.with_zone_delay(zone_delay);
     let options = options.with_storage_keys(storage_keys);
     let options = options.allowing_plain_http(args.exposure.allow_plain_http);
+    let public_names = tls_names.into_iter().chain(args.exposure.public_urls());
+    let options = options.with_public_names(public_names.collect());
     let options = options.refusing_to_found(founding_refusal);
 
     let started = tokio::select! {
@@ -270,6 +274,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
             None
         }
         error = streams::create_and_report(&streams, &node, report) => Some(format!("{error:#}")),
+        never = Box::pin(certificate::follow(generator, &node)) => match never {},
         () = signals.next() => None,
     };
 
@@ -328,14 +333,14 @@ impl Args {
         self.ignored = with_variables.tuning;
     }
 
-    fn settings(&self) -> anyhow::Result<Config> {
+    fn settings_with_certificate(&self) -> anyhow::Result<(Config, Option<Generator>)> {
         let mut config = match &self.config {
             Some(path) => read(path)?,
             None => self.required_settings()?,
         };
         self.apply_flags(&mut config)?;
         self.security.apply(&mut config)?;
-        self.generate_certificate(&mut config)?;
+        let generator = self.generate_certificate(&mut config)?;
         config.validate()?;
 
         if let Some(path) = &self.config
@@ -346,7 +351,12 @@ impl Args {
                 "the variable of {flag} is ignored with --config: pass the flag, or set {key} in {path}"
             );
         }
-        Ok(config)
+        Ok((config, generator))
+    }
+
+    #[cfg(test)]
+    fn settings(&self) -> anyhow::Result<Config> {
+        Ok(self.settings_with_certificate()?.0)
     }
 
     /// The settings of a node without a file. `Config` has defaults for the rest.
@@ -417,7 +427,7 @@ impl Args {
 
     /// Applies `--tls-dir`. The user's own certificate takes precedence, so that it can be added to
     /// a compose file.
-    fn generate_certificate(&self, config: &mut Config) -> anyhow::Result<()> {
+    fn generate_certificate(&self, config: &mut Config) -> anyhow::Result<Option<Generator>> {
         let names = self.tls_names.names();
         let Some(dir) = &self.tls_dir else {
             ensure!(
@@ -425,13 +435,13 @@ impl Args {
                     || config.tls_listen.is_none() && security::secret_file(config).exists(),
                 "--tls-name applies to a generated certificate: add --tls-dir"
             );
-            return Ok(());
+            return Ok(None);
         };
         ensure!(config.tls_listen.is_some(), "--tls-dir requires a port: add --tls-listen");
-        if config.tls_certificate.is_none() && config.tls_key.is_none() {
-            certificate::generate(config, dir, &names)?;
+        if config.tls_certificate.is_some() || config.tls_key.is_some() {
+            return Ok(None);
         }
-        Ok(())
+        certificate::generate(config, dir, &names).map(Some)
     }
 }
 

@@ -9,15 +9,17 @@ use serde_json::json;
 use tristream_archive::Archive;
 use tristream_base::clock::{Clock, SystemClock};
 use tristream_base::tasks::Tasks;
-use tristream_cli::{screen, secrets, storage_key, when};
+use tristream_cli::storage_key::{self, KeyFile};
+use tristream_cli::{screen, secrets, when};
 use tristream_proto::domain::Timestamp;
 use tristream_security::Secrets;
 
 use super::archive::ArchiveFlags;
 use super::security::UP_SECRETS;
 use crate::restore::archived::{Point, is_archive};
+use crate::restore::storage_keys::KeyChoice;
 use crate::restore::verify::ProgressFile;
-use crate::restore::{self, Outcome, RestoredShard};
+use crate::restore::{self, Outcome, PausedKey, RestoredShard};
 
 /// The zones of `tristream up`. The first one gets the restored directory.
 const UP_ZONES: [&str; 3] = ["az-a", "az-b", "az-c"];
@@ -33,10 +35,8 @@ that node and two nodes with empty directories, and they found a new cluster wit
 All records keep their sequence numbers. Every open shard is closed and continues in a new child, so
 that no sequence number is used twice. A secured cluster can be restored only with its secret.
 
-Deliveries, channels and mappings are paused until `tristream group resume`.
-
-Records that were buffered at the backup may be delivered twice, and access keys that were revoked
-since then are valid again.
+Deliveries, channels and mappings are paused until `tristream group resume`, and the access keys of
+users until `tristream key resume`. Records that were buffered at the backup may be delivered twice.
 
 Examples:
   tristream restore /mnt/backup && tristream up
@@ -65,7 +65,7 @@ pub(super) struct Args {
     secret_file: Option<PathBuf>,
     /// The storage key of the encrypted streams of a cluster without a secret: its file, or the
     /// directory that holds the file `storage-key`. By default that of the new cluster's secrets
-    /// directory.
+    /// directory, or else the one in SOURCE.
     #[arg(long, env = storage_key::VARIABLE, value_name = "FILE")]
     storage_key_file: Option<PathBuf>,
     /// Restore although the storage key is lost. The records that it has encrypted stay unreadable.
@@ -164,6 +164,7 @@ async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
     let cluster = &point.prefix;
     let begun = point.begun();
     let storage_key_ids = point.view()?.storage_key_ids();
+    let included_ids = Vec::from_iter(point.storage_keys()?.into_iter().map(|copy| copy.id));
     screen::line(if args.json {
         let summary = json!({
             "cluster": cluster,
@@ -171,6 +172,7 @@ async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
             "objects": objects,
             "bytes": bytes,
             "storage_key_ids": storage_key_ids,
+            "included_storage_key_ids": included_ids,
         });
         summary.to_string()
     } else {
@@ -180,7 +182,7 @@ async fn verify(point: &Point, args: &Args) -> anyhow::Result<ExitCode> {
         )
     })?;
 
-    storage_key::remind_of(&storage_key_ids);
+    storage_key::remind_of(&storage_key_ids, &included_ids);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -201,9 +203,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 
     let secrets_dir = up_secrets.as_ref().or(args.secrets.as_ref());
-    let storage_keys = match &args.storage_key_file {
-        Some(dir) if dir.is_dir() => Some(storage_key::read(&dir.join(storage_key::NAME))?),
-        Some(file) => Some(storage_key::read(file)?),
+    let given_keys = match &args.storage_key_file {
+        Some(dir) if dir.is_dir() => Some(KeyFile::read(&dir.join(storage_key::NAME))?),
+        Some(file) => Some(KeyFile::read(file)?),
         None => secrets_dir.map(|dir| storage_key::find(dir)).transpose()?.flatten(),
     };
 
@@ -230,8 +232,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         adopts: args.adopt,
         is_drill: args.drill,
         before: args.before,
-        storage_keys: storage_keys.clone(),
-        accepts_unreadable: args.without_storage_key,
+        keys: KeyChoice {
+            given: given_keys,
+            secrets_dir: secrets_dir.cloned(),
+            accepts_unreadable: args.without_storage_key,
+        },
     };
     let restoring = restore::run(&args.source, choice, secrets.as_ref(), &dir, az, now);
     let mut outcome = Box::pin(restoring).await?;
@@ -241,14 +246,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     {
         archive.save(&dir)?;
     }
-    let Outcome { report, rewound_groups, warnings, storage_key_ids, paused_jobs } = &outcome;
+    let Outcome { report, rewound_groups, warnings, storage_key_ids, paused_jobs, paused_keys } =
+        &outcome;
     if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
         secrets::ensure_with(dir, secrets)?;
-    }
-    if let (Some(keys), Some(dir)) = (&storage_keys, secrets_dir)
-        && !storage_key_ids.is_empty()
-    {
-        storage_key::add(dir, keys)?;
     }
 
     if args.json {
@@ -276,10 +277,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     {
         screen::say(format!("The cluster is secured: all three nodes need the secret {id}."));
     }
-    if secrets_dir.is_none() || args.without_storage_key {
+    // The nodes of `up` share the directory that has just got the keys.
+    if up_secrets.is_none() || args.without_storage_key {
+        let place = secrets_dir.filter(|_| !args.without_storage_key);
+        let place =
+            place.map(|dir| format!(", which is in {}", dir.join(storage_key::NAME).display()));
         for id in storage_key_ids {
             screen::say(format!(
-                "Some streams are encrypted: all nodes need the storage key {id}."
+                "Some streams are encrypted: all nodes need the storage key {id}{}.",
+                place.as_deref().unwrap_or_default()
             ));
         }
     }
@@ -290,9 +296,25 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             paused_jobs.len()
         ));
     }
+    say_paused(paused_keys);
 
     screen::say(format!("The data begins a new cluster. {next}."));
     Ok(ExitCode::SUCCESS)
+}
+
+fn say_paused(keys: &[PausedKey]) {
+    if keys.is_empty() {
+        return;
+    }
+
+    screen::say("Paused access keys, any of which may have been revoked since:");
+    for PausedKey { access_key_id, user } in keys {
+        screen::say(format!("  {access_key_id} of {user}"));
+    }
+    screen::say(
+        "Once the cluster runs, resume them with `tristream key resume`, and leave out the revoked \
+         ones with `--except ID`.",
+    );
 }
 
 fn read_secrets(path: &Path) -> anyhow::Result<Secrets> {

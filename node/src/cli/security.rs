@@ -6,10 +6,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::builder::FalseyValueParser;
-use tristream_cli::{secrets, storage_key};
+use tristream_cli::secrets;
+use tristream_cli::storage_key::{self, KeyFile};
 use tristream_operations::securing;
 use tristream_proto::domain::StreamName;
-use tristream_security::Secrets;
+use tristream_security::{Secrets, StorageKeys};
 use tristream_server::config::Config;
 
 /// The secrets directory of `tristream up`, beside the directories of its nodes.
@@ -71,19 +72,19 @@ impl SecurityFlags {
     }
 
     /// The node's storage keys. An open node generates one in `--secrets` if that has none.
-    pub(super) fn storage_keys(&self, config: &Config) -> anyhow::Result<Option<Secrets>> {
-        if let Some(file) = &self.storage_key_file {
-            return storage_key::read(file).map(Some);
-        }
-        if let Some(dir) = self.shared_dir()
-            && !is_or_will_be_secured(config)
-        {
-            return storage_key::ensure(dir).map(Some);
+    pub(super) fn storage_keys(&self, config: &Config) -> anyhow::Result<Option<StorageKeys>> {
+        if let Some(path) = &self.storage_key_file {
+            let file = KeyFile::read(path)?;
+            return Ok(Some(StorageKeys { are_local: file.has_generated(), keys: file.keys }));
         }
 
         let beside_secret = config.secret_file.as_deref().and_then(Path::parent);
-        let dir = self.shared_dir().or(beside_secret);
-        dir.map_or(Ok(None), storage_key::find)
+        let file = match (self.shared_dir(), beside_secret) {
+            (Some(dir), _) if !is_or_will_be_secured(config) => Some(storage_key::ensure(dir)?),
+            (Some(dir), _) | (None, Some(dir)) => storage_key::find(dir)?,
+            (None, None) => None,
+        };
+        Ok(file.map(|file| StorageKeys { keys: file.keys, are_local: true }))
     }
 
     fn shared_dir(&self) -> Option<&Path> {

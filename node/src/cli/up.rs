@@ -13,6 +13,7 @@ mod child;
 mod endpoint;
 mod layout;
 mod one_start;
+mod own_key;
 mod probe;
 mod settings;
 mod size;
@@ -28,8 +29,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use tokio::signal::unix::{SignalKind, signal};
 use tristream_cli::pid_file::PidFile;
+use tristream_cli::screen;
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{screen, storage_key};
 
 use super::archive::ArchiveFlags;
 use super::certificates::NameFlag;
@@ -58,9 +59,10 @@ const NODE_VARIABLES: [(&str, &str); 4] = [
 const HELP: &str = "\
 The nodes keep their files in DIR/az-a, DIR/az-b and DIR/az-c: settings in node.toml, log lines in
 node.log, process id in node.pid. The flags are saved in node.toml, so later starts keep them.
-Those that lower safety last for one start: --durability, --enable-faults, --zone-delay-ms, a
---retention-override below 24h, and --listen unless the cluster is secured. A later start cannot
-change --account or --region, or shorten the retention, because that could hide or delete records.
+Those that lower safety last for one start: --durability, --dedupe off, --allow-origin '*',
+--enable-faults, --zone-delay-ms, a --retention-override below 24h, and --listen unless the cluster
+is secured. A later start cannot change --account or --region, or shorten the retention, because
+that could hide or delete records.
 
 Ctrl-C, SIGTERM or a closed terminal stops all nodes; `nohup tristream up` survives the terminal. A
 node that dies stays down, unless --respawn is given: start it with `tristream node --config
@@ -222,7 +224,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.secure {
         security::ensure(&secrets_dir, directories())?;
     } else if !is_secure {
-        storage_key::ensure(&secrets_dir)?;
+        own_key::ensure(&secrets_dir, &Vec::from_iter(directories())).await?;
     }
 
     if let Some(mut notice) = lacking {

@@ -8,6 +8,7 @@ use tristream_archive::Archive;
 use tristream_cli::when;
 use tristream_proto::domain::Timestamp;
 use tristream_proto::wire::RestorePoint;
+use tristream_security::KeyCopy;
 use tristream_state::metadata::{View, offline};
 
 use super::retry::patiently;
@@ -37,6 +38,12 @@ impl Point {
     /// The metadata as of this point.
     pub(crate) fn view(&self) -> anyhow::Result<Arc<View>> {
         offline::decode(self.content.metadata.clone()).context("cannot read the metadata")
+    }
+
+    /// The copies of storage keys that it holds.
+    pub(crate) fn storage_keys(&self) -> anyhow::Result<Vec<KeyCopy>> {
+        let copies = self.content.storage_keys.iter().map(|json| serde_json::from_str(json));
+        copies.collect::<Result<_, _>>().context("cannot read the storage keys")
     }
 
     /// The newest point of `cluster` that began no later than `at`. By default, it searches the

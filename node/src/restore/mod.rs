@@ -17,6 +17,7 @@ mod plan;
 mod retry;
 mod search;
 mod source;
+pub(crate) mod storage_keys;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,7 @@ use tristream_state::metadata::{Stream, StreamStatus, Tables, View, offline};
 use tristream_state::shard::rebuild::{self, Copied};
 
 use source::Source;
+use storage_keys::KeyChoice;
 
 const LOG: &str = "log";
 /// The name of the log while it is being written.
@@ -80,6 +82,15 @@ pub(crate) struct Outcome {
     pub(crate) storage_key_ids: Vec<String>,
     /// The ARNs of the jobs, which no worker runs until they are resumed.
     pub(crate) paused_jobs: Vec<String>,
+    /// The users' access keys, which no node accepts until they are resumed.
+    pub(crate) paused_keys: Vec<PausedKey>,
+}
+
+/// An access key of the lost cluster.
+#[derive(Debug, Serialize)]
+pub(crate) struct PausedKey {
+    pub(crate) access_key_id: String,
+    pub(crate) user: String,
 }
 
 /// One shard of the lost cluster.
@@ -110,10 +121,8 @@ pub(crate) struct Choice {
     pub(crate) is_drill: bool,
     /// The latest time at which the backup in a directory may have begun.
     pub(crate) before: Option<Timestamp>,
-    /// The keys of encrypted streams, if their cluster had no secret.
-    pub(crate) storage_keys: Option<Secrets>,
-    /// Whether to go on if one of those keys is missing.
-    pub(crate) accepts_unreadable: bool,
+    /// Where the storage keys come from, and where they go.
+    pub(crate) keys: KeyChoice,
 }
 
 /// Writes the data directory `dir` for the node in `az` from `source`, which is a backup or a data
@@ -143,14 +152,12 @@ pub(crate) async fn run(
     report.with_context(|| format!("cannot restore {}", source.display()))
 }
 
-/// The settings that the cluster has stored, according to the directory of a stopped node.
-pub(crate) async fn stored_settings(
-    dir: &Path,
-) -> Option<tristream_state::metadata::SharedSettings> {
+/// The metadata in the directory of a stopped node, if it can be read.
+pub(crate) async fn stored_view(dir: &Path) -> Option<Arc<View>> {
     let tasks = Tasks::new();
     let mut stored = None;
     if let Ok(source) = Source::open(dir, false, &tasks).await {
-        stored = source.view().await.ok().and_then(|view| view.shared.as_deref().cloned());
+        stored = source.view().await.ok();
         source.close().await;
     }
     tasks.shutdown().await;
@@ -219,9 +226,9 @@ async fn write_directory(
 
     check_secret(&old, secrets)?;
     let storage_key_ids = old.storage_key_ids();
-    if !choice.accepts_unreadable {
-        check_storage_keys(&storage_key_ids, choice.storage_keys.as_ref())?;
-    }
+    let keyring = old.security.keyring(secrets).ok();
+    let storage_keys =
+        choice.keys.find(&storage_key_ids, &source.storage_keys()?, keyring.as_ref())?;
     if old.shared.is_none() {
         tracing::warn!(
             "the source does not record its cluster's `account`, `region` and `retention_override_seconds`: if \
@@ -236,6 +243,9 @@ async fn write_directory(
     let paused = jobs.into_iter().flatten().map(|job| (job.arn, job.created));
     Arc::make_mut(&mut old).paused_jobs = Arc::new(paused.collect());
 
+    // Any of the keys may have been revoked since.
+    Arc::make_mut(&mut Arc::make_mut(&mut old).security).directory.pause_keys();
+
     let voters = plan::voters(&old);
     let disk = Arc::new(RealDisk);
     check_unused(dir)?;
@@ -249,6 +259,7 @@ async fn write_directory(
         ..Identity::new(az, &OsEntropy)
     };
     directory.save(&identity).await?;
+    choice.keys.install(&storage_keys)?;
 
     let draft = dir.join(LOG_DRAFT);
     let unwritable = || format!("cannot write {}", draft.display());
@@ -277,7 +288,11 @@ async fn write_directory(
     let secret_id = old.security.secret_id().map(str::to_owned);
     let report = Report { may_be_lost: source.may_be_lost(), shards, tables_incomplete, secret_id };
     let paused_jobs = old.paused_jobs.keys().cloned().collect();
-    Ok(Outcome { report, rewound_groups, warnings, storage_key_ids, paused_jobs })
+    let keys = old.security.directory.keys.iter();
+    let paused_keys =
+        keys.map(|(id, key)| PausedKey { access_key_id: id.clone(), user: key.user.clone() });
+    let paused_keys = paused_keys.collect();
+    Ok(Outcome { report, rewound_groups, warnings, storage_key_ids, paused_jobs, paused_keys })
 }
 
 /// Refuses to restore a secured cluster whose keys could not be decrypted.
@@ -288,18 +303,6 @@ fn check_secret(view: &View, secrets: Option<&Secrets>) -> anyhow::Result<()> {
         view.security.keyring(secrets).is_ok(),
         "--secret-file does not hold the secret {id}, which its cluster had at that time"
     );
-    Ok(())
-}
-
-/// Refuses to restore encrypted streams whose keys could not be decrypted.
-fn check_storage_keys(needed_ids: &[String], given: Option<&Secrets>) -> anyhow::Result<()> {
-    for id in needed_ids {
-        ensure!(
-            given.is_some_and(|keys| keys.get(id).is_some()),
-            "its encrypted streams need the storage key {id}: pass it with --storage-key-file, or \
-             restore all other records with --without-storage-key"
-        );
-    }
     Ok(())
 }
 

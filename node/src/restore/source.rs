@@ -21,6 +21,7 @@ use tristream_log::{Faulty, GroupLog, Log, Unreadable};
 use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use tristream_proto::domain::{GroupId, Shard, Timestamp};
 use tristream_raft::{Piece, Pieces};
+use tristream_security::KeyCopy;
 use tristream_services::table_group;
 use tristream_state::metadata::{View, offline};
 
@@ -109,6 +110,15 @@ impl Source {
             );
         };
         offline::decode(backup.metadata()?).context(unreadable)
+    }
+
+    /// The copies of storage keys that the source holds.
+    pub(super) fn storage_keys(&self) -> anyhow::Result<Vec<KeyCopy>> {
+        match self {
+            Source::Backup(backup) => Ok(backup.storage_keys().to_vec()),
+            Source::Archive(point) => point.storage_keys(),
+            Source::Directory(_) => Ok(Vec::new()),
+        }
     }
 
     pub(super) fn takeover(&self) -> Option<&Takeover> {
@@ -230,8 +240,8 @@ impl Source {
              buffered or unread then may be delivered twice, also under new object names and batch ids."
         ));
         warnings.extend(view.security.secret_id().map(|_| format!(
-            "Access keys, users and permissions that were revoked after {time} are valid again. Revoke them again \
-             before clients can reach the cluster."
+            "Users and permissions that were revoked after {time} are valid again. Revoke them again \
+             before you resume the users' keys."
         )));
         warnings.push(
             "Streams, deliveries and mappings that were deleted or disabled since then are active again.".to_owned(),

@@ -73,6 +73,9 @@ pub const GRPC_MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Largest HTTP request body: 10 MiB of payload are about 14 MiB of base64, and JSON needs room.
 pub const HTTP_BODY_BYTES_MAX: usize = 20 << 20;
 
+/// The lowest bandwidth of a link between two zones: 10 Mbit/s.
+pub const LINK_BYTES_PER_SECOND_MIN: u64 = 1_250_000;
+
 /// Bytes of puts that may wait at a shard's leader, which throttles more.
 pub const SHARD_WAITING_BYTES_MAX: usize = 32 << 20;
 /// Bytes of HTTP request bodies that one node holds at a time.

@@ -15,6 +15,16 @@ impl NodeStatus {
         self.warnings_of(&[DamagedLog, StalledDisk, StoppedReplica, StuckReplicas])
     }
 
+    /// The warning that the node lacks a storage key which another replica has.
+    pub fn missing_key(&self) -> Option<&str> {
+        self.warnings_of(&[WarningKind::MissingKey]).next()
+    }
+
+    /// The warning that the authority of the node's TLS port is about to change.
+    pub fn new_authority(&self) -> Option<&str> {
+        self.warnings_of(&[WarningKind::NewAuthority]).next()
+    }
+
     fn warnings_of(&self, wanted: &'static [WarningKind]) -> impl Iterator<Item = &str> {
         let is_wanted = move |kind: i32| wanted.iter().any(|it| i32::from(*it) == kind);
         let warnings = self.warnings.iter().zip(&self.warning_kinds);
@@ -26,14 +36,16 @@ impl NodeStatus {
 mod tests {
     use super::*;
 
-    /// Kinds above 5 are those of later releases.
+    /// Kinds above 7 are those of later releases.
     #[test]
     fn a_warning_is_judged_by_its_kind_alone() {
-        for kind in 0..8 {
+        for kind in 0..10 {
             let warnings = vec!["damaged log".to_owned()];
             let node = NodeStatus { warnings, warning_kinds: vec![kind], ..Default::default() };
             assert_eq!(node.danger().is_some(), (1..=3).contains(&kind), "{kind}");
             assert_eq!(node.hindrances().count() == 1, (2..=5).contains(&kind), "{kind}");
+            assert_eq!(node.missing_key().is_some(), kind == 6, "{kind}");
+            assert_eq!(node.new_authority().is_some(), kind == 7, "{kind}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Whether a node is *whole*: it votes in every group that belongs on it, and each of its replicas
-//! keeps up with the leader. Pure.
+//! Whether a node is *whole*: it votes in every group that belongs on it, each of its replicas
+//! keeps up with the leader, and it has the storage keys that other replicas have. Pure.
 //!
 //! Under load no replica ever has the newest entry, so a replica keeps up if it has what was
 //! committed at an earlier look. Must not know how a status is fetched.
@@ -11,6 +11,19 @@ use crate::wire::{ClusterStatusResponse, GroupStatus, MoveRoute, MoveStatus};
 /// Why the node with the id `node` is not whole, as the end of a sentence about it; `None` if it
 /// is. `earlier` is a status from a moment before `now`, or the same one.
 pub fn shortfall(
+    earlier: &ClusterStatusResponse,
+    now: &ClusterStatusResponse,
+    node: u64,
+) -> Option<String> {
+    let own = now.nodes.iter().find(|known| known.id == node);
+    if own.is_some_and(|own| own.missing_key().is_some()) {
+        return Some("lacks the storage key of an encrypted stream".to_owned());
+    }
+    replica_shortfall(earlier, now, node)
+}
+
+/// Like [`shortfall`], for the replicas alone. These count toward a quorum even without a key.
+pub fn replica_shortfall(
     earlier: &ClusterStatusResponse,
     now: &ClusterStatusResponse,
     node: u64,

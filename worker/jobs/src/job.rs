@@ -34,6 +34,9 @@ pub struct Job {
     pub call: String,
     /// Its tags.
     pub tags: BTreeMap<String, String>,
+    /// When the deletion of a channel began. Its workers then deliver without waiting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closed: Option<Timestamp>,
     /// Its configuration.
     #[serde(flatten)]
     pub kind: Kind,

@@ -285,10 +285,7 @@ impl Firehose {
 
             (Target::Database(_, command), Server::Database(database)) => {
                 let load = || database.load(&self.job, command, batch, &records, objects);
-                let (rejected, warning) = turn.persist(at, load).await;
-                if let Some(warning) = warning {
-                    turn.progress.note(&warning);
-                }
+                let rejected = turn.persist(at, load).await;
                 report(&rejected, turn)
             }
 

@@ -57,6 +57,8 @@ const PRUNE: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeo
 const DROPPED: &str = "a trigger or rule of the table dropped it";
 const PARTLY_DROPPED: &str =
     "a trigger or rule of the table dropped some of its rows; the others are loaded";
+const UNEXPLAINED: &str =
+    "a trigger or rule of the table skipped rows of it, and may have stored them elsewhere";
 
 /// A database, whether the digits of a time that its column does not keep are cut, and the number
 /// of its loads.
@@ -98,8 +100,7 @@ impl Database {
         Ok((client, connection.boxed()))
     }
 
-    /// Returns the records that it has written to the error output, and a warning about rows that
-    /// it cannot account for.
+    /// Returns the records that it has written to the error output.
     pub(super) async fn load(
         &self,
         job: &Job,
@@ -107,7 +108,7 @@ impl Database {
         batch: &Batch,
         records: &[UserRecord],
         objects: &Objects,
-    ) -> Result<(Vec<Rejected>, Option<Trouble>), Trouble> {
+    ) -> Result<Vec<Rejected>, Trouble> {
         let progress = Progress::new(STEP_TIME);
         let load = async {
             let connected = Box::pin(self.connect()).await;
@@ -121,14 +122,13 @@ impl Database {
                 {
                     tracing::info!("old rows stay in tristream_batches: {:#}", anyhow!(error));
                 }
-                let (rejected, warning) =
-                    insert(&client, command, self.2, job, batch, records, &progress)
-                        .await
-                        .map_err(refused_with)?;
+                let rejected = insert(&client, command, self.2, job, batch, records, &progress)
+                    .await
+                    .map_err(refused_with)?;
                 if !rejected.is_empty() {
                     objects.put_errors(batch, "redshift-failed", &rejected).await?;
                 }
-                client.batch_execute("COMMIT").await.map(|()| (rejected, warning)).map_err(refused)
+                client.batch_execute("COMMIT").await.map(|()| rejected).map_err(refused)
             };
 
             let loaded = tokio::select! {
@@ -159,17 +159,16 @@ async fn insert(
     batch: &Batch,
     records: &[UserRecord],
     progress: &Progress,
-) -> anyhow::Result<(Vec<Rejected>, Option<Trouble>)> {
+) -> anyhow::Result<Vec<Rejected>> {
     client.batch_execute(BEGIN).await?;
     if client.execute_typed(ENTER, &[(&batch.id.to_string(), Type::TEXT)]).await? == 0 {
-        return Ok((Vec::new(), None));
+        return Ok(Vec::new());
     }
 
     let mut table = Table::read(client, command, truncates_times).await?;
     let mut rejected = Vec::new();
     table.follow_noted_layout(client, job, records).await?;
     let is_countable = skips::is_countable(client, &table.name).await?;
-    let mut unexplained = 0;
     let reject =
         |record, why: String| Rejected::new(record, Trouble::new("Redshift.LoadError", why));
 
@@ -203,18 +202,21 @@ async fn insert(
             let error = match attempt(client, &inserts, None).await? {
                 Ok(counted) => {
                     let sent = part.iter().map(|(_, rows)| rows.len() as u64).sum();
-                    match skips::judge(client, &table.name, before, (sent, counted)).await? {
-                        Some(Skipped::Dropped(rows)) if rows == sent || part.len() == 1 => {
-                            let why = if rows == sent { DROPPED } else { PARTLY_DROPPED };
-                            rejected.extend(part.iter().map(|it| reject(it.0, why.to_owned())));
-                        }
-                        Some(Skipped::Dropped(_)) => {
+                    let skipped =
+                        skips::judge(client, &table.name, before, (sent, counted)).await?;
+                    if let Some(skipped) = skipped {
+                        if skipped.rows() < sent && part.len() > 1 {
                             client.batch_execute(UNDO).await?;
                             parts.extend(halves);
                             continue;
                         }
-                        Some(Skipped::Unexplained(rows)) => unexplained += rows,
-                        None => {}
+
+                        let why = match skipped {
+                            Skipped::Dropped(rows) if rows == sent => DROPPED,
+                            Skipped::Dropped(_) => PARTLY_DROPPED,
+                            Skipped::Unexplained(_) => UNEXPLAINED,
+                        };
+                        rejected.extend(part.iter().map(|it| reject(it.0, why.to_owned())));
                     }
                     client.batch_execute(KEEP).await?;
                     continue;
@@ -239,20 +241,13 @@ async fn insert(
                     slow.push(*record);
                     rejected = slow.iter().map(|it| reject(it, error.message().into())).collect();
                     runs = all.iter();
-                    unexplained = 0;
                     break;
                 }
                 _ => return Err(error.into()),
             }
         }
     }
-
-    let why = format!(
-        "a trigger or rule of {} redirected or dropped {unexplained} of the rows of batch {}; they \
-         count as delivered, so raise an exception in the trigger to set a row aside",
-        command.table, batch.id
-    );
-    Ok((rejected, (unexplained > 0).then(|| Trouble::new("Redshift.RowsSkipped", why))))
+    Ok(rejected)
 }
 
 /// Records with their rows.

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use prost::Message;
 use tristream_proto::domain::{GroupId, Timestamp};
 use tristream_proto::wire;
+use tristream_security::KeyCopy;
 
 use super::manifest::{self, CHECKPOINT, DataFile, Manifest, ShardLog};
 use crate::durable::{self, DRAFT};
@@ -113,6 +114,11 @@ impl Backup {
     /// When the backup began, as text.
     pub fn begun(&self) -> String {
         when::show(self.manifest.begun)
+    }
+
+    /// The copies of storage keys that it holds.
+    pub fn storage_keys(&self) -> &[KeyCopy] {
+        &self.manifest.storage_keys
     }
 
     /// The checkpoint of the metadata.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tristream_proto::domain::{GroupId, Timestamp};
+use tristream_security::KeyCopy;
 
 use super::kept::Kept;
 
@@ -39,6 +40,12 @@ pub(super) struct Manifest {
     /// The IDs of the storage keys that a restore needs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) storage_key_ids: Vec<String>,
+    /// The copies of those keys that the backup holds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) storage_keys: Vec<KeyCopy>,
+    /// The keys of which neither the backup nor, as far as is known, the operator has a copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) missing_storage_key_ids: Vec<String>,
     /// The earlier backups that stay in the directory, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) kept: Vec<Kept>,
@@ -231,6 +238,8 @@ mod tests {
             Manifest {
                 secret_id: None,
                 storage_key_ids: Vec::new(),
+                storage_keys: vec![KeyCopy::of(&tristream_security::Secret::new([7; 32]))],
+                missing_storage_key_ids: Vec::new(),
                 kept: Default::default(),
                 gaps: BTreeMap::from_iter((run % 2 == 0).then(|| (GroupId::META, cluster.clone()))),
                 format: FORMAT,

@@ -12,6 +12,7 @@ use tristream_client::{Access, NodeChannel};
 use tristream_proto::domain::Timestamp;
 use tristream_proto::wire::{self, archive_client::ArchiveClient};
 
+use super::keys::{self, Choice};
 use crate::endpoints::Endpoints;
 use crate::{screen, when};
 
@@ -20,34 +21,51 @@ use crate::{screen, when};
 const PATIENCE: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(endpoints: &Endpoints, is_json: bool) -> anyhow::Result<()> {
-    let wire::WriteRestorePointResponse {
-        url,
-        prefix,
-        begun_ms,
-        shards,
-        bytes,
-        secret_id,
-        storage_key_ids,
-    } = write(endpoints).await?;
-    let begun = when::show(Timestamp(begun_ms));
-    let secret_id = Some(secret_id).filter(|id| !id.is_empty());
+pub(super) async fn run(
+    endpoints: &Endpoints,
+    choice: Option<Choice>,
+    is_json: bool,
+) -> anyhow::Result<()> {
+    let includes_storage_keys = choice.map(|choice| choice == Choice::Include);
+    let point = write(endpoints, wire::WriteRestorePointRequest { includes_storage_keys }).await?;
+
+    let begun = when::show(Timestamp(point.begun_ms));
+    let secret_id = Some(point.secret_id.as_str()).filter(|id| !id.is_empty());
+    let included_ids = &point.included_storage_key_ids;
+    let mut missing_ids = match choice {
+        Some(Choice::Include) => point.storage_key_ids.clone(),
+        Some(Choice::Kept) => Vec::new(),
+        None => point.local_storage_key_ids.clone(),
+    };
+    missing_ids.retain(|id| !included_ids.contains(id));
+
+    let wire::WriteRestorePointResponse { url, prefix, shards, bytes, .. } = &point;
     screen::line(if is_json {
-        json!({
-            "archive": url, "cluster": prefix, "begun": begun, "shards": shards, "bytes": bytes, "secret_id": secret_id,
-            "storage_key_ids": storage_key_ids,
-        }).to_string()
+        let summary = json!({
+            "archive": url,
+            "cluster": prefix,
+            "begun": begun,
+            "shards": shards,
+            "bytes": bytes,
+            "secret_id": secret_id,
+            "storage_key_ids": point.storage_key_ids,
+            "included_storage_key_ids": included_ids,
+            "missing_storage_key_ids": missing_ids,
+        });
+        summary.to_string()
     } else {
-        format!(
-            "{url} holds cluster {prefix} as of {begun}: {shards} shards, {}",
-            HumanBytes(bytes)
-        )
+        let bytes = HumanBytes(*bytes);
+        format!("{url} holds cluster {prefix} as of {begun}: {shards} shards, {bytes}")
     })?;
-    super::remind_of_keys(secret_id.as_ref(), &storage_key_ids);
-    Ok(())
+
+    keys::remind(secret_id, &point.storage_key_ids, included_ids);
+    keys::check_none_missing(&missing_ids, " when all nodes have that key and this release")
 }
 
-async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointResponse> {
+async fn write(
+    endpoints: &Endpoints,
+    request: wire::WriteRestorePointRequest,
+) -> anyhow::Result<wire::WriteRestorePointResponse> {
     let access = endpoints.access()?;
     let mut failing_since = None;
     let spinner =
@@ -57,7 +75,7 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
     loop {
         let mut reasons = Vec::new();
         for address in &endpoints.endpoints {
-            let status = match request_point(address, access.clone()).await {
+            let status = match request_point(address, access.clone(), request).await {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
             };
@@ -89,6 +107,7 @@ async fn write(endpoints: &Endpoints) -> anyhow::Result<wire::WriteRestorePointR
 pub async fn request_point(
     address: &str,
     access: Option<Access>,
+    request: wire::WriteRestorePointRequest,
 ) -> Result<wire::WriteRestorePointResponse, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| Status::invalid_argument(format!("{address:?} is not a host:port")))?
@@ -96,5 +115,5 @@ pub async fn request_point(
         .http2_keep_alive_interval(SILENCE_MAX)
         .keep_alive_timeout(SILENCE_MAX);
     let mut node = ArchiveClient::new(NodeChannel::lazy(&endpoint, access));
-    Ok(node.write_restore_point(wire::WriteRestorePointRequest {}).await?.into_inner())
+    Ok(node.write_restore_point(request).await?.into_inner())
 }

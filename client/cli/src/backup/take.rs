@@ -28,6 +28,7 @@ use tristream_proto::wire;
 use super::Progress;
 use super::directory::{Writer, next_run};
 use super::history::{Break, History};
+use super::keys::{Held, Needs};
 use super::manifest::{
     CHECKPOINT, DataFile, ENTRIES, FORMAT, FORMAT_PARTIAL, LastEntry, Manifest, ShardLog,
 };
@@ -66,12 +67,14 @@ struct Unavailable {
     lacks_majority: bool,
 }
 
-/// Returns the manifest of the new backup, all of whose files are written.
+/// Returns the manifest of the new backup, all of whose files are written. `keys` decides which
+/// storage keys it holds.
 pub(super) async fn run(
     endpoints: &[String],
     access: Option<Access>,
     writer: &Writer,
     previous: Option<&Manifest>,
+    keys: impl FnOnce(&Needs) -> Held,
 ) -> anyhow::Result<Manifest> {
     let nodes = Nodes { access, ..Nodes::default() };
     nodes.add(endpoints)?;
@@ -88,19 +91,25 @@ pub(super) async fn run(
     nodes.add(&first.peers)?;
 
     let begun = Timestamp(first.begun_ms);
-    let (tables, wire::BackupBeginResponse { metadata, shards, secret_id, storage_key_ids, .. }) =
-        if first.has_tables {
-            let file = nodes
-                .tables(&cluster, writer, previous)
-                .await
-                .context("cannot back up the lease tables")?;
-            let again = nodes.metadata().await?;
-            ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
-            check(&again)?;
-            (file, again)
-        } else {
-            (None, first)
-        };
+    let (tables, described) = if first.has_tables {
+        let file = nodes
+            .tables(&cluster, writer, previous)
+            .await
+            .context("cannot back up the lease tables")?;
+        let again = nodes.metadata().await?;
+        ensure!(again.cluster == cluster, "the endpoints belong to different clusters");
+        check(&again)?;
+        (file, again)
+    } else {
+        (None, first)
+    };
+
+    let needs = Needs {
+        ids: described.storage_key_ids,
+        local_ids: described.local_storage_key_ids,
+        secret_id: Some(described.secret_id).filter(|id| !id.is_empty()),
+    };
+    let wire::BackupBeginResponse { metadata, shards, .. } = described;
 
     let history = History::decode(&metadata).context(UNREADABLE)?;
     let metadata = writer.add(GroupId::META, 0, CHECKPOINT, metadata).await?;
@@ -122,15 +131,17 @@ pub(super) async fn run(
     }
 
     let gaps = run.nodes.gaps.into_inner();
-    let secret_id = Some(secret_id).filter(|id| !id.is_empty());
+    let held = keys(&needs);
     let manifest = Manifest {
         format: if gaps.is_empty() { FORMAT } else { FORMAT_PARTIAL },
         run: next_run(writer.complete.as_ref()),
         gaps,
         cluster: cluster.clone(),
         begun,
-        secret_id,
-        storage_key_ids,
+        secret_id: needs.secret_id,
+        storage_key_ids: needs.ids,
+        storage_keys: held.copies,
+        missing_storage_key_ids: held.missing_ids,
         kept: Vec::new(),
         metadata,
         tables,

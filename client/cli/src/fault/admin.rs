@@ -9,7 +9,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request};
 use serde_json::Value;
 use tristream_client::Client;
-use tristream_proto::wire::NodeStatus;
+use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
 
 use super::unknown_node;
 use super::wake::{self, Halted};
@@ -38,8 +38,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn of(client: &Client, node: &NodeStatus) -> Node {
-        let kinesis = Port::of(client, node.kinesis.clone());
+    pub(crate) fn of(client: &Client, status: &Status, node: &NodeStatus) -> Node {
+        let kinesis = Port::for_calls(client, status, node.kinesis.clone());
         Node {
             name: node.name().to_owned(),
             az: node.az.clone(),
@@ -74,7 +74,7 @@ impl Admin<'_> {
         let status = client.cluster_status().await;
         let status = status.map_err(|error| explain(error, self.endpoints))?;
         crate::reach::nodes(&client, &status).await?;
-        Ok(status.nodes.iter().map(|node| Node::of(&client, node)).collect())
+        Ok(status.nodes.iter().map(|node| Node::of(&client, &status, node)).collect())
     }
 
     /// The nodes with these names or ids, or all nodes if none is named.

@@ -1,4 +1,4 @@
-//! `tristream key`: creates, lists and revokes access keys, and issues bearer tokens.
+//! `tristream key`: creates, lists, revokes and resumes access keys, and issues bearer tokens.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use tristream_client::Credentials;
 use tristream_proto::domain::Timestamp;
+use tristream_proto::wire::Resumption;
 use tristream_proto::wire::change_access_request::Change;
 use tristream_proto::wire::issue_token_request::Purpose;
 
@@ -18,6 +19,7 @@ const HELP: &str = "\
 Examples:
   tristream key create shop >> ~/.aws/credentials
   tristream key list shop
+  tristream key resume --except shop
   AWS_PROFILE=prometheus tristream key token --ca ca.pem > token";
 
 /// Arguments of `tristream key`.
@@ -47,6 +49,13 @@ enum Command {
         /// The access key ID.
         id: String,
     },
+    /// Resume the keys that a restore has paused.
+    Resume {
+        /// Leave this key paused, or all keys of this user. Repeat the flag, or separate entries
+        /// with commas.
+        #[arg(long, value_name = "ID|USER", value_delimiter = ',')]
+        except: Vec<String>,
+    },
     /// Print a bearer token of your own key, with which Prometheus reads /metrics.
     Token {
         /// How long the token is valid; at most ten years.
@@ -64,6 +73,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let words = format!("key {id} is revoked");
             session.apply(Change::RevokeKey(id), words).await
         }
+        Command::Resume { except } => resume(&session, except).await,
         Command::Token { valid } => {
             let issued = session.client.issue_token(Purpose::Observe, valid).await;
             let issued = issued.map_err(|error| session.explain(error))?;
@@ -93,19 +103,45 @@ async fn create(session: &Session, user: String) -> anyhow::Result<()> {
     session.print(json, profile.lines().map(String::from))
 }
 
+async fn resume(session: &Session, exceptions: Vec<String>) -> anyhow::Result<()> {
+    let before = paused_keys(session).await?;
+    let lagging = session.change(Change::ResumeKeys(Resumption { exceptions })).await?.lagging;
+    let paused = paused_keys(session).await?;
+    let resumed = Vec::from_iter(before.iter().filter(|id| !paused.contains(id)));
+
+    let mut words = format!("resumed keys: {}", resumed.len());
+    if !paused.is_empty() {
+        let ids = paused.join(", ");
+        words += &format!("; still paused: {ids} (revoke them with `tristream key revoke ID`)");
+    }
+    session.confirm(json!({ "resumed": resumed, "paused": paused, "lagging": lagging }), words)
+}
+
+async fn paused_keys(session: &Session) -> anyhow::Result<Vec<String>> {
+    let keys = session.list().await?.0.users.into_iter().flat_map(|user| user.keys);
+    Ok(keys.filter(|key| key.is_paused).map(|key| key.id).collect())
+}
+
 async fn list(session: &Session, user: Option<String>) -> anyhow::Result<()> {
     let listing = session.list().await?;
     let users = match user {
         Some(name) => std::slice::from_ref(listing.user(&name)?),
         None => &listing.0.users,
     };
-    let mut table = Table::new(&[("ID", Left), ("USER", Left), ("CREATED", Left)], 1);
+    let mut table =
+        Table::new(&[("ID", Left), ("USER", Left), ("CREATED", Left), ("STATE", Left)], 1);
     let mut all = Vec::new();
     for user in users {
         for key in &user.keys {
             let created = when::show(Timestamp(key.created_ms));
-            all.push(json!({ "access_key_id": key.id, "user": user.name, "created": created }));
-            table.row(vec![key.id.clone(), user.name.clone(), created]);
+            let state = if key.is_paused { "paused" } else { "active" };
+            all.push(json!({
+                "access_key_id": key.id,
+                "user": user.name,
+                "created": created,
+                "state": state,
+            }));
+            table.row(vec![key.id.clone(), user.name.clone(), created, state.to_owned()]);
         }
     }
     session.print(all.into(), table.lines(WIDTH))

@@ -88,7 +88,7 @@ pub(super) fn before_enforcing(state: &State, users: &[User]) -> Vec<String> {
 }
 
 /// What the operator does after a run.
-pub(super) fn next_steps(goal: Goal, state: &State, dir: &Path) -> String {
+pub(super) fn next_steps(goal: Goal, state: &State, dir: &Path, authorities: &[String]) -> String {
     let [secret, credentials, authority] = [SECRET, CREDENTIALS, AUTHORITY].map(|it| dir.join(it));
     let [secret, credentials, authority] =
         [&secret, &credentials, &authority].map(|it| it.display());
@@ -108,12 +108,17 @@ pub(super) fn next_steps(goal: Goal, state: &State, dir: &Path) -> String {
             "{files}\n\nKeep a copy of the secret: backups cannot be restored without it.\n\
              To give a client a key, see `tristream user --help`."
         ),
-        Goal::Rotated => format!(
-            "{files}\n\nNext steps:\n  \
-             1. Hand out the new {AUTHORITY} and root key, and new tokens. Users keep their keys.\n  \
-             2. Keep a copy of the secret file: older backups need the old secret.\n  \
-             3. Remove the old secret with `tristream secure --retire`."
-        ),
+        Goal::Rotated => {
+            let of_tls_ports =
+                String::from_iter(authorities.iter().map(|it| format!("     {it}\n")));
+            format!(
+                "{files}\n\nNext steps:\n  \
+                 1. Hand out the new {AUTHORITY} and root key, and new tokens. Users keep their keys.\n\
+                 {of_tls_ports}  \
+                 2. Keep a copy of the secret file: older backups need the old secret.\n  \
+                 3. Remove the old secret with `tristream secure --retire`."
+            )
+        }
         Goal::Retired => {
             "Only the current secret, its root key and its tokens are valid.".to_owned()
         }

@@ -4,6 +4,9 @@
 //! Invariant: a directory that is out of date, or of another cluster, never replaces a node's
 //! secrets.
 
+use std::net::SocketAddr;
+use std::path::Path;
+
 use anyhow::{bail, ensure};
 use tristream_proto::wire::{DescribeSecurityResponse as State, Posture, Stage};
 use tristream_security::Secrets;
@@ -62,9 +65,34 @@ pub(super) fn check(goal: Goal, state: &State, known: Option<&Secrets>) -> anyho
     Ok(())
 }
 
-/// Whether the secrets must be sent to this node.
+/// Whether the secrets are sent to this node. One without a secret cannot be verified, and only on
+/// loopback can nobody pose as it.
 pub(super) fn needs_secrets(goal: Goal, state: &State, node: &Posture) -> bool {
-    is_rotation(goal) || (state.stage() == Stage::Open && node.secret_ids.is_empty())
+    let is_first = state.stage() == Stage::Open && node.secret_ids.is_empty();
+    is_rotation(goal) || (is_first && is_loopback(&node.peer))
+}
+
+fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().to_canonical().is_loopback(),
+        Err(_) => address.strip_prefix("localhost:").is_some_and(|it| it.parse::<u16>().is_ok()),
+    }
+}
+
+/// What the operator has yet to do with the secret in `file`; `None` if all nodes have it.
+pub(super) fn missing_copies(state: &State, file: &Path) -> Option<String> {
+    let is_lacking = |node: &&Posture| node.has_responded && node.secret_ids.is_empty();
+    let names = Vec::from_iter(state.nodes.iter().filter(is_lacking).map(|node| node.az.as_str()));
+    if names.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "the secret has yet to reach {}, and is not sent to a node that cannot be verified: copy {} \
+         to each node's `secret_file`, or to `secret` in its data directory and restart it",
+        names.join(", "),
+        file.display()
+    ))
 }
 
 /// Why the goal is not reached yet; `None` if it is.
@@ -109,6 +137,7 @@ mod tests {
         };
         let node = |(az, names): (&str, &str)| Posture {
             az: az.to_owned(),
+            peer: "127.0.0.1:5567".to_owned(),
             has_responded: names != "-",
             secret_ids: ids(names.trim_matches('-')),
             ..Posture::default()
@@ -138,6 +167,25 @@ mod tests {
             let needy = state.nodes.iter().filter(|node| needs_secrets(goal, &state, node));
             assert_eq!(needy.map(|node| &*node.az).collect::<String>(), receivers, "{nodes:?}");
         }
+    }
+
+    #[test]
+    fn the_first_secret_is_sent_only_on_loopback() {
+        let open = state("", ["", "", "a"]);
+        for (peer, is_sent) in [
+            ("[::1]:5567", true),
+            ("localhost:5567", true),
+            ("10.0.0.1:5567", false),
+            ("node-a:5567", false),
+            ("localhost:1@node-a:5567", false),
+        ] {
+            let node = Posture { peer: peer.to_owned(), ..open.nodes[0].clone() };
+            assert_eq!(needs_secrets(Trial, &open, &node), is_sent, "{peer}");
+        }
+
+        let advice = missing_copies(&open, Path::new("dir/secret")).unwrap();
+        assert!(advice.contains("reach x, y,"), "{advice}");
+        assert_eq!(missing_copies(&state("", ["a", "a", "a"]), Path::new("dir/secret")), None);
     }
 
     #[test]

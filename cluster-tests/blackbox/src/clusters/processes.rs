@@ -112,11 +112,16 @@ impl Cluster {
     /// until it is ready.
     pub async fn up(&mut self) -> anyhow::Result<()> {
         if self.as_compose {
-            ZONES.into_iter().try_for_each(|zone| self.restart(zone))?;
-            return try_join_all(ZONES.map(|zone| self.wait_ready(zone))).await.map(drop);
+            return self.start_by_hand().await;
         }
         self.launch()?;
         self.wait_up().await
+    }
+
+    /// Starts each node by itself, and waits until all are ready.
+    pub async fn start_by_hand(&mut self) -> anyhow::Result<()> {
+        ZONES.into_iter().try_for_each(|zone| self.restart(zone))?;
+        try_join_all(ZONES.map(|zone| self.wait_ready(zone))).await.map(drop)
     }
 
     /// Runs `tristream up` and does not wait for anything.
@@ -174,6 +179,11 @@ impl Cluster {
     /// Later runs of `tristream up` get these further arguments.
     pub fn use_up_arguments(&mut self, arguments: &[&str]) {
         self.up_arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
+    }
+
+    /// Processes that are started from now on get these environment variables.
+    pub fn use_variables(&mut self, variables: Vec<(&'static str, &'static str)>) {
+        self.variables = variables;
     }
 
     /// The binary that nodes are started with.
@@ -263,7 +273,8 @@ impl Cluster {
         self.restart_with(zone, if self.as_compose { &[] } else { &["--join"] })
     }
 
-    fn restart_with(&mut self, zone: &str, flags: &[&str]) -> anyhow::Result<()> {
+    /// Like [`Cluster::restart`], with further flags.
+    pub fn restart_with(&mut self, zone: &str, flags: &[&str]) -> anyhow::Result<()> {
         if self.is_running(zone) {
             bail!("{zone} runs");
         }
@@ -272,10 +283,11 @@ impl Cluster {
         let mut command = Command::new(&self.binary);
         command.arg("node").args(flags).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         if self.as_compose {
-            command.envs(compose::environment(self, zone)?).envs(self.variables.clone())
+            command.envs(compose::environment(self, zone)?)
         } else {
             command.arg("--config").arg(self.data_dir().join(zone).join("node.toml"))
         };
+        command.envs(self.variables.iter().copied());
         let child = command.spawn().context("cannot run `tristream node`")?;
         self.by_hand[usize::from(number(zone)?)] = Some(child);
         Ok(())

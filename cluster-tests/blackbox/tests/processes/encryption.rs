@@ -1,7 +1,9 @@
 //! Encryption at rest: what a cluster's files hold, what clients are told, and what a
 //! restore needs.
 
+mod backups;
 mod kms;
+mod missing_key;
 
 use std::path::{Path, PathBuf};
 
@@ -233,10 +235,7 @@ async fn encrypted_records_are_in_no_file_and_are_restored_only_with_the_secret(
         }
         let output = command::output(&mut cluster.tristream(&with(&secret)), PROCESS_LIMIT).await?;
         let says = |text| String::from_utf8_lossy(&output.stderr).contains(text);
-        ensure!(
-            output.status.success() && says("delivered twice") && says("valid again"),
-            "{output:?}"
-        );
+        ensure!(output.status.success() && says("delivered twice"), "{output:?}");
         cluster.use_up_arguments(&[]);
         cluster.up().await?;
         let mut expected = expected.clone();
@@ -267,7 +266,7 @@ async fn an_open_cluster_encrypts_with_its_storage_key() -> anyhow::Result<()> {
 
     let elsewhere = tempfile::tempdir()?;
     let [key, backup] = ["key", "backup"].map(|it| elsewhere.path().join(it));
-    let mut back_up = cluster.tristream(&format!("backup {}", backup.display()));
+    let mut back_up = cluster.tristream(&format!("backup {} --storage-key kept", backup.display()));
     let backed_up = command::output(&mut back_up, PROCESS_LIMIT).await?;
     cluster.stop().await?;
     check_files(cluster.data_dir().parent().context("no parent")?, &expected)?;

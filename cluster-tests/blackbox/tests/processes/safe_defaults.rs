@@ -3,6 +3,8 @@
 mod backups;
 mod exposure;
 mod one_start;
+mod rotation;
+mod tokens;
 mod whole_results;
 
 use anyhow::ensure;

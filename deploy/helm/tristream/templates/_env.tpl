@@ -26,6 +26,8 @@
 {{- end }}
 {{- if .Values.open }}
 - { name: TRISTREAM_OPEN, value: "1" }
+# The short names of the Services. Those that end in .svc or .cluster.local are always allowed.
+- { name: TRISTREAM_PUBLIC_NAMES, value: "{{ .Release.Name }}.{{ .Release.Namespace }},{{ .Release.Name }}-proxy.{{ .Release.Namespace }}" }
 {{- end }}
 {{- if .Values.allowPlainHttp }}
 - { name: TRISTREAM_ALLOW_PLAIN_HTTP, value: "1" }

@@ -38,6 +38,8 @@ const BODIES_BYTES_MAX: usize = 64 << 10;
 const BODY_WAIT: Duration = Duration::from_secs(5);
 pub(super) const OFF: &str = "faults are disabled on this node: start it with --enable-faults, \
                               TRISTREAM_ENABLE_FAULTS=1, or enable_faults = true in its settings";
+const TLS_REQUIRED: &str = "this cluster accepts the fault token from other machines only over \
+                            TLS, so nothing was changed: use the TLS port, or `tristream fault`";
 
 /// The node's faults, and who may change them.
 pub(super) struct FaultControl {
@@ -70,6 +72,11 @@ impl FaultControl {
         let attempt = head.attempt(name, Class::Change);
         let trust = &head.server.guard.parts.trust;
         let refusal = self.refusal(head.remote.ip, &head.parts.headers);
+        if self.has_exposed_token(head) {
+            head.server.guard.unverified(attempt).finish(|| parameters(body), Some("Forbidden"));
+            return Err(error(StatusCode::FORBIDDEN, TLS_REQUIRED));
+        }
+
         let is_claimed = head.parts.headers.contains_key(AUTHORIZATION);
         let needs_key = if is_claimed {
             refusal.is_some() && trust.now().held.is_some()
@@ -85,6 +92,17 @@ impl FaultControl {
         let Some((status, why)) = refusal else { return Ok(call) };
         call.finish(|| parameters(body), Some("Unauthorized"));
         Err(error(status, &why))
+    }
+
+    /// Whether a request has the fault token.
+    fn has_token(&self, headers: &HeaderMap) -> bool {
+        headers.contains_key(AUTHORIZATION) && self.refusal(None, headers).is_none()
+    }
+
+    /// Whether a request has the fault token, and needed TLS for that.
+    fn has_exposed_token(&self, head: Head<'_>) -> bool {
+        let headers = &head.parts.headers;
+        self.has_token(headers) && head.server.guard.refuses_plain_token(head.remote, headers)
     }
 
     /// Why this caller may not change faults without a key; `None` when it may.
@@ -162,8 +180,11 @@ where
     let rest = head.parts.uri.path().strip_prefix(PATH).unwrap_or_default();
 
     if rest.is_empty() && (method == Method::GET || method == Method::HEAD) {
-        let has_token =
-            headers.contains_key(AUTHORIZATION) && control.refusal(None, headers).is_none();
+        if control.has_exposed_token(head) {
+            return error(StatusCode::FORBIDDEN, TLS_REQUIRED);
+        }
+
+        let has_token = control.has_token(headers);
         let mut listing = json!({ "faults": control.faults.list_all() });
         if let Some(host) = control.faults.host() {
             listing["process"] = host.describe();

@@ -9,6 +9,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
+use http::Uri;
 use http::header::{HOST, ORIGIN};
 use http::request::Parts;
 use http::uri::Authority;
@@ -16,9 +17,17 @@ use http::uri::Authority;
 /// Longest host name (RFC 1035) and scheme. They bound what an error message repeats.
 const NAME_BYTES_MAX: usize = 253;
 
+/// Names with these endings are not in the public DNS: those of private networks, and those of
+/// Kubernetes.
+const PRIVATE_SUFFIXES: [&str; 3] = [".internal", ".svc", ".cluster.local"];
+
 /// The origins and host names that the settings allow, in addition to local ones.
 #[derive(Debug, Default)]
-pub struct Origins(Vec<Allowed>);
+pub struct Origins {
+    allowed: Vec<Allowed>,
+    /// Further names of this node, under which only monitors may call it.
+    public_names: Vec<String>,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 enum Allowed {
@@ -48,7 +57,18 @@ impl Origins {
     ) -> Result<Origins, String> {
         let own = addresses.into_iter().filter_map(|address| host_and_port(address));
         let own = own.map(|(host, _)| Ok(Allowed::Host(host)));
-        entries.iter().map(|entry| entry.parse()).chain(own).collect::<Result<_, _>>().map(Origins)
+        let allowed = entries.iter().map(|entry| entry.parse()).chain(own);
+        Ok(Origins { allowed: allowed.collect::<Result<_, _>>()?, public_names: Vec::new() })
+    }
+
+    /// Adds the node's public names, each a host name or a URL. An invalid one is ignored.
+    #[must_use]
+    pub fn with_public(self, names: &[String]) -> Origins {
+        let host = |text: &String| {
+            let uri: Uri = text.parse().ok()?;
+            Some(host_and_port(uri.host()?)?.0)
+        };
+        Origins { public_names: names.iter().filter_map(host).collect(), ..self }
     }
 
     /// Refuses a request from a foreign web page, with a message that says how to allow it.
@@ -57,7 +77,7 @@ impl Origins {
             let text = String::from_utf8_lossy(value.as_bytes());
             // Browsers send a URL or `null`. Anything else comes from a client that could have
             // omitted the header.
-            if self.0.contains(&Allowed::Any) || !(text == "null" || text.contains("://")) {
+            if self.allowed.contains(&Allowed::Any) || !(text == "null" || text.contains("://")) {
                 continue;
             }
             match Origin::parse(&text) {
@@ -84,7 +104,7 @@ impl Origins {
     /// Refuses to show the console's data to a foreign page. A page whose own name was pointed at
     /// this node (DNS rebinding) sends no `Origin` with a GET, so only `Host` reveals it.
     pub(crate) fn check_reader(&self, parts: &Parts) -> Result<(), String> {
-        if host(parts).is_some() && !self.0.contains(&Allowed::Any) {
+        if host(parts).is_some() && !self.allowed.contains(&Allowed::Any) {
             self.check_host(parts)?;
         }
         if is_same_origin(parts) { Ok(()) } else { self.check_origin(parts) }
@@ -94,14 +114,7 @@ impl Origins {
     /// this.
     pub(crate) fn check_host(&self, parts: &Parts) -> Result<(), String> {
         let name = host(parts).and_then(host_and_port).map(|(name, _)| name);
-        let is_trusted = |name: &String| {
-            let is_named = |allowed: &Allowed| match allowed {
-                Allowed::Any => false,
-                Allowed::Host(host) | Allowed::Exactly(Origin { host, .. }) => host == name,
-            };
-            address(name).is_some() || is_local(name) || self.0.iter().any(is_named)
-        };
-        if name.as_ref().is_some_and(is_trusted) {
+        if name.as_ref().is_some_and(|name| self.is_trusted(name)) {
             return Ok(());
         }
         let name = name.as_deref().unwrap_or("NAME");
@@ -111,9 +124,45 @@ impl Origins {
         ))
     }
 
+    /// Refuses to show metrics and the status under a name that a stranger could point at this
+    /// node. Monitors use names of their own, so this accepts more than [`Origins::check_host`].
+    pub(crate) fn check_monitor(&self, parts: &Parts) -> Result<(), String> {
+        // Every browser names the host.
+        let Some(host) = host(parts) else { return Ok(()) };
+        if self.allowed.contains(&Allowed::Any) {
+            return Ok(());
+        }
+
+        let Some((name, _)) = host_and_port(host) else {
+            return Err("the Host header is not a host name or an IP address".to_owned());
+        };
+        let name = name.strip_suffix('.').unwrap_or(&name);
+        let is_private =
+            !name.contains('.') || PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
+        let is_public_name = self.public_names.iter().any(|public| public == name);
+        if is_private || is_public_name || self.is_trusted(name) {
+            return Ok(());
+        }
+
+        Err(format!(
+            "an open node does not show this page under the host name {name}: use an IP address, \
+             or start the node with --allow-origin {name}, or add that to allow_origins in its \
+             settings"
+        ))
+    }
+
+    /// Whether no stranger can point this name at the node.
+    fn is_trusted(&self, name: &str) -> bool {
+        let is_named = |allowed: &Allowed| match allowed {
+            Allowed::Any => false,
+            Allowed::Host(host) | Allowed::Exactly(Origin { host, .. }) => host == name,
+        };
+        address(name).is_some() || is_local(name) || self.allowed.iter().any(is_named)
+    }
+
     fn allows(&self, origin: &Origin) -> bool {
         is_local(&origin.host)
-            || self.0.iter().any(|allowed| match allowed {
+            || self.allowed.iter().any(|allowed| match allowed {
                 Allowed::Any => true,
                 Allowed::Host(host) => *host == origin.host,
                 Allowed::Exactly(exact) => exact == origin,

@@ -113,6 +113,9 @@ where
             // names.
             return complete(kinesis::refused(&parts.headers, &denied));
         }
+        if let Err(refused) = site.check_monitor(head) {
+            return refused;
+        }
     }
 
     let headers = &parts.headers;

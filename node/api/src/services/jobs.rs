@@ -96,7 +96,18 @@ impl<'a> JobCall<'a> {
         let name = name.to_owned();
         let call = format!("{:?}", self.id);
         let tags = BTreeMap::new();
-        Job { arn, name, stream, created, updated: created, version: 1, call, tags, kind }
+        Job {
+            arn,
+            name,
+            stream,
+            created,
+            updated: created,
+            version: 1,
+            call,
+            tags,
+            closed: None,
+            kind,
+        }
     }
 
     /// Whether an earlier attempt of this call has stored the job.

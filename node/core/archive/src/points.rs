@@ -43,6 +43,9 @@ pub struct State {
     pub pending: Vec<String>,
     /// Why the cluster neither uploads, evicts nor deletes.
     pub halted: Option<String>,
+    /// Whether the operator has chosen that points hold the storage keys.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub includes_storage_keys: bool,
 }
 
 impl State {
@@ -59,7 +62,8 @@ impl State {
             Vec::new()
         };
         let former = self.prefix.clone().or(self.former.clone());
-        State { url: self.url.clone(), former, adopted, ..State::default() }
+        let includes_storage_keys = self.includes_storage_keys;
+        State { url: self.url.clone(), former, adopted, includes_storage_keys, ..State::default() }
     }
 
     /// Notes that a point of this cluster is stored.

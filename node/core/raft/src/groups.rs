@@ -110,6 +110,8 @@ struct Registry {
     ends: watch::Sender<u64>,
     retired: Arc<Retired>,
     drained_until: watch::Sender<Option<Instant>>,
+    /// See [`Groups::set_unserved`].
+    unserved: RwLock<BTreeSet<GroupId>>,
     /// Whether a group's voters may differ from the current nodes, because it awaits a move or the
     /// cluster has grown.
     voters_differ: AtomicBool,

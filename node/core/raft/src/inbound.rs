@@ -356,7 +356,7 @@ impl Inbound {
             let needed = message.last.as_ref().map(convert::from_wire_id);
             let needed = needed.as_ref().map(convert::entry_id);
             let avoids_leading =
-                self.groups.avoids_leading() || self.groups.is_exempt(GroupId(message.group));
+                self.groups.avoids_leading() || self.groups.should_not_lead(GroupId(message.group));
             let accepted = self.group(message.group)?.may_take_over(needed) && !avoids_leading;
             return Ok(wire::TransferAnswer { accepted });
         }

@@ -59,6 +59,9 @@ pub struct Key {
     pub created: Timestamp,
     /// Its secret, wrapped for [`Key::context`].
     pub secret: Wrapped,
+    /// Whether a restore has paused it, because it may have been revoked after the backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
 }
 
 impl Key {
@@ -106,6 +109,8 @@ pub enum Change {
     CreateKey { id: String, key: Key },
     /// Removes a key.
     RevokeKey { id: String },
+    /// Resumes the paused keys, except those that have these IDs or belong to these users.
+    ResumeKeys { exceptions: Vec<String> },
     /// Adds or replaces a policy.
     PutPolicy { name: String, text: String },
     /// Removes a policy that is not attached.
@@ -177,6 +182,7 @@ impl Directory {
             Change::RevokeKey { id } => {
                 after.keys.remove(id).ok_or_else(|| missing("key", id))?;
             }
+            Change::ResumeKeys { exceptions } => after.resume_keys(exceptions)?,
             Change::PutPolicy { name, text } => {
                 let document = Document { text: text.clone(), parsed: OnceLock::new() };
                 if after.policies.insert(name.clone(), Arc::new(document)).is_none() {
@@ -212,6 +218,35 @@ impl Directory {
         }
 
         Ok(after)
+    }
+
+    /// Pauses all keys.
+    pub fn pause_keys(&mut self) {
+        for key in self.keys.values_mut() {
+            Arc::make_mut(key).is_paused = true;
+        }
+    }
+
+    /// Whether this is the ID of a paused key.
+    pub fn is_paused(&self, id: &str) -> bool {
+        self.keys.get(id).is_some_and(|key| key.is_paused)
+    }
+
+    fn resume_keys(&mut self, exceptions: &[String]) -> Result<(), String> {
+        // A misspelled exception would resume the very key that must stay paused.
+        let is_known =
+            |name: &String| self.keys.contains_key(name) || self.users.contains_key(name);
+        if let Some(unknown) = exceptions.iter().find(|name| !is_known(name)) {
+            return Err(format!("{}, so no key was resumed", missing("key or user", unknown)));
+        }
+
+        for (id, key) in &mut self.keys {
+            let is_excepted = exceptions.contains(id) || exceptions.contains(&key.user);
+            if key.is_paused && !is_excepted {
+                Arc::make_mut(key).is_paused = false;
+            }
+        }
+        Ok(())
     }
 
     /// The policies of a user, with their names.

@@ -16,6 +16,7 @@ use tristream_control::retention::tell_time;
 use tristream_proto::domain::{GroupId, NodeId, Timestamp};
 use tristream_proto::wire;
 use tristream_router::{Error, Router};
+use tristream_services::stream_admin::StreamAdmin;
 use tristream_services::tables::Tables;
 use tristream_state::metadata::{Stream, StreamStatus, View, offline};
 use tristream_state::shard;
@@ -41,25 +42,27 @@ fn unreadable(error: io::Error) -> Error {
 pub struct Backups {
     router: Router,
     tables: Tables,
+    admin: StreamAdmin,
     last_point: Arc<LastPoint>,
 }
 
 impl Backups {
     /// The backups of a node.
-    pub fn new(router: Router, tables: Tables) -> Backups {
-        Backups { router, tables, last_point: Arc::default() }
+    pub fn new(router: Router, tables: Tables, admin: StreamAdmin) -> Backups {
+        Backups { router, tables, admin, last_point: Arc::default() }
     }
 
     /// The metadata for a backup, and the shards to copy.
     #[boxed]
     pub async fn begin_backup(&self) -> Result<wire::BackupBeginResponse, Error> {
-        self.describe_for_backup(self.router.now(), self.router.confirmed_view().await?)
+        self.describe_for_backup(self.router.now(), self.router.confirmed_view().await?).await
     }
 
     /// Like `begin_backup`, but reads this node's replica of the metadata, which may lack
     /// acknowledged changes.
-    pub fn begin_partial_backup(&self) -> Result<wire::BackupBeginResponse, Error> {
-        self.describe_for_backup(self.router.now(), self.router.view())
+    #[boxed]
+    pub async fn begin_partial_backup(&self) -> Result<wire::BackupBeginResponse, Error> {
+        self.describe_for_backup(self.router.now(), self.router.view()).await
     }
 
     /// The lease tables. If `is_unconfirmed`, they come from this node's replica and may lack
@@ -108,7 +111,7 @@ impl Backups {
         self.router.groups().status(group).and_then(|status| status.applied).unwrap_or(0)
     }
 
-    fn describe_for_backup(
+    async fn describe_for_backup(
         &self,
         begun: Timestamp,
         view: Arc<View>,
@@ -122,13 +125,17 @@ impl Backups {
                 name: format!("{}/{}", stream.name, shard.id),
             }));
         }
+
+        let storage_key_ids = view.storage_key_ids();
+        let local_storage_key_ids = self.admin.local_storage_key_ids(&storage_key_ids).await;
         Ok(wire::BackupBeginResponse {
             cluster: members.cluster.clone(),
             applied: self.applied_here(GroupId::META),
             begun_ms: begun.0,
             has_tables: view.tables.is_some(),
             secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
-            storage_key_ids: view.storage_key_ids(),
+            storage_key_ids,
+            local_storage_key_ids,
             metadata: offline::encode(view).map_err(unreadable)?,
             shards,
             peers: members.members.iter().map(|member| member.peer.clone()).collect(),

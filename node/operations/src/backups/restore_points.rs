@@ -63,11 +63,12 @@ impl Backups {
     }
 
     /// Writes a restore point with everything that was acknowledged before this call. The first one
-    /// turns the archive on.
+    /// turns the archive on. `includes_storage_keys` also applies to all later points.
     #[boxed]
     pub async fn write_restore_point(
         &self,
         archive: &Archive,
+        includes_storage_keys: Option<bool>,
     ) -> anyhow::Result<wire::WriteRestorePointResponse> {
         let begun_ms = self.router.now().0;
         let before = self.router.confirmed_view().await?;
@@ -85,7 +86,8 @@ impl Backups {
             if before.tables.is_some() { Some(self.fetch_tables(archive).await?) } else { None };
         let view = self.router.confirmed_view().await?;
         let mut shards = self.cut_all(archive, &prefix, &view).await?;
-        keep_newer(archive, &prefix, &state, &mut shards).await?;
+        let previous = previous_point(archive, &prefix, &state).await?;
+        keep_newer(&previous, &mut shards);
         for stream in serving(&view) {
             let mut cuts =
                 stream.map.shards().iter().filter_map(|shard| shards.get(&shard.group.0));
@@ -98,6 +100,15 @@ impl Backups {
         groups.sort_unstable();
         state.url.clone_from(&archive.settings().url);
 
+        state.includes_storage_keys = includes_storage_keys.unwrap_or(state.includes_storage_keys);
+        let storage_key_ids = view.storage_key_ids();
+        let key_copies = if state.includes_storage_keys {
+            let earlier = previous.storage_keys.iter().flat_map(|json| serde_json::from_str(json));
+            self.admin.copy_storage_keys(&storage_key_ids, &Vec::from_iter(earlier))?
+        } else {
+            Vec::new()
+        };
+
         let response = wire::WriteRestorePointResponse {
             url: state.url.clone(),
             prefix: prefix.clone(),
@@ -105,7 +116,9 @@ impl Backups {
             shards: shards.len() as u64,
             bytes: shards.values().flat_map(|cut| &cut.archived).map(archived_bytes).sum(),
             secret_id: view.security.secret_id().unwrap_or_default().to_owned(),
-            storage_key_ids: view.storage_key_ids(),
+            local_storage_key_ids: self.admin.local_storage_key_ids(&storage_key_ids).await,
+            included_storage_key_ids: key_copies.iter().map(|copy| copy.id.clone()).collect(),
+            storage_key_ids,
         };
         let shards = shards.into_values().collect();
         let next_group = view.next_group;
@@ -116,6 +129,7 @@ impl Backups {
             shards,
             groups,
             next_group,
+            storage_keys: key_copies.iter().map(serde_json::to_string).collect::<Result<_, _>>()?,
         };
 
         let name = state.name_next(self.since_last_point(), self.router.entropy().u64());
@@ -317,33 +331,36 @@ impl Backups {
     }
 }
 
-/// A replica of a closed shard may have missed a trim, and list objects that the previous point has
-/// given up.
-async fn keep_newer(
+/// The newest point, or an empty one if there is none that can be read.
+async fn previous_point(
     archive: &Archive,
     prefix: &str,
     state: &State,
-    shards: &mut BTreeMap<u64, wire::ShardCut>,
-) -> archive::Result<()> {
+) -> archive::Result<wire::RestorePoint> {
     if state.newest.is_empty() {
-        return Ok(());
+        return Ok(wire::RestorePoint::default());
     }
-    let previous = match archive.point(prefix, &state.newest).await {
+
+    match archive.point(prefix, &state.newest).await {
         Err(error @ (archive::Error::Missing(_) | archive::Error::Damaged(..))) => {
             tracing::warn!(%error, "cannot read the previous restore point");
-            return Ok(());
+            Ok(wire::RestorePoint::default())
         }
-        previous => previous?,
-    };
+        previous => previous,
+    }
+}
+
+/// A replica of a closed shard may have missed a trim, and list objects that the previous point has
+/// given up.
+fn keep_newer(previous: &wire::RestorePoint, shards: &mut BTreeMap<u64, wire::ShardCut>) {
     let revision = |cut: &wire::ShardCut| cut.archived.as_ref().map(|it| it.revision);
     for cut in shards.values_mut() {
         if let Some(newer) =
-            points::shard(&previous, GroupId(cut.group)).filter(|it| revision(it) > revision(cut))
+            points::shard(previous, GroupId(cut.group)).filter(|it| revision(it) > revision(cut))
         {
             *cut = newer.clone();
         }
     }
-    Ok(())
 }
 
 async fn cut_shards_at(

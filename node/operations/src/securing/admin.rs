@@ -90,10 +90,12 @@ impl Securing {
                     keyring.wrap(&Key::context(&id, &user), secret.as_bytes(), self.nonce());
                 response.access_key_id = id.clone();
                 response.secret_access_key = secret;
-                Change::CreateKey { id, key: Key { user, created: now, secret: wrapped } }
+                let key = Key { user, created: now, secret: wrapped, is_paused: false };
+                Change::CreateKey { id, key }
             }
             Asked::DeleteUser(name) => Change::DeleteUser { name },
             Asked::RevokeKey(id) => Change::RevokeKey { id },
+            Asked::ResumeKeys(it) => Change::ResumeKeys { exceptions: it.exceptions },
             Asked::PutPolicy(it) => Change::PutPolicy { name: it.name, text: it.document },
             Asked::DeletePolicy(name) => Change::DeletePolicy { name },
             Asked::Attach(it) => Change::Attach { user: it.user, policy: it.policy },
@@ -140,7 +142,11 @@ impl Securing {
         let mut users: Vec<wire::User> = users.collect();
         for (id, key) in &directory.keys {
             if let Ok(at) = users.binary_search_by(|user| user.name.cmp(&key.user)) {
-                users[at].keys.push(wire::AccessKey { id: id.clone(), created_ms: key.created.0 });
+                users[at].keys.push(wire::AccessKey {
+                    id: id.clone(),
+                    created_ms: key.created.0,
+                    is_paused: key.is_paused,
+                });
             }
         }
         let policies = directory.policies.iter();

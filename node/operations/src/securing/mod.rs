@@ -275,6 +275,7 @@ impl Securing {
             stage: wire::Stage::from(stage.unwrap_or(Stage::Enforced)).into(),
             secret_ids: secrets,
             storage_key_ids: self.admin.storage_key_ids(),
+            has_local_storage_keys: self.admin.has_local_storage_keys(),
             applied,
             refusals: if request.with_refusals {
                 self.guard.parts.audit.refusals()

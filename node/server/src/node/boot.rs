@@ -79,7 +79,7 @@ pub(super) struct Boot {
     pub(super) ready: watch::Sender<Result<(), String>>,
     pub(super) layers: Arc<OnceLock<Layers>>,
     pub(super) core_only: bool,
-    pub(super) storage_keys: Option<tristream_security::Secrets>,
+    pub(super) storage_keys: Option<tristream_security::StorageKeys>,
     pub(super) founding_refusal: Option<String>,
 }
 

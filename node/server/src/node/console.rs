@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tristream_api::http::Server;
 use tristream_base::clock::Clock;
 use tristream_base::faults::{Faults, Processes};
 use tristream_base::net::Net;
@@ -11,20 +10,16 @@ use tristream_console::{Console, Parts};
 
 use super::boot::Boot;
 
-/// `net` and `clock` are without faults.
+/// Returns the place where the console will be. `net` and `clock` are without faults.
 pub(super) fn attach(
-    server: Server,
     boot: &Boot,
     net: Arc<dyn Net>,
     clock: Arc<dyn Clock>,
     faults: Option<Faults>,
     processes: Arc<OnceLock<Box<dyn Processes>>>,
-) -> Server {
-    let config = &boot.config;
-    let slot = Arc::new(OnceLock::new());
-    // The settings were validated. If they were not, only local pages pass.
-    let origins = config.origins().unwrap_or_default();
-    let server = server.with_console(slot.clone(), boot.rpc.lag.subscribe(), origins);
+) -> Arc<OnceLock<Arc<Console>>> {
+    let console = Arc::new(OnceLock::new());
+    let slot = console.clone();
     let mut running = boot.rpc.handles.subscribe();
     let layers = boot.layers.clone();
     let metrics = boot.metrics.clone();
@@ -39,5 +34,5 @@ pub(super) fn attach(
             Parts { handles, groups, log, metrics, clock, net, faults, processes, guard, tasks };
         slot.get_or_init(|| Console::start(parts));
     });
-    server
+    console
 }

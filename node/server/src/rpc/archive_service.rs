@@ -25,14 +25,15 @@ fn respond<T>(result: anyhow::Result<T>) -> Result<Response<T>, Status> {
 impl wire::archive_server::Archive for ArchiveService {
     async fn write_restore_point(
         &self,
-        _: Request<wire::WriteRestorePointRequest>,
+        request: Request<wire::WriteRestorePointRequest>,
     ) -> Result<Response<wire::WriteRestorePointResponse>, Status> {
         let handles = self.handles()?;
         let archive = handles
             .router
             .archive()
             .ok_or_else(|| Status::failed_precondition("the cluster has no archive"))?;
-        respond(handles.backups.write_restore_point(archive).await)
+        let includes_storage_keys = request.get_ref().includes_storage_keys;
+        respond(handles.backups.write_restore_point(archive, includes_storage_keys).await)
     }
 }
 

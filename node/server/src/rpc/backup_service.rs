@@ -48,7 +48,7 @@ impl Backup for BackupService {
         request: Request<wire::BackupBeginRequest>,
     ) -> Result<Response<wire::BackupBeginResponse>, Status> {
         respond(if request.get_ref().is_unconfirmed {
-            self.backups()?.begin_partial_backup()
+            self.backups()?.begin_partial_backup().await
         } else {
             self.backups()?.begin_backup().await
         })

@@ -177,7 +177,10 @@ impl ClientService {
         if request.throttles_new {
             replica.throttle_if_new(&records).map_err(|error| not_stored(&stream, &error))?;
         }
-        let appended = if request.takes_part {
+        let appended = if request.takes_part && request.transfer_ms > 0 {
+            let transfer = Duration::from_millis(request.transfer_ms.into());
+            handles.puts.append_large(&replica, records, time_left, transfer).await
+        } else if request.takes_part {
             replica.append_some(records, time_left).await
         } else {
             replica.append(records, time_left).await

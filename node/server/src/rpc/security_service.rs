@@ -208,6 +208,10 @@ fn described(change: &Change) -> (&'static str, Value) {
         Change::RevokeKey(id) => {
             ("iam:DeleteAccessKey", json!({"accessKeyId": (id.len() <= 32).then_some(id)}))
         }
+        // An exception may be a secret in the wrong place too.
+        Change::ResumeKeys(it) => {
+            ("iam:UpdateAccessKey", json!({"exceptionCount": it.exceptions.len()}))
+        }
         Change::PutPolicy(it) => ("iam:CreatePolicy", json!({"policyName": it.name})),
         Change::DeletePolicy(name) => ("iam:DeletePolicy", json!({"policyName": name})),
         Change::Attach(it) => ("iam:AttachUserPolicy", both(it)),

@@ -109,6 +109,26 @@ impl Guard {
         proof: Proof<'_>,
         is_final: bool,
     ) -> Result<Principal, Exception> {
+        let principal = self.verify(parts, service, proof, is_final).await?;
+
+        // A session acts for the key that has assumed its role.
+        let key = principal.session.as_ref().map_or(&principal.access_key, |it| &it.source);
+        if self.view().security.directory.is_paused(key) {
+            return Err(Exception::unavailable().with_message(format!(
+                "The access key {key} is paused since a restore, so this request had no effect. \
+                 Try again after an administrator has run `tristream key resume`."
+            )));
+        }
+        Ok(principal)
+    }
+
+    async fn verify(
+        &self,
+        parts: &Parts,
+        service: &str,
+        proof: Proof<'_>,
+        is_final: bool,
+    ) -> Result<Principal, Exception> {
         let posture = self.parts.trust.now();
         let secrets = posture.secrets().ok_or_else(unknown_key)?;
         let now = self.parts.clock.now();

@@ -28,6 +28,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
+use http::HeaderMap;
 use ipnet::IpNet;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -38,7 +39,7 @@ use tristream_proto::domain::{Incarnation, StreamName};
 use tristream_proto::sigv4::SigningKey;
 use tristream_security::Secret;
 use tristream_security::policy::Policy;
-use tristream_state::metadata::View;
+use tristream_state::metadata::{View, cluster_version};
 
 use crate::audit::Audit;
 use crate::tables::Tables;
@@ -146,6 +147,22 @@ impl Guard {
     /// Whether the cluster was founded to serve AWS calls from other machines only over TLS.
     pub fn requires_tls(&self) -> bool {
         self.metadata.get().is_some_and(|metadata| metadata.views.borrow().security.requires_tls)
+    }
+
+    /// Whether the fault token of a request must be refused, because it has crossed the network
+    /// without the TLS that the cluster requires.
+    pub fn refuses_plain_token(&self, remote: Remote, headers: &HeaderMap) -> bool {
+        let view = self.view();
+        let is_required =
+            view.security.requires_tls && view.cluster_version >= cluster_version::TOKEN_OVER_TLS;
+
+        let client = remote.client(headers, &self.parts.trusted_proxies);
+        is_required && !self.parts.plain_http.admits(client)
+    }
+
+    /// Whether a request has come over TLS, to this node or to a trusted proxy.
+    pub fn is_over_tls(&self, remote: Remote, headers: &HeaderMap) -> bool {
+        remote.client(headers, &self.parts.trusted_proxies).is_over_tls
     }
 
     /// The cluster's own account and region.

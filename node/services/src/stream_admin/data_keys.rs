@@ -16,7 +16,7 @@ use tristream_base::entropy::Entropy;
 use tristream_base::kms::{KeyError, Kms};
 use tristream_base::trust::{Stage, Trust};
 use tristream_proto::domain::{GroupId, Incarnation, StreamName};
-use tristream_security::{DataKey, Keyring, SALT_BYTES, Secrets};
+use tristream_security::{DataKey, KeyCopy, Keyring, SALT_BYTES, StorageKeys};
 use tristream_state::metadata::{StoredKey, Stream, View, cluster_version};
 use tristream_state::shard;
 
@@ -33,7 +33,7 @@ pub struct Keys {
     views: watch::Receiver<Arc<View>>,
     trust: Trust,
     /// They wrap the data keys of a cluster that has no secret.
-    storage_keys: Option<Secrets>,
+    storage_keys: Option<StorageKeys>,
     entropy: Arc<dyn Entropy>,
     kms: Option<Arc<dyn Kms>>,
     /// The stream of each group. It is rebuilt when a group is missing.
@@ -70,7 +70,7 @@ impl Keys {
     pub fn new(
         views: watch::Receiver<Arc<View>>,
         trust: Trust,
-        storage_keys: Option<Secrets>,
+        storage_keys: Option<StorageKeys>,
         entropy: Arc<dyn Entropy>,
         kms: Option<Arc<dyn Kms>>,
     ) -> Arc<Keys> {
@@ -86,8 +86,32 @@ impl Keys {
 
     /// The IDs of this node's storage keys. The first one wraps new data keys.
     pub(crate) fn storage_key_ids(&self) -> Vec<String> {
-        let keys = self.storage_keys.iter().flat_map(Secrets::all);
+        let keys = self.storage_keys.iter().flat_map(|own| own.keys.all());
         keys.map(|key| key.id().to_owned()).collect()
+    }
+
+    pub(crate) fn has_local_storage_keys(&self) -> bool {
+        self.storage_keys.as_ref().is_some_and(|own| own.are_local)
+    }
+
+    /// See `StreamAdmin::copy_storage_keys`.
+    pub(crate) fn copy_storage_keys(
+        &self,
+        needed: &[String],
+        earlier: &[KeyCopy],
+    ) -> Result<Vec<KeyCopy>, KeyError> {
+        let copy = |id: &String| {
+            let own = self.storage_keys.as_ref().and_then(|own| own.keys.get(id));
+            own.map(KeyCopy::of).or_else(|| earlier.iter().find(|copy| copy.id == *id).cloned())
+        };
+        let copies = needed.iter().filter_map(copy);
+
+        let has_secret = self.views.borrow().security.lineage.is_some();
+        if !has_secret {
+            return Ok(copies.collect());
+        }
+        let keyring = self.keyring()?;
+        Ok(copies.map(|copy| copy.sealed(&keyring, self.random())).collect())
     }
 
     pub(crate) fn has_kms(&self) -> bool {
@@ -138,7 +162,8 @@ impl Keys {
 
     fn storage_keyring(&self) -> Result<Keyring, KeyError> {
         let missing = || KeyError::Unavailable("this node has no storage key".to_owned());
-        self.storage_keys.as_ref().map(Keyring::of_storage_keys).ok_or_else(missing)
+        let own = self.storage_keys.as_ref().ok_or_else(missing)?;
+        Ok(Keyring::of_storage_keys(&own.keys))
     }
 
     fn stream(&self, group: GroupId) -> Result<Arc<Stream>, KeyError> {

@@ -42,7 +42,6 @@ const DEPOSED_TIME: Duration = Duration::from_secs(2);
 const STEP_TIME: Duration = Duration::from_secs(5);
 const FENCES_AT_ONCE: usize = 64;
 const WARNING: &str = "encryption";
-const STORAGE_KEY_WARNING: &str = "storage_key";
 const NO_KEY: &str = "This cluster has no key to encrypt with, so nothing was changed. Give all nodes \
     the same storage key with --storage-key-file, or run `tristream secure`.";
 
@@ -66,11 +65,6 @@ impl StreamAdmin {
             return Err(Error::Unavailable(why.to_owned()));
         }
         Ok(())
-    }
-
-    /// The IDs of this node's storage keys. The first one wraps new data keys.
-    pub fn storage_key_ids(&self) -> Vec<String> {
-        self.inner.keys.storage_key_ids()
     }
 
     /// The `KeyId` under which the stream's new records are encrypted, if they are. Where nodes use
@@ -189,7 +183,7 @@ impl StreamAdmin {
                 pause(&mut views, if is_done { idle } else { Some(SETTLE_PAUSE) }).await;
             }
         };
-        futures::future::join(fences, settings).await;
+        futures::future::join3(fences, settings, self.follow_storage_keys()).await;
     }
 
     fn same_stream(&self, stream: &Stream) -> Option<Arc<Stream>> {
@@ -329,7 +323,6 @@ impl StreamAdmin {
         let noted: Vec<&Arc<Stream>> = alive(view).filter(|stream| is_only_noted(stream)).collect();
         let obstacle = self.check_can_encrypt().err();
         self.warn_of(&noted, obstacle.as_ref());
-        self.warn_of_missing_storage_key(view);
         if obstacle.is_some() && with_keys(view).next().is_none() {
             return true;
         }
@@ -374,28 +367,13 @@ impl StreamAdmin {
             format!("encryption is on for {streams}, but records are not encrypted, because {why}");
         warnings.set(WARNING, text);
     }
-
-    fn warn_of_missing_storage_key(&self, view: &View) {
-        let warnings = self.router.shards().metrics().warnings();
-        let own = self.storage_key_ids();
-        match view.storage_key_ids().into_iter().find(|id| !own.contains(id)) {
-            None => warnings.clear(STORAGE_KEY_WARNING),
-            Some(id) => warnings.set(
-                STORAGE_KEY_WARNING,
-                format!(
-                    "encrypted streams need the storage key {id}, which this node lacks: add it as \
-                     a line to the node's file of storage keys, and restart the node"
-                ),
-            ),
-        }
-    }
 }
 
 fn alive(view: &View) -> impl Iterator<Item = &Arc<Stream>> {
     view.streams.values().filter(|stream| stream.status != StreamStatus::Deleting)
 }
 
-fn with_keys(view: &View) -> impl Iterator<Item = &Arc<Stream>> {
+pub(super) fn with_keys(view: &View) -> impl Iterator<Item = &Arc<Stream>> {
     alive(view).filter(|stream| !stream.settings.data_keys.is_empty())
 }
 
@@ -421,7 +399,7 @@ fn is_stopping(stream: &Arc<Stream>) -> bool {
 }
 
 /// Waits for a newer view, but at most for `time`.
-async fn pause(views: &mut watch::Receiver<Arc<View>>, time: Option<Duration>) {
+pub(super) async fn pause(views: &mut watch::Receiver<Arc<View>>, time: Option<Duration>) {
     let changed = async {
         if views.changed().await.is_err() {
             std::future::pending::<()>().await;

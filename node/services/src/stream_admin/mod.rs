@@ -1,10 +1,11 @@
 //! Has the metadata leader create, change and delete streams.
 //!
-//! `encryption` turns encryption on and off with the keys of `data_keys`, and `unused` makes the
-//! changes that a job of the stream prevents.
+//! `encryption` turns encryption on and off with the keys of `data_keys`, `storage_keys` deals with
+//! a key that this node lacks, and `unused` makes the changes that a job of the stream prevents.
 
 mod data_keys;
 mod encryption;
+mod storage_keys;
 mod unused;
 
 use std::collections::BTreeMap;

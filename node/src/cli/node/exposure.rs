@@ -22,9 +22,22 @@ pub(super) struct ExposureFlags {
     /// Also applies with --config.
     #[arg(long, env = "TRISTREAM_ALLOW_PLAIN_HTTP", value_parser = FalseyValueParser::new())]
     pub(super) allow_plain_http: bool,
+    /// URL at which clients reach the cluster. An open node shows /metrics and /admin under its
+    /// host name. Also applies with --config.
+    #[arg(long, env = "TRISTREAM_PUBLIC_URL", value_name = "URL")]
+    public_url: Option<String>,
+    /// A further host name for those pages. Repeat the flag, or separate names with commas. Also
+    /// applies with --config.
+    #[arg(long, env = "TRISTREAM_PUBLIC_NAMES", value_name = "NAME", value_delimiter = ',')]
+    public_name: Vec<String>,
 }
 
 impl ExposureFlags {
+    /// The public URL and the public names.
+    pub(super) fn public_urls(&self) -> impl Iterator<Item = String> {
+        self.public_url.iter().chain(&self.public_name).map(|name| name.trim().to_owned())
+    }
+
     /// Refuses a node that would serve the network without keys. A node that may be joining is not
     /// refused yet: it gets the reason to give if it founds the cluster instead.
     pub(super) fn check(

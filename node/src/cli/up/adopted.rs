@@ -11,7 +11,7 @@ use super::layout::CONFIG_NAME;
 use super::size;
 use crate::cli::node;
 use crate::cli::tuning::Tuning;
-use crate::restore::stored_settings;
+use crate::restore::stored_view;
 
 /// The flags without those that repeat what the cluster in `dir` has adopted.
 pub(super) async fn without_repeated(dir: &Path, flags: &Tuning) -> anyhow::Result<Tuning> {
@@ -22,7 +22,10 @@ pub(super) async fn without_repeated(dir: &Path, flags: &Tuning) -> anyhow::Resu
             || flags
                 .retention_override
                 .is_some_and(|it| Some(it) != saved.retention_override_seconds);
-        if differs && let Some(stored) = Box::pin(stored_settings(&saved.data_dir)).await {
+        if differs
+            && let Some(view) = Box::pin(stored_view(&saved.data_dir)).await
+            && let Some(stored) = &view.shared
+        {
             flags.account.take_if(|it| *it == stored.account);
             flags.retention_override.take_if(|it| Some(*it) == stored.retention_override_seconds);
             ensure!(

@@ -23,6 +23,9 @@ const RETENTION_KEY: &str = "retention_override_seconds";
 /// The override that leaves retention periods as they are.
 pub(super) const DAY_SECONDS: u64 = 24 * 60 * 60;
 
+/// The entry of `allow_origins` that allows every web page.
+pub(super) const ANY_ORIGIN: &str = "*";
+
 /// The new text of a file, and the flags that changed it.
 #[derive(Debug)]
 pub(super) struct Edited {
@@ -120,7 +123,10 @@ pub(super) fn apply(
 /// The flags, and the safe value of each flag that lasts for one start and was not given.
 fn with_safe_values(flags: &Tuning, saved: &Config) -> Tuning {
     let is_shortened = saved.retention_override_seconds.is_some_and(|day| day < DAY_SECONDS);
+    let named_origins = saved.allow_origins.iter().filter(|entry| *entry != ANY_ORIGIN).cloned();
     Tuning {
+        allow_origin: flags.allow_origin.clone().or_else(|| Some(named_origins.collect())),
+        dedupe: flags.dedupe.or(Some(Switch::On)),
         durability: flags.durability.or(Some(Durability::default())),
         enable_faults: flags.enable_faults.or(Some(Switch::Off)),
         retention_override: flags.retention_override.or(is_shortened.then_some(DAY_SECONDS)),

@@ -29,6 +29,13 @@ pub(super) enum Skipped {
     Unexplained(u64),
 }
 
+impl Skipped {
+    pub(super) fn rows(&self) -> u64 {
+        let (Skipped::Dropped(rows) | Skipped::Unexplained(rows)) = self;
+        *rows
+    }
+}
+
 /// The rows that the session has inserted into the table, and those that it has changed anywhere.
 /// Undone ones count too.
 #[derive(Clone, Copy)]

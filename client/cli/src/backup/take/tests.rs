@@ -94,7 +94,7 @@ async fn back_up(node: Overtaking, writer: &Writer) -> anyhow::Result<Manifest> 
     let service = BackupServer::new(node);
     tokio::select! {
         ended = Server::builder().add_service(service).serve_with_incoming(incoming) => panic!("{ended:?}"),
-        manifest = run(&endpoints, None, writer, None) => manifest,
+        manifest = run(&endpoints, None, writer, None, |_| Default::default()) => manifest,
     }
 }
 

@@ -21,12 +21,14 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// An HTTP client that trusts the certificate in the PEM file `authority`.
+/// An HTTP client that trusts the certificates in the PEM file `authority`.
 pub(super) fn http_client(authority: &Path) -> anyhow::Result<SharedHttpClient> {
-    let certificate = CertificateDer::from_pem_file(authority)
-        .with_context(|| format!("cannot read a certificate from {}", authority.display()))?;
+    let unreadable = || format!("cannot read the certificates in {}", authority.display());
     let mut roots = RootCertStore::empty();
-    roots.add(certificate)?;
+    for certificate in CertificateDer::pem_file_iter(authority).with_context(unreadable)? {
+        roots.add(certificate.with_context(unreadable)?)?;
+    }
+
     #[allow(deprecated, reason = "it warns that `ring` has no post-quantum algorithms")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)

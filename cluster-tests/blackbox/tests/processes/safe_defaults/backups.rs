@@ -5,7 +5,10 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
+use tristream_blackbox::clients::sdk;
 use tristream_blackbox::clusters::admin::{self, PATIENCE};
+use tristream_blackbox::clusters::secured::{self, Policy};
+use tristream_blackbox::command;
 
 use super::{run, start};
 
@@ -36,6 +39,49 @@ async fn a_deleted_stream_is_restored_after_two_further_backups() -> anyhow::Res
     cluster.use_up_arguments(&[]);
     cluster.up().await?;
     ensure!(run(&cluster, "tail s --from trim-horizon --no-follow").await?.contains("precious"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_was_revoked_after_the_backup_stays_useless() -> anyhow::Result<()> {
+    let mut cluster = start("--secure --stream s:1").await?;
+    let revoked = secured::create_user(&cluster, "leaver", &Policy::Producer("s")).await?;
+    let valid = secured::create_user(&cluster, "shop", &Policy::Producer("s")).await?;
+    let elsewhere = tempfile::tempdir()?;
+    let [backup, old] = ["backup", "old"].map(|it| elsewhere.path().join(it).display().to_string());
+    run(&cluster, &format!("backup {backup}")).await?;
+    run(&cluster, &format!("key revoke {}", revoked.access_key_id)).await?;
+
+    cluster.stop().await?;
+    std::fs::rename(cluster.data_dir(), &old)?;
+    let mut restore = cluster.tristream(&format!("restore {backup} --secret-file {old}/secrets"));
+    let output =
+        command::output(restore.arg("--data-dir").arg(cluster.data_dir()), PATIENCE).await?;
+    cluster.up().await?;
+
+    let url = format!("http://{}", cluster.kinesis("az-b")?);
+    let is_paused = async |key| {
+        let put = sdk::client_with(&url, key, None, 1)?.put_record().stream_name("s");
+        let Err(error) = put.partition_key("k").data(vec![0].into()).send().await else {
+            return Ok(false);
+        };
+        let status = error.raw_response().map(|response| response.status().as_u16());
+        let names_command = format!("{error:?}").contains("tristream key resume");
+        ensure!(status == Some(503) && names_command, "{error:?}");
+        anyhow::Ok(true)
+    };
+    ensure!(is_paused(&revoked).await? && is_paused(&valid).await?, "a restored key works");
+    run(&cluster, "put s of-root").await?;
+
+    let said = String::from_utf8(output.stderr)?;
+    for expected in [&revoked.access_key_id, &valid.access_key_id, "tristream key resume"] {
+        ensure!(said.contains(expected), "{said}");
+    }
+
+    super::refusal(&cluster, "key resume --except mistyped").await?;
+    ensure!(is_paused(&valid).await?);
+    run(&cluster, &format!("key resume --except {}", revoked.access_key_id)).await?;
+    ensure!(is_paused(&revoked).await? && !is_paused(&valid).await?);
     Ok(())
 }
 

@@ -128,6 +128,43 @@ async fn a_page_at_a_private_address_cannot_read_the_cluster() -> anyhow::Result
 }
 
 #[tokio::test]
+async fn an_open_node_shows_no_stream_under_a_foreign_name() -> anyhow::Result<()> {
+    let up_arguments = ["--stream", "payroll:1", "--allow-origin", "metrics.example"];
+    let variables = vec![("TRISTREAM_PUBLIC_URL", "https://streams.example:8443")];
+    let up_arguments = up_arguments.map(str::to_owned).into();
+    let cluster = Cluster::start(Options { up_arguments, variables, ..Options::default() }).await?;
+
+    let address = cluster.kinesis("az-a")?;
+    let get = async |host: &str, path: &str| {
+        let connection = tokio::net::TcpStream::connect(&address).await?;
+        let response = raw_http::exchange(connection, host, "GET", path, &[], b"").await?;
+        anyhow::Ok(String::from_utf8_lossy(&response).into_owned())
+    };
+
+    for path in ["/metrics", "/admin/v1/cluster"] {
+        for host in ["rebound.example:4567", "internal.example", "localhost.example"] {
+            let response = get(host, path).await?;
+            ensure!(!response.contains("payroll"), "{host}{path} shows the stream");
+            ensure!(response.contains(" 403 ") && response.contains("allow_origins"), "{response}");
+        }
+        for host in [
+            "10.0.0.7:4567",
+            "[fd00::1]",
+            "az-a:4567",
+            "host.docker.internal:4567",
+            "tristream.default.svc",
+            "tristream-0.tristream.default.svc.cluster.local.",
+            "streams.example",
+            "metrics.example:4560",
+        ] {
+            ensure!(get(host, path).await?.starts_with("HTTP/1.1 200"), "{host}{path}");
+        }
+    }
+    ensure!(get("rebound.example", "/readyz").await?.contains(" 200 "));
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_cluster_that_is_founded_secured_requires_tls_of_other_machines() -> anyhow::Result<()> {
     const PROXY: (&str, &str) = ("TRISTREAM_TRUSTED_PROXIES", "127.0.0.1");
     const FROM_AFAR: (&str, &str) = ("x-forwarded-for", "192.0.2.1");

@@ -24,16 +24,22 @@ fn settings(cluster: &Cluster, zone: &str) -> anyhow::Result<toml::Table> {
 async fn the_next_start_is_safe_and_says_what_it_has_reset() -> anyhow::Result<()> {
     let mut cluster = start(
         "--durability quorum-memory --enable-faults --zone-delay-ms 2 --retention-override 8s \
-         --listen 0.0.0.0 --stream s:1",
+         --listen 0.0.0.0 --dedupe off --allow-origin *,https://app.example --stream s:1",
     )
     .await?;
 
     let said = restart(&mut cluster, &[]).await?;
 
     let notice = said.lines().find(|line| line.contains("reset")).context(said.clone())?;
-    for flag in
-        ["--durability", "--enable-faults", "--zone-delay-ms", "--retention-override", "--listen"]
-    {
+    for flag in [
+        "--durability",
+        "--enable-faults",
+        "--zone-delay-ms",
+        "--retention-override",
+        "--listen",
+        "--dedupe",
+        "--allow-origin",
+    ] {
         ensure!(notice.contains(flag), "{notice}");
     }
     for zone in ZONES {
@@ -41,6 +47,8 @@ async fn the_next_start_is_safe_and_says_what_it_has_reset() -> anyhow::Result<(
         assert_eq!(settings["durability"].as_str(), Some("quorum-fsync"));
         assert_eq!(settings["enable_faults"].as_bool(), Some(false));
         assert_eq!(settings["retention_override_seconds"].as_integer(), Some(86_400));
+        assert_eq!(settings["deduplicate"].as_bool(), Some(true));
+        assert_eq!(settings["allow_origins"], vec!["https://app.example"].into());
         ensure!(!settings.to_string().contains("0.0.0.0"), "{settings}");
     }
 

@@ -137,6 +137,7 @@ async fn restores_whole(name: &str) -> anyhow::Result<()> {
     for address in cluster.addresses() {
         admin::wait_whole(&address, PROCESS_LIMIT).await?;
     }
+    command::stdout(&mut cluster.tristream("key resume"), LIMIT).await?;
     compare(&cluster, ZONES.len(), stored.path(), &expected)
         .await
         .with_context(|| cluster.last_words())?;

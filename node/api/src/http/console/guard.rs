@@ -55,6 +55,11 @@ impl Guard {
         self.origins.check_reader(parts)
     }
 
+    /// Whether a request may read the node's metrics and status, or why not.
+    pub(super) fn check_monitor(&self, parts: &Parts) -> Result<(), String> {
+        self.origins.check_monitor(parts)
+    }
+
     /// The token, for a page under a trusted name. All nodes have the same, so a load balancer may
     /// choose any.
     pub(super) fn token(&self, head: Head<'_>) -> Result<String, String> {

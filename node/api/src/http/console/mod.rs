@@ -86,6 +86,20 @@ impl Site {
         self.guard.check_caller(parts, request_id)
     }
 
+    /// Refuses to show `/metrics` or `/admin` to a page whose name was pointed at an open node.
+    /// Over TLS, the browser would have refused the certificate.
+    pub(super) fn check_monitor(&self, head: Head<'_>) -> Result<(), Answer> {
+        let Head { server, parts, remote, .. } = head;
+        let path = parts.uri.path();
+        let is_read = parts.method == Method::GET || parts.method == Method::HEAD;
+        let shows_names = is_read && (path == "/metrics" || path.starts_with("/admin/"));
+
+        if !shows_names || is_enforced(head) || server.guard.is_over_tls(remote, &parts.headers) {
+            return Ok(());
+        }
+        self.guard.check_monitor(parts).map_err(|why| error(StatusCode::FORBIDDEN, &why))
+    }
+
     /// Answers a request for the console.
     pub(super) async fn answer<B>(&self, head: Head<'_>, body: B) -> Answer
     where

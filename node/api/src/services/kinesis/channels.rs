@@ -155,9 +155,10 @@ async fn run(operation: &str, call: &JobCall<'_>, api: &Api, input: &Input) -> O
 
     match operation {
         "DescribeChannel" => Ok(describe(&job, status)),
-        "DeleteChannel" => call.delete(&job).await.map(|()| Json::Null),
-        "UpdateChannel" if status == "FAILED" => {
-            Err(Failure::Exists(format!("Channel {} is FAILED. It can only be deleted.", job.name)))
+        "DeleteChannel" => delete(call, api, job).await.map(|()| Json::Null),
+        "UpdateChannel" if status != "ACTIVE" => {
+            let name = &job.name;
+            Err(Failure::Exists(format!("Channel {name} is {status}. It can only be deleted.")))
         }
         "UpdateChannel" => {
             let kind = channel::updated(&job, &input.json)?;
@@ -175,6 +176,19 @@ async fn run(operation: &str, call: &JobCall<'_>, api: &Api, input: &Input) -> O
             call.tag(&job, Vec::from_iter(input.tags.clone()), &removed).await
         }
     }
+}
+
+/// Deletes a channel, once its workers have delivered the records that arrived before this call.
+async fn delete(call: &JobCall<'_>, api: &Api, job: Job) -> Result<(), Failure> {
+    call.check_source(&job).await?;
+    let closed = job.closed.unwrap_or_else(|| api.clock.now());
+
+    if job.closed.is_none() && call.jobs.is_delivering(&job, closed).await? {
+        let mut closing = Job { closed: Some(closed), version: job.version + 1, ..job.clone() };
+        call.put(&mut closing, Some(&job)).await?;
+    }
+    call.jobs.wait_closed(&job, closed).await?;
+    Ok(call.jobs.delete(&job).await?)
 }
 
 async fn create(call: &JobCall<'_>, api: &Api, input: &Input) -> Result<Job, Failure> {

@@ -48,12 +48,14 @@ impl RealFile {
         Ok(Arc::new(RealFile { file, path: path.into(), expected_name: OnceLock::new() }))
     }
 
-    /// Adds the name under which the file was opened to the error of a read.
-    fn named(&self, error: io::Error) -> io::Error {
-        match error.raw_os_error() {
-            Some(_) => io::Error::new(error.kind(), format!("{}: {error}", self.path.display())),
-            None => error,
+    /// Adds the name under which the file was opened, and the offset, to the error of a read.
+    fn named(&self, offset: u64, error: io::Error) -> io::Error {
+        if error.raw_os_error().is_none() {
+            return error;
         }
+
+        let path = self.path.display();
+        io::Error::new(error.kind(), format!("{path} at offset {offset}: {error}"))
     }
 }
 
@@ -249,7 +251,7 @@ impl File for RealFile {
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         let file = self.file.clone();
         let bytes = reading(len, move |mut buffer| read(&file, offset, len, &mut buffer));
-        Box::pin(async move { bytes.await.map_err(|error| self.named(error)) })
+        Box::pin(async move { bytes.await.map_err(|error| self.named(offset, error)) })
     }
 
     // One switch to a blocking thread for all ranges, and the disk reads them in parallel: on a
@@ -258,6 +260,7 @@ impl File for RealFile {
         let file = self.file.clone();
         Box::pin(async move {
             let count = ranges.len();
+            let offsets = Vec::from_iter(ranges.iter().map(|range| range.start));
             let len = |range: &Range<u64>| (range.end - range.start) as usize;
             let bytes = ranges.iter().map(len).sum();
             let mut results = Vec::with_capacity(count);
@@ -273,7 +276,10 @@ impl File for RealFile {
                 (0..count).map(|_| one()).collect()
             };
             let results: Vec<io::Result<Bytes>> = reading(bytes, all).await.unwrap_or_else(failed);
-            results.into_iter().map(|it| it.map_err(|error| self.named(error))).collect()
+            let named = |(result, offset): (io::Result<Bytes>, u64)| {
+                result.map_err(|error| self.named(offset, error))
+            };
+            results.into_iter().zip(offsets).map(named).collect()
         })
     }
 

@@ -46,7 +46,7 @@ pub use connection_limit::{Admission, Port};
 pub use dialer::{Mismatch, Probe};
 pub use memory::{MemoryNet, MemoryPort};
 pub use name::KnownNames;
-pub use peer_authentication::{Greeter, SecuredNet, accept_as_node};
+pub use peer_authentication::{Greeter, SecuredNet, accept_as_node, connect_to_node};
 pub use peers::{
     BULK_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PeerChannel, Peers, channel, peer_channel,
 };

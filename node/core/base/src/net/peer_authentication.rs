@@ -169,3 +169,9 @@ pub async fn accept_as_node(trust: &Trust, stream: Stream) -> Option<Stream> {
         .ok()
         .map(Stream::new)
 }
+
+/// Starts TLS on a connection to a port that uses [`accept_as_node`], at a node in `zone`.
+pub async fn connect_to_node(trust: &Trust, stream: Stream, zone: &str) -> io::Result<Stream> {
+    let held = trust.now().held.ok_or_else(|| io::Error::other("this node has no secret"))?;
+    connect(stream, Some(zone), trust, &held).await
+}

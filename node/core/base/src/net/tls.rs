@@ -114,6 +114,12 @@ impl Tls {
         None
     }
 
+    /// Looks at the files now, for a caller that has just written them.
+    #[boxed]
+    pub async fn reload(&self, metrics: &Metrics) {
+        self.certificate.look(metrics).await;
+    }
+
     /// Exports the expiry time. Then looks at the files from time to time, for as long as the node
     /// runs, and shows new clients what they hold.
     pub fn follow(self, metrics: Arc<Metrics>, tasks: &crate::tasks::Tasks) {

@@ -170,7 +170,7 @@ impl Scanner {
             }
         }
 
-        if groups.avoids_leading() {
+        if groups.avoids_leading() || groups.is_unserved(id) {
             // It goes last, so that it leads only if no other replica can.
             candidates.len() as u32
         } else {

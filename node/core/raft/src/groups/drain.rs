@@ -1,11 +1,13 @@
 //! Draining: this node transfers its leaderships and accepts none, so that it can be stopped
 //! without a pause. A node that is out of service does the same (`health`), and so does one with a
-//! nearly full disk for the shards that can do without it (`full_disk`).
+//! nearly full disk for the shards that can do without it (`full_disk`), and any node for the
+//! groups that it cannot serve.
 //!
 //! Invariant: a drained node still votes, and starts an election when no other replica does. A
 //! drain ends by itself, when its time is up or the process exits. Must not know why the node is
 //! drained.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -35,6 +37,23 @@ impl Groups {
         until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
     }
 
+    /// Names the groups that this node replicates but cannot serve, although another replica can.
+    /// It leads them only until that one takes over.
+    pub fn set_unserved(&self, groups: BTreeSet<GroupId>) {
+        *self.inner.unserved.write() = groups;
+    }
+
+    /// Whether the last call of [`Groups::set_unserved`] has named this group.
+    pub fn is_unserved(&self, id: GroupId) -> bool {
+        self.inner.unserved.read().contains(&id)
+    }
+
+    /// Whether this node should leave the leadership of a group to another replica.
+    pub(crate) fn should_not_lead(&self, id: GroupId) -> bool {
+        let needs_leader = || self.replica(id).is_some_and(|group| !group.is_retired());
+        self.is_exempt(id) || (self.is_unserved(id) && needs_leader())
+    }
+
     /// Whether this node should lead only the groups that no other node can.
     pub(crate) fn avoids_leading(&self) -> bool {
         !self.drained_for().is_zero() || self.leading() != Leading::Allowed
@@ -52,7 +71,7 @@ pub(super) async fn run(
 ) {
     futures::future::join3(
         drain(drains, &groups),
-        transfer_while_full(&groups),
+        transfer_unfit_groups(&groups),
         transfer_while_out_of_service(&groups),
     )
     .await;
@@ -69,7 +88,7 @@ async fn transfer_while_out_of_service(groups: impl Fn() -> Option<Groups>) {
     }
 }
 
-async fn transfer_while_full(groups: impl Fn() -> Option<Groups>) {
+async fn transfer_unfit_groups(groups: impl Fn() -> Option<Groups>) {
     let mut was_low = false;
     for round in 0_u64.. {
         let Some(groups) = groups() else { return };
@@ -79,9 +98,11 @@ async fn transfer_while_full(groups: impl Fn() -> Option<Groups>) {
             was_low = storage.is_low;
             groups.inner.log.set_storage(storage);
         }
-        if was_low {
+
+        let has_unserved = !groups.inner.unserved.read().is_empty();
+        if was_low || has_unserved {
             let mut leaderships = groups.transport().claims.groups();
-            leaderships.retain(|id| groups.is_exempt(*id));
+            leaderships.retain(|id| groups.should_not_lead(*id));
             transfer_all(&groups, leaderships).await;
         }
         let tick = groups.tasks().tick(CHECK_INTERVAL);

@@ -65,6 +65,7 @@ impl Groups {
                 ends: watch::channel(0).0,
                 retired: Arc::default(),
                 drained_until: watch::channel(None).0,
+                unserved: RwLock::default(),
                 voters_differ: AtomicBool::new(false),
             })),
         };

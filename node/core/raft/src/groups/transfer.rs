@@ -48,7 +48,7 @@ impl Groups {
         let deadline = if self.is_slow() { self.lease() } else { TAKE_OVER_TIMEOUT };
         let would = connection.ask_take_over(needed, deadline + self.liveness().round_trip()).await;
         let refused = "it is drained, out of service or short of disk space, cannot read all of its \
-                       log, or is missing committed entries";
+                       log, or is missing a storage key or committed entries";
         anyhow::ensure!(would.map_err(anyhow::Error::msg)?, refused);
         group.transfer_leadership(to.0).await.map_err(anyhow::Error::msg)
     }

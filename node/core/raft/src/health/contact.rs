@@ -229,7 +229,12 @@ impl Contact {
         self.delivered.is_some()
     }
 
+    /// The bytes of this node that the peer has received on the direct link.
+    pub(crate) fn delivered_bytes(&self) -> u64 {
+        self.delivered.unwrap_or(0)
+    }
+
     pub(super) fn reading(&self, at: Instant) -> Reading {
-        Reading { at, received: self.received, delivered: self.delivered.unwrap_or(0) }
+        Reading { at, received: self.received, delivered: self.delivered_bytes() }
     }
 }

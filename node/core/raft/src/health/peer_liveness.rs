@@ -131,6 +131,11 @@ impl Liveness {
             .unwrap_or_default()
     }
 
+    /// The bytes of this node that its peers have received, as of their last pulses.
+    pub fn delivered_bytes(&self) -> u64 {
+        self.iter().map(|(_, peer)| peer.contact(Contact::delivered_bytes)).sum()
+    }
+
     /// Whether data has just waited on a link that delivers little.
     pub fn has_narrow_link(&self) -> bool {
         let within = self.monitor.limits.stalled;

@@ -12,6 +12,7 @@
 //! the shard detects duplicates. An error says that the put had no effect only if no attempt had an
 //! unknown outcome. Must not know what opens or seals a shard.
 
+mod large;
 mod receipts;
 mod retried;
 
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -52,12 +53,14 @@ type Outcome = Result<SequenceNumber, Error>;
 pub struct Puts {
     router: Router,
     reads: Reads,
+    /// The additional time of the call for which this handle puts: see [`Puts::for_call`].
+    transfer: Duration,
 }
 
 impl Puts {
     /// Puts whose receipts are read through `reads`.
     pub fn new(router: Router, reads: Reads) -> Puts {
-        Puts { router, reads }
+        Puts { router, reads, transfer: Duration::ZERO }
     }
 
     /// Stores the records of one call, each on the shard of its key. Returns one outcome per
@@ -77,7 +80,8 @@ impl Puts {
         records: Vec<Record>,
         deadline: Duration,
     ) -> Vec<Result<SequenceNumber, Error>> {
-        self.put_through(self, stream, records, deadline).await
+        let puts = self.for_call(&records);
+        self.put_through(&*puts, stream, records, deadline).await
     }
 
     async fn put_through(
@@ -170,7 +174,11 @@ impl Puts {
             Route::There(node) => {
                 let request =
                     wire::PutRequest { throttles_new, ..put_request(stream, shard, records) };
-                let put = self.router.forward().put(node, request, left);
+                let put = if self.transfer.is_zero() {
+                    Either::Left(self.router.forward().put(node, request, left))
+                } else {
+                    Either::Right(self.forward_large(node, request, left))
+                };
                 if !is_repeatable(records) {
                     // Giving up early would gain nothing, because no other attempt may follow.
                     return put.await;
@@ -207,8 +215,10 @@ impl Puts {
         let records = self.storable(records.to_vec());
         let stored = if throttles_new && let Err(refusal) = shard.throttle_if_new(&records) {
             Err(refusal)
-        } else {
+        } else if self.transfer.is_zero() {
             shard.append_some(records, left).await
+        } else {
+            self.append_large(&shard, records, left, self.transfer).await
         };
 
         match stored {
@@ -558,6 +568,7 @@ fn put_request(stream: &Stream, shard: &Shard, records: &[Record]) -> wire::PutR
         deadline_ms: 0,
         takes_part: true,
         throttles_new: false,
+        transfer_ms: 0,
     }
 }
 

@@ -33,7 +33,8 @@ impl Puts {
         deadline: Duration,
         throttles_new: bool,
     ) -> Vec<Outcome> {
-        self.put_through(&Retried { puts: self, throttles_new }, stream, records, deadline).await
+        let puts = self.for_call(&records);
+        self.put_through(&Retried { puts: &puts, throttles_new }, stream, records, deadline).await
     }
 }
 

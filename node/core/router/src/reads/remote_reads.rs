@@ -75,6 +75,10 @@ fn from_wire(position: Option<wire::ShardPosition>) -> RecordPosition {
 impl Reads {
     /// Whether this node reads the shard from a replica of its own.
     pub fn has_replica(&self, shard: &Shard) -> bool {
+        if self.router.groups().is_unserved(shard.group) {
+            return false;
+        }
+
         let is_listed = shard.replicas.contains(&self.router.me());
         let Some(replica) = self.router.local_shard(shard.group) else {
             // A listed replica is about to open, and the read waits for it.

@@ -110,7 +110,22 @@ impl Forward {
         put: wire::PutRequest,
         left: Duration,
     ) -> Result<PutAnswer, AttemptError> {
-        self.send(node, None, put, left).await
+        self.put_within(node, put, left, left.max(ANSWER_TIME_MIN)).await
+    }
+
+    /// Sends a put as a separate RPC. The leader gets the time that is `left` from the put's
+    /// arrival on, and its response must come within `wait`.
+    pub(crate) async fn put_within(
+        &self,
+        node: NodeId,
+        mut put: wire::PutRequest,
+        left: Duration,
+        wait: Duration,
+    ) -> Result<PutAnswer, AttemptError> {
+        let sent = Sent::of(node, &put);
+        let mut client = self.tristream(node)?;
+        put.deadline_ms = leader_deadline_ms(left);
+        sent.answer(once(self.zone(node), client.put(bounded(put, wait)), wait).await?)
     }
 
     /// The error of a put without a response. Only one that was never sent may be retried.
@@ -140,42 +155,14 @@ impl Forward {
         &self,
         node: NodeId,
         turn: Option<Turn<'_>>,
-        mut put: wire::PutRequest,
+        put: wire::PutRequest,
         left: Duration,
     ) -> Result<PutAnswer, AttemptError> {
-        let count = put.records.len();
-        let routed_by = MapVersion(put.map_version);
+        let Some(turn) = turn else { return self.send_alone(node, put, left).await };
 
-        let answer = match turn {
-            Some(turn) => turn
-                .put(put, Instant::now() + left)
-                .await
-                .map_err(|sent| self.unanswered(node, sent))?,
-            None => {
-                let mut client = self.tristream(node)?;
-                put.deadline_ms = leader_deadline_ms(left);
-                let wait = left.max(ANSWER_TIME_MIN);
-                // This future has kilobytes of state. Unless it is boxed, it also enlarges puts
-                // that use the shared stream.
-                Box::pin(once(self.zone(node), client.put(bounded(put, wait)), wait)).await?
-            }
-        };
-
-        if let Some(refusal) = &answer.refusal
-            && refusal.kind() == Kind::StaleMap
-        {
-            return Ok(moved(refusal, routed_by));
-        }
-        refused(answer.refusal.clone())?;
-
-        // The leader gives a count only if its quota had no room for all records.
-        let stored = match answer.stored {
-            0 => count,
-            part => count.min(part as usize),
-        };
-        let numbers = numbers(&answer, stored);
-        let unknown = |error| AttemptError::Final(Error::Unknown(format!("node {node}: {error}")));
-        numbers.map(PutAnswer::Stored).map_err(unknown)
+        let sent = Sent::of(node, &put);
+        let response = turn.put(put, Instant::now() + left).await;
+        sent.answer(response.map_err(|was_sent| self.unanswered(node, was_sent))?)
     }
 
     /// Sends a metadata command (JSON) to the metadata leader. Returns its log index and outcome.
@@ -277,6 +264,38 @@ impl Forward {
     /// The connection for requests to a node.
     pub fn channel(&self, node: NodeId) -> Result<Channel, AttemptError> {
         self.peers.requests(node).ok_or_else(|| no_member(node))
+    }
+}
+
+/// What it takes to understand the response to a put.
+struct Sent {
+    node: NodeId,
+    count: usize,
+    routed_by: MapVersion,
+}
+
+impl Sent {
+    fn of(node: NodeId, put: &wire::PutRequest) -> Sent {
+        Sent { node, count: put.records.len(), routed_by: MapVersion(put.map_version) }
+    }
+
+    fn answer(self, response: wire::PutResponse) -> Result<PutAnswer, AttemptError> {
+        let Sent { node, count, routed_by } = self;
+        if let Some(refusal) = &response.refusal
+            && refusal.kind() == Kind::StaleMap
+        {
+            return Ok(moved(refusal, routed_by));
+        }
+        refused(response.refusal.clone())?;
+
+        // The leader gives a count only if its quota had no room for all records.
+        let stored = match response.stored {
+            0 => count,
+            part => count.min(part as usize),
+        };
+        let numbers = numbers(&response, stored);
+        let unknown = |error| AttemptError::Final(Error::Unknown(format!("node {node}: {error}")));
+        numbers.map(PutAnswer::Stored).map_err(unknown)
     }
 }
 

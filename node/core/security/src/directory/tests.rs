@@ -11,7 +11,7 @@ fn key(id: &str, user: &str) -> Change {
     let secret = serde_json::from_str(r#"{"secret":"s","value":"v"}"#).unwrap();
     Change::CreateKey {
         id: id.into(),
-        key: Key { user: user.into(), created: Timestamp(2), secret },
+        key: Key { user: user.into(), created: Timestamp(2), secret, is_paused: false },
     }
 }
 

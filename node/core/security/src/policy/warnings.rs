@@ -17,7 +17,7 @@ const ACTIONS: [(&str, &str); 8] = [
     (
         "iam",
         "AttachUserPolicy CreateAccessKey CreatePolicy CreateUser DeleteAccessKey DeletePolicy DeleteUser
-        DetachUserPolicy PassRole",
+        DetachUserPolicy PassRole UpdateAccessKey",
     ),
     (
         "lambda",

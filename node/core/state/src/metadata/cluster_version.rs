@@ -17,6 +17,15 @@ pub const NEWEST: u32 = 11;
 /// The first version in which a change does nothing once a later attempt of its call was answered.
 pub const LATE_ATTEMPTS: u32 = 11;
 
+/// The first version that resumes the access keys that a restore has paused.
+pub(crate) const PAUSED_KEYS: u32 = 11;
+
+/// The first version whose restore points can hold storage keys.
+pub(crate) const ARCHIVED_KEYS: u32 = 11;
+
+/// The first version in which all nodes send the fault token over TLS, if the cluster requires it.
+pub const TOKEN_OVER_TLS: u32 = 11;
+
 /// The first version that remembers which request was the first attempt of a call.
 pub const FIRST_ATTEMPTS: u32 = 10;
 

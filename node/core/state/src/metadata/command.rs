@@ -411,6 +411,9 @@ impl Command {
                 change: Change::IncreaseRetention { .. } | Change::DecreaseRetention { .. },
                 ..
             } => cluster_version::CONDITIONS,
+            Command::SetArchive { state } if state.includes_storage_keys => {
+                cluster_version::ARCHIVED_KEYS
+            }
             Command::SetArchive { .. } => cluster_version::ARCHIVE,
             Command::ChangeQueue { .. } => cluster_version::QUEUES,
             Command::Agree { version, .. } => cluster_version::AGREEMENT.max(*version),
@@ -445,6 +448,9 @@ impl Command {
             | Command::RemoveNode { .. }
             | Command::BeginMoves { .. } => cluster_version::GROWTH,
             Command::CreateTables { .. } => cluster_version::TABLES,
+            Command::ChangeAccess { change: directory::Change::ResumeKeys { .. } } => {
+                cluster_version::PAUSED_KEYS
+            }
             Command::AdoptSecret { .. } | Command::Enforce | Command::ChangeAccess { .. } => {
                 cluster_version::SECURITY
             }

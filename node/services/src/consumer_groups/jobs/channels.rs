@@ -18,7 +18,11 @@ pub fn channel_status(view: &View, job: &Job) -> &'static str {
         Some(it)
             if Some(it.incarnation) == job.incarnation() && it.status != StreamStatus::Deleting =>
         {
-            "ACTIVE"
+            if job.closed.is_some() {
+                "DELETING"
+            } else {
+                "ACTIVE"
+            }
         }
         _ => "FAILED",
     }

@@ -9,6 +9,7 @@
 //! since those rules were checked.
 
 mod channels;
+mod closing;
 mod paused;
 mod workers;
 
