@@ -17,6 +17,7 @@ from .networks import create, sdk_at
 # The shim reads lines of an inode and an offset from this file.
 BAD_SECTORS = Path("disk-bad-sectors")
 SECTOR_BYTES = 512
+TRAILER_BYTES = 4096
 # Every read goes to the disk.
 SETTINGS = "log.tail_bytes = 0\n"
 SMALL_SEGMENTS = f"{SETTINGS}log.segment_bytes = {2**20}\n"
@@ -93,7 +94,7 @@ def under_records(count: int, scene: Scene) -> Iterator[None]:
 
 @contextmanager
 def in_footers(count: int, scene: Scene) -> Iterator[None]:
-    """Each node loses the end of every sealed segment, and is restarted."""
+    """Each node loses the trailer of every sealed segment, and is restarted."""
     nodes = victims(count, scene)
     fill(scene)
     for _ in range(4):
@@ -103,7 +104,7 @@ def in_footers(count: int, scene: Scene) -> Iterator[None]:
         for node in nodes:
             # The segment before the newest may still be getting its footer.
             for sealed in segments(node)[:-2]:
-                spoil(stack, sealed, sealed.stat().st_size - 1)
+                spoil(stack, sealed, sealed.stat().st_size - TRAILER_BYTES)
 
         restart(nodes)
         yield
