@@ -24,6 +24,9 @@ use super::segment::{self, HEADER_BYTES, Header, block};
 use super::segment_writer::{Way, Writer};
 use super::state::{Segment, Stage, Stop, Write};
 
+/// With more bad segments, the disk fails as a whole. Ending each of them early would fill it.
+pub(super) const BAD_SEGMENTS_MAX: usize = 4;
+
 /// Owner of the segment that is being written.
 pub(super) struct Committer {
     shared: Arc<Shared>,
@@ -267,7 +270,8 @@ impl Committer {
     /// of any size, and a bad one accepts none.
     fn fits(&self, active: &Writer, block_bytes: u64, frames: usize) -> bool {
         let state = self.shared.state.lock();
-        if state.bad_segments.contains(&active.header.sequence) {
+        let is_bad = state.bad_segments.contains(&active.header.sequence);
+        if is_bad && state.bad_segments.len() <= BAD_SEGMENTS_MAX {
             return false;
         }
 

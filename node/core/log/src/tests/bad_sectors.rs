@@ -4,6 +4,7 @@ use tristream_base::disk::Lasting;
 
 use super::faults::{GROUP, large, place_of, sealed_log};
 use super::*;
+use crate::committer::BAD_SEGMENTS_MAX;
 
 const COUNT: u64 = 20;
 const SECTOR_BYTES: u64 = 512;
@@ -71,6 +72,26 @@ async fn the_file_with_a_bad_sector_leaves_the_disk() {
     bench.lose_power(1).await;
 
     assert_eq!(read_all(&bench.open().await.group(GROUP)).await, [whole(), more].concat());
+    bench.stop().await;
+}
+
+#[tokio::test]
+async fn a_disk_on_which_every_replacement_is_unreadable_does_not_fill_up() {
+    let mut bench = Bench::simulated();
+    let log = sealed_log(&mut bench, COUNT).await;
+    let group = log.group(GROUP);
+    let small = Entry { payload: "small".into(), ..large(1, COUNT) };
+    append(&group, vec![small.clone()]).await.unwrap();
+    let before = bench.segments().len();
+
+    bench.simulated.as_ref().unwrap().fail_reads(u32::MAX);
+    for _ in 0..2 * BAD_SEGMENTS_MAX {
+        assert!(group.stays_unreadable(COUNT).await);
+        group.repair(small.clone()).await.unwrap();
+    }
+
+    let added = bench.segments().len() - before;
+    assert!(added <= BAD_SEGMENTS_MAX + 1, "{added} segments");
     bench.stop().await;
 }
 

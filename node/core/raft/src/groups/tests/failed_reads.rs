@@ -134,11 +134,10 @@ async fn a_disk_that_keeps_failing_gets_fewer_and_fewer_repairs() {
             assert!(log.read(index..index + 1, 1).await.is_err());
         }
 
-        // A repair takes one call. The pauses of a minute are 2, 4, 8, 16 and 32 s.
-        let before = disk.space_calls();
+        // The pauses of a minute are 2, 4, 8, 16 and 32 s.
         tokio::time::sleep(LONG).await;
-        let writes = disk.space_calls() - before;
-        assert!(writes <= 6, "{writes} writes");
+        let repairs = trio.running[2].repaired_entries();
+        assert!((1..=6).contains(&repairs), "{repairs} repairs");
 
         disk.fail_reads(0);
         recovered(&trio.groups[2]).await;

@@ -76,6 +76,13 @@ pub(super) struct Running {
 }
 
 impl Running {
+    /// How many entries this node has replaced with a peer's copy.
+    pub(super) fn repaired_entries(&self) -> u64 {
+        let metrics = self.groups.inner.metrics.encode();
+        let value = |line: &str| line.split_once("log_repaired_entries_total ")?.1.parse().ok();
+        metrics.lines().find_map(value).expect("the metric")
+    }
+
     /// How many of the others lack what they had acknowledged to this node.
     pub(super) fn peers_with_lost_entries(&self) -> usize {
         self.groups.inner.transport.peers_with_lost_entries(|_| true, self.groups.warnings())
