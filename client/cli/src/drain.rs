@@ -12,7 +12,7 @@ use tristream_proto::domain::NodeId;
 use tristream_proto::wire::ClusterStatusResponse as Status;
 
 use crate::endpoints::{Endpoints, explain};
-use crate::waiting::{Waiting, first_replica_shortfall};
+use crate::waiting::{Waiting, first_shortfall};
 use crate::{screen, when};
 
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -118,5 +118,5 @@ fn obstacle(earlier: &Status, now: &Status, az: &str) -> anyhow::Result<Option<S
             when::lasting(other.drained_seconds)
         );
     }
-    Ok(first_replica_shortfall(earlier, now, az))
+    Ok(first_shortfall(earlier, now, Some(az)))
 }

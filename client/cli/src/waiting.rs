@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use tokio::time::{Instant, sleep};
 use tristream_client::{Client, Error};
-use tristream_proto::status::{replica_shortfall, shortfall};
+use tristream_proto::status::replica_shortfall;
 use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus};
 
 use crate::endpoints::{Endpoints, explain};
@@ -107,33 +107,19 @@ fn is_spare(status: &Status, node: &NodeStatus) -> bool {
         && !status.running_groups().any(|group| group.members.contains(&node.id))
 }
 
-/// Why a node is not whole, as a sentence; `None` if all are. The nodes in the zone `except` do not
-/// count, nor do dead ones that hold nothing.
+/// What the replicas of a node lack, as a sentence; `None` if all keep up. The nodes in the zone
+/// `except` do not count, nor do dead ones that hold nothing. A missing storage key is no reason,
+/// because waiting does not bring it.
 pub fn first_shortfall(earlier: &Status, now: &Status, except: Option<&str>) -> Option<String> {
-    first_reason(now, except, |node| shortfall(earlier, now, node))
-}
-
-/// Like [`first_shortfall`], but a node without a storage key is good enough. Otherwise, no node
-/// could be drained to give it the key while another one lacks it too.
-pub(crate) fn first_replica_shortfall(
-    earlier: &Status,
-    now: &Status,
-    except: &str,
-) -> Option<String> {
-    first_reason(now, Some(except), |node| replica_shortfall(earlier, now, node))
-}
-
-fn first_reason(
-    now: &Status,
-    except: Option<&str>,
-    reason: impl Fn(u64) -> Option<String>,
-) -> Option<String> {
     let counts =
         |node: &&NodeStatus| Some(&*node.az) != except && (node.alive || !is_spare(now, node));
     let mut nodes: Vec<_> = now.nodes.iter().filter(counts).collect();
     // A node that is down also leaves the groups of the others without a leader for a moment.
     nodes.sort_by_key(|node| node.alive);
-    nodes.iter().find_map(|node| Some(format!("{} {}", node.name(), reason(node.id)?)))
+    nodes.iter().find_map(|node| {
+        let why = replica_shortfall(earlier, now, node.id)?;
+        Some(format!("{} {why}", node.name()))
+    })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use tristream_faults::Kind;
 use tristream_log::Log;
 use tristream_operations::Handles;
 use tristream_proto::domain::{Shard, StreamName};
-use tristream_proto::status::shortfall;
+use tristream_proto::status::replica_shortfall;
 use tristream_proto::wire::{ClusterStatusResponse as Status, NodeStatus, WarningKind};
 use tristream_state::metadata::Stream;
 
@@ -134,7 +134,10 @@ fn obstacle(earlier: &Status, now: &Status) -> Option<String> {
             None => node.storage?.low.then(|| format!("the disk of {name} is nearly full")),
         }
     };
-    let lag = |it: &NodeStatus| Some(format!("{} {}", it.name(), shortfall(earlier, now, it.id)?));
+    let lag = |node: &NodeStatus| {
+        let why = replica_shortfall(earlier, now, node.id)?;
+        Some(format!("{} {why}", node.name()))
+    };
     let mut others = earlier.nodes.iter().chain(&now.nodes).filter(|node| node.id != me.id);
     others.find_map(danger).or_else(|| now.nodes.iter().filter(|it| it.az != me.az).find_map(lag))
 }

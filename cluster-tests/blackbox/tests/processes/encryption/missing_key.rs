@@ -37,6 +37,7 @@ async fn a_node_without_the_key_serves_through_the_others_and_is_not_whole() -> 
         Ok(String::from_utf8_lossy(&response.body).contains("storage key").then_some(()))
     })
     .await?;
+    run(&cluster, "moves --wait --timeout 30s").await?;
 
     // Leaderships would return to the node within this time.
     let mut expected = Expected::new();
