@@ -157,6 +157,16 @@ async fn call(
     store::run(tables, items::call(SCOPE.0, SCOPE.1, operation, &request)).await
 }
 
+/// Marks the note of this record as known to a member.
+async fn mark_told(tables: &Tables, key: &str, last: SequenceNumber) -> Result<(), Error> {
+    let update = json!({
+        "UpdateExpression": "SET #told = :told",
+        "ConditionExpression": "#last = :last",
+    });
+    let values = json!({ ":told": { "BOOL": true }, ":last": text(last) });
+    call(tables, "UpdateItem", key, items::bind(update, &values)).await.map(drop)
+}
+
 fn last_of(item: &Value) -> Option<SequenceNumber> {
     item["last"]["S"].as_str()?.parse().ok()
 }
@@ -167,6 +177,9 @@ impl ConsumerGroups {
     pub async fn note_gap(&self, member: &Member, last: SequenceNumber) {
         let key = key("native", member.incarnation, &member.group);
         note(&self.inner.tables, &key, last, true).await;
+
+        // The leader may have noted this gap first. After a failure, it is only reported again.
+        let _ = mark_told(&self.inner.tables, &key, last).await;
     }
 
     /// Waits for a gap of which no member of the group has been told, and returns its last record.
@@ -178,15 +191,9 @@ impl ConsumerGroups {
             if let Ok(Some(found)) = call(tables, "GetItem", &key, json!({})).await
                 && found["Item"]["told"]["BOOL"] == false
                 && let Some(last) = last_of(&found["Item"])
+                && mark_told(tables, &key, last).await.is_ok()
             {
-                let update = json!({
-                    "UpdateExpression": "SET #told = :told",
-                    "ConditionExpression": "#last = :last",
-                });
-                let values = json!({ ":told": { "BOOL": true }, ":last": text(last) });
-                if call(tables, "UpdateItem", &key, items::bind(update, &values)).await.is_ok() {
-                    return last;
-                }
+                return last;
             }
             sleep(LOOK_PERIOD).await;
         }
