@@ -71,7 +71,8 @@ pub(super) struct Args {
     /// Restore although the storage key is lost. The records that it has encrypted stay unreadable.
     #[arg(long)]
     without_storage_key: bool,
-    /// With --az: the secrets directory of the new nodes, which gets the storage key.
+    /// With --az: the secrets directory of the new nodes, which gets the storage key, and the
+    /// secret if it has none.
     #[arg(long, env = "TRISTREAM_SECRETS", value_name = "DIR")]
     secrets: Option<PathBuf>,
     /// Restore the newest backup in SOURCE even if it is partial, instead of the last complete one.
@@ -248,7 +249,10 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let Outcome { report, rewound_groups, warnings, storage_key_ids, paused_jobs, paused_keys } =
         &outcome;
-    if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, &up_secrets) {
+    // The directory of a secret that the operator has mounted may be read-only.
+    let empty_dir = args.secrets.as_ref().filter(|dir| !dir.join(secrets::SECRET).exists());
+    let dir_for_secret = up_secrets.as_ref().or(empty_dir);
+    if let (Some(_), Some(secrets), Some(dir)) = (&report.secret_id, &secrets, dir_for_secret) {
         secrets::ensure_with(dir, secrets)?;
     }
 
