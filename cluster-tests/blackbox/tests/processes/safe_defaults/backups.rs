@@ -82,6 +82,10 @@ async fn a_key_that_was_revoked_after_the_backup_stays_useless() -> anyhow::Resu
     ensure!(is_paused(&valid).await?);
     run(&cluster, &format!("key resume --except {}", revoked.access_key_id)).await?;
     ensure!(is_paused(&revoked).await? && !is_paused(&valid).await?);
+
+    run(&cluster, &format!("key revoke {}", revoked.access_key_id)).await?;
+    let resumed = run(&cluster, "key resume --json").await?;
+    ensure!(!resumed.contains(&revoked.access_key_id), "{resumed}");
     Ok(())
 }
 

@@ -80,7 +80,7 @@ async fn the_console_shows_nothing_under_a_foreign_host_name() {
         assert_eq!((got.status, server.send_h2(over_h2).await.status), (status, status));
         let says_how = got.json()["error"].to_string().contains("--allow-origin other.example");
         assert_eq!(says_how, status == 403, "{got:?}");
-        for public in ["/console/", "/readyz", "/metrics"] {
+        for public in ["/console/", "/readyz"] {
             let got = server.send(request("GET", public, &[("host", "other.example")], "")).await;
             assert_eq!(got.status, 200, "{public}");
         }

@@ -200,6 +200,7 @@ fn tuning_is_written_once_and_stands() {
     fs::remove_file(&layout.places[1].config).expect("lost");
     prepare(dir.path(), None, None).expect("no flag contradicts");
     let safe = Tuning {
+        dedupe: Some(Switch::On),
         durability: "quorum-fsync".parse().ok(),
         retention_override: Some(86_400),
         enable_faults: Some(Switch::Off),
