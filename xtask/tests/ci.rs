@@ -20,7 +20,7 @@ struct Repository {
 impl Repository {
     fn new() -> Repository {
         let repository = Repository { directory: tempfile::tempdir().unwrap() };
-        repository.commit(&format!("cp -R '{ROOT}/.ci' .; git init"));
+        repository.commit(&format!("cp -R '{ROOT}/.ci' .; echo /target >.gitignore; git init"));
         repository
     }
 
@@ -43,15 +43,30 @@ impl Repository {
         String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
     }
 
-    /// Runs CI as if it had begun a day ago. The steps do nothing but what these arms of a `case`
-    /// say.
-    fn run(&self, arguments: &str, arms: &str) -> (bool, String) {
+    /// Commits steps that do nothing but what these arms of a `case` say.
+    fn use_steps(&self, arms: &str) {
         let functions = steps().into_iter().map(|row| format!("step_{}() {{ :; }}\n", row[0]));
         let functions = String::from_iter(functions).replace('-', "_");
         let script = format!("#!/bin/sh\n{functions}case $1 in {arms} esac\n");
-        fs::write(self.directory.path().join(".ci/step"), script).unwrap();
+        fs::write(self.directory.path().join(".ci/run-step"), script).unwrap();
+        self.commit("true");
+    }
+
+    /// Runs CI with such steps.
+    fn run(&self, arguments: &str, arms: &str) -> (bool, String) {
+        self.use_steps(arms);
+        self.run_again(arguments)
+    }
+
+    /// Runs CI as if it had begun a day ago.
+    fn run_again(&self, arguments: &str) -> (bool, String) {
         let output = self.bash(&format!("env CI=true SECONDS=86400 .ci/run {arguments}"));
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
+    }
+
+    /// The steps that have written their names to `target/ran`, in that order.
+    fn ran(&self) -> String {
+        fs::read_to_string(self.directory.path().join("target/ran")).unwrap().replace('\n', " ")
     }
 }
 
@@ -110,6 +125,56 @@ fn steps_that_depend_on_timing_run_after_the_other_lanes_have_ended() {
 }
 
 #[test]
+fn a_killed_run_is_resumed_and_repeats_no_step_that_has_passed() {
+    let repository = Repository::new();
+    repository.use_steps(
+        "python) echo $1 >>target/ran; [ -e target/begun ] || { touch target/begun; exec sleep 60; };;
+        *) echo $1 >>target/ran;;",
+    );
+
+    let killed = repository.bash(
+        r"trap 'kill $run' EXIT
+        .ci/run shellcheck python go >/dev/null & run=$!
+        for _ in $(seq 600); do [ -e target/begun ] || sleep 0.1; done
+        .ci/run --resume go",
+    );
+    assert!(String::from_utf8_lossy(&killed.stderr).contains("another run"), "{killed:?}");
+    assert!(repository.bash("flock --wait 60 target/ci-history true").status.success());
+
+    let (has_passed, output) = repository.run_again("--resume shellcheck python go");
+    assert!(has_passed && output.ends_with("\n3 passed, 0 failed, 0 skipped\n"), "{output}");
+    assert_eq!(repository.ran(), "shellcheck python python go ");
+}
+
+#[test]
+fn a_step_that_passes_only_at_its_second_attempt_stays_visible() {
+    let repository = Repository::new();
+    let arms = "go) [ -e target/tried ] || { touch target/tried; exit 1; };;";
+    assert!(!repository.run("python go", arms).0);
+
+    let (has_passed, output) = repository.run_again("--resume python go");
+    assert!(has_passed && output.contains("\nunsteady go: 1 of"), "{output}");
+    assert!(!output.contains("unsteady python"), "{output}");
+}
+
+#[test]
+fn no_result_is_kept_for_other_files_or_for_a_missing_tool() {
+    let repository = Repository::new();
+    let arms = "go) echo $1 >>target/ran; echo 'SKIPPED: go is not installed';;
+        *) echo $1 >>target/ran;;";
+    repository.run("python go", arms);
+    repository.run_again("--resume python go");
+    assert_eq!(repository.ran(), "python go go ");
+
+    repository.commit("touch committed; rm target/ran");
+    repository.run_again("--resume python");
+    repository.bash("touch uncommitted");
+    repository.run_again("--resume python");
+    repository.run_again("--resume python");
+    assert_eq!(repository.ran(), "python python python ");
+}
+
+#[test]
 fn determinism_and_a_missing_fsync_are_tested_in_every_run() {
     let directory = Path::new(ROOT).join("cluster-tests/simulation/tests/simulated");
     let read = |name| fs::read_to_string(directory.join(name)).unwrap();
@@ -125,7 +190,7 @@ fn determinism_and_a_missing_fsync_are_tested_in_every_run() {
 #[test]
 fn a_step_without_a_list_or_a_lane_is_an_error() {
     for change in [
-        "echo 'step_lost() { :; }' >>.ci/step",
+        "echo 'step_lost() { :; }' >>.ci/run-step",
         "sed -i '/^helm /s/ all/ no/' .ci/steps",
         "sed -i '/^helm /s/ ports/ no/' .ci/steps",
     ] {

@@ -1,10 +1,8 @@
 //! A running cluster is secured, grows, and has its secret rotated, while clients with a valid key
 //! put without pause.
-//!
-//! If `TRISTREAM_OLDER_BIN` names an older binary, the cluster begins with that one and is upgraded
-//! first.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -101,7 +99,18 @@ async fn progress(producers: &[Producer]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: .ci/run processes"]
 async fn a_cluster_is_secured_under_load_although_a_node_is_killed_midway() -> Result<()> {
-    let older = std::env::var_os("TRISTREAM_OLDER_BIN").map(Into::into);
+    convert(None).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release: .ci/run upgrade"]
+async fn a_cluster_of_the_previous_release_is_upgraded_and_secured_under_load() -> Result<()> {
+    let older = std::env::var_os("TRISTREAM_OLDER_BIN").context("set TRISTREAM_OLDER_BIN")?;
+    convert(Some(older.into())).await
+}
+
+/// With an `older` binary, the cluster begins with that one and is upgraded first.
+async fn convert(older: Option<PathBuf>) -> Result<()> {
     let is_upgraded = older.is_some();
     let mut cluster =
         Cluster::start(processes::Options { binary: older, ..Default::default() }).await?;
