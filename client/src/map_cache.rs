@@ -47,8 +47,8 @@ pub struct StreamDescription {
     pub map: ShardMap,
     /// The leader of each shard at the time of the response, in the order of `map.shards()`.
     pub leaders: Vec<Option<NodeId>>,
-    /// The most data in a record. Release 0.9.2 does not report it.
-    pub record_bytes_max: Option<usize>,
+    /// The most data in a record.
+    pub record_bytes_max: usize,
 }
 
 impl StreamDescription {
@@ -89,7 +89,7 @@ impl TryFrom<wire::Stream> for StreamDescription {
             created: Timestamp(stream.created_ms),
             map,
             leaders: stream.shards.iter().map(|shard| node(shard.leader)).collect(),
-            record_bytes_max: usize::try_from(stream.record_bytes_max).ok().filter(|it| *it > 0),
+            record_bytes_max: usize::try_from(stream.record_bytes_max).unwrap_or(usize::MAX),
         })
     }
 }
@@ -250,7 +250,7 @@ mod tests {
             created: Timestamp(1),
             map: ShardMap::new(MapVersion(version), vec![shard]).expect("tiles"),
             leaders: vec![node(leader)],
-            record_bytes_max: None,
+            record_bytes_max: 0,
         }
     }
 

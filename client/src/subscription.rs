@@ -60,8 +60,8 @@ pub struct Event {
     /// Only in the last event of a shard: it was split or merged, and all its records were
     /// returned.
     pub end: Option<End>,
-    /// The clock of the node when it made the event. Release 0.9.2 does not report it.
-    pub time: Option<Timestamp>,
+    /// The clock of the node when it made the event.
+    pub time: Timestamp,
 }
 
 /// The children of a shard that was split or merged.
@@ -412,7 +412,7 @@ impl Place {
         let millis_behind = event.millis_behind;
         // Nothing can be missing after the end of a shard.
         let stale = event.stale && end.is_none();
-        let time = event.time_ms.map(Timestamp);
+        let time = Timestamp(event.time_ms.unwrap_or_default());
         Ok(Event { shard, records, millis_behind, stale, next: self.next, end, time })
     }
 }

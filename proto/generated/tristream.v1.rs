@@ -90,7 +90,7 @@ pub struct Stream {
     /// Its name with account and region, if they are not the cluster's own: names this stream and no other.
     #[prost(string, tag = "8")]
     pub full_name: ::prost::alloc::string::String,
-    /// The most data in a record; 0 from release 0.9.2.
+    /// The most data in a record.
     #[prost(uint64, tag = "9")]
     pub record_bytes_max: u64,
 }
@@ -427,7 +427,7 @@ pub struct SubscribeEvent {
     /// If records before this event expired unread, the sequence number of the last one. It may be repeated.
     #[prost(string, tag = "8")]
     pub expired_unread: ::prost::alloc::string::String,
-    /// The clock of the node when it made the event; absent from release 0.9.2.
+    /// The clock of the node when it made the event.
     #[prost(uint64, optional, tag = "9")]
     pub time_ms: ::core::option::Option<u64>,
 }
@@ -2119,9 +2119,6 @@ pub struct AppendAnswer {
     /// To a vote or pre-vote.
     #[prost(message, optional, tag = "6")]
     pub voted: ::core::option::Option<VoteAnswer>,
-    /// To a pulse: this node needs no leader for a closed shard. Release 0.9.2 still reads it.
-    #[prost(bool, tag = "7")]
-    pub knows_dormancy: bool,
     /// To a pulse: how much this node has written.
     #[prost(message, optional, tag = "8")]
     pub mark: ::core::option::Option<Mark>,

@@ -129,9 +129,9 @@ impl ClusterStatusResponse {
 }
 
 impl NodeStatus {
-    /// The node's name, also in the response of an older release.
+    /// The node's name. The first node of a zone is named after it.
     pub fn name(&self) -> &str {
-        if self.name.is_empty() { &self.az } else { &self.name }
+        &self.name
     }
 }
 

@@ -447,7 +447,7 @@ mod tests {
             stale: false,
             next: Some(number(shard, next)),
             end: None,
-            time: None,
+            time: Default::default(),
         }
     }
 

@@ -66,8 +66,15 @@ fn stored(data: &[u8]) -> StoredRecord {
 fn unpack(data: &[u8], shards: u32) -> Vec<UserRecord> {
     let shard = ShardId::from(0);
     let records = vec![stored(data)];
-    let event =
-        Event { shard, records, millis_behind: 0, stale: false, next: None, end: None, time: None };
+    let event = Event {
+        shard,
+        records,
+        millis_behind: 0,
+        stale: false,
+        next: None,
+        end: None,
+        time: Default::default(),
+    };
     UnpackedEvent { event, range: HashKeyRange::uniform(shards)[0] }.user_records().collect()
 }
 

@@ -126,7 +126,7 @@ mod tests {
             stale: false,
             next: Some(number(next)),
             end: None,
-            time: None,
+            time: Default::default(),
         }
     }
 

@@ -119,7 +119,7 @@ impl Sink {
         let limit = loop {
             let attempt = match self {
                 Sink::Native(native) => match native.client.describe_stream(&native.stream).await {
-                    Ok(stream) => Ok(stream.record_bytes_max),
+                    Ok(stream) => Ok(Some(stream.record_bytes_max)),
                     Err(error) => Err(native.failure(error)),
                 },
                 Sink::Http(http) => http.stream_limit().await,
@@ -134,7 +134,7 @@ impl Sink {
             NOTICE.call_once(|| {
                 notice(
                     "the stream does not tell its limit, so 1 MiB applies: allow \
-                     kinesis:DescribeStreamSummary, or upgrade the nodes",
+                     kinesis:DescribeStreamSummary",
                 );
             });
         }

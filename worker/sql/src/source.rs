@@ -78,7 +78,7 @@ pub(crate) async fn read_shard(
             }
             Step::Read(start) => match source.read(shard, start).await? {
                 Some(event) => {
-                    let time = time_of(&event);
+                    let time = event.time;
                     shards.receive(event, time);
                 }
                 None => shards.expire(shard, &source.map().await?),
@@ -89,11 +89,6 @@ pub(crate) async fn read_shard(
             }
         }
     }
-}
-
-/// Until a node is upgraded, this machine's clock stands in for its own.
-fn time_of(event: &Event) -> Timestamp {
-    event.time.unwrap_or_else(when::now)
 }
 
 /// Decides whether an error is retried, and reports each outage once.
@@ -200,7 +195,7 @@ impl<'a> Remote<'a> {
     /// A window waits for a quorum to confirm a tip. A range query waits as long as a failover
     /// takes, and fails if its result would be incomplete.
     fn judge(&mut self, mut event: Event) -> anyhow::Result<Event> {
-        self.clocks = Some(Clocks { cluster: time_of(&event), own: when::now() });
+        self.clocks = Some(Clocks { cluster: event.time, own: when::now() });
 
         let is_range = !self.patience.is_patient;
         ensure!(

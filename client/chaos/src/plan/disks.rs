@@ -90,6 +90,7 @@ mod tests {
     fn status(total_gb: [u64; 3]) -> Status {
         let node = |(az, total): (&str, u64)| NodeStatus {
             az: az.to_owned(),
+            name: az.to_owned(),
             alive: true,
             storage: Some(StorageStatus {
                 free_bytes: 73_000_000_000,

@@ -7,6 +7,7 @@ fn status(stream: &str) -> wire::ClusterStatusResponse {
     let node = |id: u64, az: &str, alive| wire::NodeStatus {
         id,
         az: az.to_owned(),
+        name: az.to_owned(),
         kinesis: format!("127.0.0.1:{}", 4566 + id),
         peer: format!("127.0.0.1:{}", 5566 + id),
         alive,

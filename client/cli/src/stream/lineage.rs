@@ -249,6 +249,7 @@ pub(super) mod sample {
         let node = |(id, az): (u64, &str)| wire::NodeStatus {
             id,
             az: az.to_owned(),
+            name: az.to_owned(),
             alive: true,
             ..Default::default()
         };

@@ -244,7 +244,6 @@ pub(super) fn to_wire_appended(appended: &Appended) -> wire::AppendAnswer {
         is_out_of_service: false,
         claims_version: None,
         voted: None,
-        knows_dormancy: false,
         mark: None,
         commit_can_wait: false,
         drained_ms: 0,

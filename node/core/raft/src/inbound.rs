@@ -161,8 +161,6 @@ impl Inbound {
 
         wire::AppendAnswer {
             claims_version,
-            // Without it, a node of 0.9.2 would wake its dormant groups.
-            knows_dormancy: true,
             mark: self.groups.mark(),
             drained_ms: self.groups.drained_for().as_millis() as u64,
             reaches,

@@ -155,8 +155,13 @@ mod tests {
 
     #[test]
     fn only_the_trouble_of_another_node_forbids_damage() {
-        let node =
-            |id| NodeStatus { id, az: format!("az-{id}"), alive: true, ..Default::default() };
+        let node = |id| NodeStatus {
+            id,
+            az: format!("az-{id}"),
+            name: format!("az-{id}"),
+            alive: true,
+            ..Default::default()
+        };
         let replicas = [1, 2, 3].map(|node| ReplicaStatus { node, matched: 9, lag: 0 }).to_vec();
         let members = vec![1, 2, 3];
         let group =

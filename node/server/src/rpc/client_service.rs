@@ -268,12 +268,9 @@ impl Tristream for ClientService {
         let grant = Grant::of(&request);
         let request = request.into_inner();
         let described = grant.audit(self.describe(&grant, &request, is_first).await);
-        let asked = request.name;
         Ok(Response::new(match described {
             Ok((stream, nodes)) => {
-                // A client of 0.9.2 accepts no other name than the one that it asked for.
-                let stream = Some(wire::Stream { name: asked, ..stream });
-                wire::DescribeStreamResponse { stream, nodes, refusal: None }
+                wire::DescribeStreamResponse { stream: Some(stream), nodes, refusal: None }
             }
             Err(refusal) => {
                 wire::DescribeStreamResponse { refusal: Some(refusal), ..Default::default() }

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a name that the manual shows stays. Must not know when a metric changes.
 
-use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::{Metrics, process};
@@ -116,8 +115,6 @@ impl Metrics {
         );
         r.register("term", "Current term of a Raft group", self.terms.clone());
         r.register("elections", "Elections that this node won", self.elections.clone());
-        // The alert rules of 0.9.2 subtract it, and would never fire without it.
-        r.register("renewals", "Always 0", Counter::<u64>::default());
 
         r.register(
             "trims",

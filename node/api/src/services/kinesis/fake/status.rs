@@ -18,6 +18,7 @@ pub(super) fn cluster() -> wire::ClusterStatusResponse {
     let node = wire::NodeStatus {
         id: 1,
         az: "az-a".to_owned(),
+        name: "az-a".to_owned(),
         kinesis: "127.0.0.1:4567".to_owned(),
         peer: "127.0.0.1:5567".to_owned(),
         alive: true,
