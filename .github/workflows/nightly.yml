@@ -15,12 +15,12 @@ jobs:
     container: rust:1.100-bookworm
     timeout-minutes: 300
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The log begins and ends with the commands that replay the seeds.
       - run: .ci/seeds 2000 --optimized
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: broken-seed

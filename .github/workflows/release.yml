@@ -15,7 +15,7 @@ defaults:
 
 jobs:
   test:
-    uses: ./.github/workflows/ci.yml
+    uses: ./.github/workflows/all.yml
 
   build:
     strategy:
@@ -28,7 +28,7 @@ jobs:
     env:
       ARCH: ${{ matrix.arch }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag names the version
@@ -45,7 +45,7 @@ jobs:
           docker run --rm --init --volume "$PWD:/src" --workdir /src rust:1.100-bookworm \
             cargo x dist --program tristream --check
           cp target/dist/*.deb target/dist/*.tar.gz out
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-${{ matrix.arch }}
           path: out
@@ -59,7 +59,7 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
           merge-multiple: true
