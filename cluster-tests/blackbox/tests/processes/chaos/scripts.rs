@@ -1,6 +1,9 @@
 //! Scripts that a lesson needs: saved runs, merges, followers, and promises that must break.
 
-use anyhow::ensure;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tristream_blackbox::clusters::admin;
 use tristream_blackbox::clusters::processes::Cluster;
@@ -71,21 +74,32 @@ async fn a_watched_stream_is_resharded_only_with_permission() -> anyhow::Result<
 
 const WATCH_PAIR: &str = "chaos --faults-only --watch pair --scenario script.json --allow-reshard";
 
-/// Makes `pair`, with two shards, the only stream. Returns the number of the shard that the target
-/// `leader` leads: of two nodes with one shard each, that is the one with the later name.
-async fn create_pair(cluster: &Cluster) -> anyhow::Result<u8> {
-    run(cluster, "stream create pair --shards 2 --wait", 0).await?;
-    run(cluster, "stream delete chaos", 0).await?;
-    admin::wait("the other stream to be deleted", LIMIT, async || {
-        Ok((!run(cluster, "stream list", 0).await?[0].contains("chaos")).then_some(()))
-    })
-    .await?;
+/// Makes `pair`, with two shards, the only stream. The target `leader` leads its second shard: of
+/// two nodes with one shard each, that target is the one with the later name.
+async fn create_pair(cluster: &Cluster) -> anyhow::Result<()> {
+    delete(cluster, "chaos").await?;
 
-    admin::wait("both shards to have a leader", LIMIT, async || {
-        let [listed, _] = run(cluster, "stream shards pair --json", 0).await?;
-        let shards = serde_json::from_str::<Value>(&listed)?["shards"].take();
-        let leaders = shards[0]["leader"].as_str().zip(shards[1]["leader"].as_str());
-        Ok(leaders.map(|(first, second)| u8::from(first < second)))
+    // The preferred leaders take turns from one new stream to the next.
+    for _ in 0..6 {
+        run(cluster, "stream create pair --shards 2 --wait", 0).await?;
+        let is_arranged = admin::wait("both shards to have a leader", LIMIT, async || {
+            let [listed, _] = run(cluster, "stream shards pair --json", 0).await?;
+            let shards = serde_json::from_str::<Value>(&listed)?["shards"].take();
+            let leaders = shards[0]["leader"].as_str().zip(shards[1]["leader"].as_str());
+            Ok(leaders.map(|(first, second)| first < second))
+        });
+        if is_arranged.await? {
+            return Ok(());
+        }
+        delete(cluster, "pair").await?;
+    }
+    bail!("the second shard never had the leader with the later name")
+}
+
+async fn delete(cluster: &Cluster, stream: &str) -> anyhow::Result<()> {
+    run(cluster, &format!("stream delete {stream}"), 0).await?;
+    admin::wait("the stream to be deleted", LIMIT, async || {
+        Ok((!run(cluster, "stream list", 0).await?[0].contains(stream)).then_some(()))
     })
     .await
 }
@@ -94,10 +108,10 @@ async fn create_pair(cluster: &Cluster) -> anyhow::Result<u8> {
 #[ignore = "slow: .ci/run processes"]
 async fn a_split_of_a_watched_stream_takes_a_shard_of_the_leader() -> anyhow::Result<()> {
     let cluster = start_with_endpoint("", json!([{"at_ms": 0, "fault": "split"}])).await?;
-    let led = create_pair(&cluster).await?;
+    create_pair(&cluster).await?;
 
     let mut chaos = Running::start(tristream(&cluster, WATCH_PAIR))?;
-    has_all(&chaos.until("was split").await?, &[&format!("shardId-{led:012}")])
+    has_all(&chaos.until("was split").await?, &["shardId-000000000001 was split"])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,16 +119,20 @@ async fn a_split_of_a_watched_stream_takes_a_shard_of_the_leader() -> anyhow::Re
 async fn a_merge_takes_another_neighbor_if_its_own_is_split_meanwhile() -> anyhow::Result<()> {
     // The delay keeps the split unfinished until the merge has begun.
     let script = json!([
-        {"at_ms": 0, "fault": "delay", "node": "all", "delay_ms": 200, "for_ms": 6_000},
+        {"at_ms": 0, "fault": "delay", "node": "all", "delay_ms": 200, "for_ms": 20_000},
         {"at_ms": 1_500, "fault": "merge"}
     ]);
     let cluster = start_with_endpoint("", script).await?;
-    let neighbor = 1 - create_pair(&cluster).await?;
+    create_pair(&cluster).await?;
 
     let mut chaos = Running::start(tristream(&cluster, WATCH_PAIR))?;
     chaos.until("delayed").await?;
 
-    // On a slow machine, the merge may come first, and the split is then refused.
-    tristream(&cluster, &format!("stream split pair {neighbor}")).output().await?;
+    // The merge is due as soon as the command continues, and the split has begun by then.
+    chaos.signal(Signal::STOP)?;
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    run(&cluster, "stream split pair 0", 0).await?;
+    chaos.signal(Signal::CONT)?;
+
     chaos.until("was merged").await.map(drop)
 }
