@@ -56,6 +56,8 @@ x-environment: &environment
   # Web pages that may use the cluster in addition to local ones, and host names for the console:
   # `TRISTREAM_ALLOW_ORIGIN=https://app.example docker compose up -d`.
   TRISTREAM_ALLOW_ORIGIN: "${TRISTREAM_ALLOW_ORIGIN:-}"
+  # Further host names under which Prometheus may reach an open cluster.
+  TRISTREAM_PUBLIC_NAMES: "${TRISTREAM_PUBLIC_NAMES:-}"
   # `TRISTREAM_SECURE=1 docker compose up -d` secures the cluster for good: see docs/operating/security.md. The secret
   # and the root key are then in this directory. Until then it has the storage key of encrypted streams.
   TRISTREAM_SECURE: "${TRISTREAM_SECURE:-}"
@@ -95,6 +97,7 @@ x-tool: &tool
     TRISTREAM_SECRETS: /var/lib/tristream-secrets
     TRISTREAM_FAULT_TOKEN_FILE: /var/lib/tristream-secrets/fault-token
     TRISTREAM_PUBLIC_URL: "http://127.0.0.1:${TRISTREAM_ENDPOINT_PORT:-4560}"
+    TRISTREAM_BACKUP_STORAGE_KEY: "${TRISTREAM_BACKUP_STORAGE_KEY:-}"
     TRISTREAM_URL: http://endpoint:4560
     TRISTREAM_REPORT_DIR: reports
     AWS_ENDPOINT_URL_KINESIS: http://endpoint:4560

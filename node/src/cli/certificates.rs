@@ -92,6 +92,12 @@ fn name(text: &str) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
+/// The names that were added to a generated `certificate`, at this start or at an earlier one.
+pub(super) fn added_names(certificate: &Path) -> anyhow::Result<Vec<String>> {
+    let saved = durable::read(&certificate.with_file_name(NAMES_FILE))?.unwrap_or_default();
+    Ok(saved.split_whitespace().map(str::to_owned).collect())
+}
+
 /// The files, in PEM.
 #[derive(Debug)]
 pub(super) struct Files {

@@ -213,6 +213,12 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let generator = generator.or_else(|| certificate::add_default_port(&mut config, &tls_names));
     let storage_keys = args.security.storage_keys(&config)?;
 
+    let mut public_names = tls_names;
+    public_names.extend(args.exposure.public_urls());
+    if let Some(certificate) = config.tls_certificate.as_ref().filter(|_| config.tls_is_optional) {
+        public_names.extend(super::certificates::added_names(certificate)?);
+    }
+
     let data_dir = config.data_dir.clone();
     let allows_faults = config.enable_faults;
     let az = config.az.clone();
@@ -230,8 +236,7 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let options = options.with_zone_delay(zone_delay);
     let options = options.with_storage_keys(storage_keys);
     let options = options.allowing_plain_http(args.exposure.allow_plain_http);
-    let public_names = tls_names.into_iter().chain(args.exposure.public_urls());
-    let options = options.with_public_names(public_names.collect());
+    let options = options.with_public_names(public_names);
     let options = options.refusing_to_found(founding_refusal);
 
     let started = tokio::select! {

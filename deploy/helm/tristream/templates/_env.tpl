@@ -26,8 +26,11 @@
 {{- end }}
 {{- if .Values.open }}
 - { name: TRISTREAM_OPEN, value: "1" }
-# The short names of the Services. Those that end in .svc or .cluster.local are always allowed.
-- { name: TRISTREAM_PUBLIC_NAMES, value: "{{ .Release.Name }}.{{ .Release.Namespace }},{{ .Release.Name }}-proxy.{{ .Release.Namespace }}" }
+# The short names of the Services and of the pod. Those that end in .svc or .local are always allowed.
+{{- $headless := printf "%s-nodes" .Release.Name }}
+{{- $short := list .Release.Name (printf "%s-proxy" .Release.Name) $headless (printf "$(POD_NAME).%s" $headless) }}
+- name: TRISTREAM_PUBLIC_NAMES
+  value: "{{ range $short }}{{ . }}.{{ $root.Release.Namespace }},{{ end }}$(POD_NAME).{{ $headless }}"
 {{- end }}
 {{- if .Values.allowPlainHttp }}
 - { name: TRISTREAM_ALLOW_PLAIN_HTTP, value: "1" }

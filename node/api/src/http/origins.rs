@@ -19,7 +19,7 @@ const NAME_BYTES_MAX: usize = 253;
 
 /// Names with these endings are not in the public DNS: those of private networks, and those of
 /// Kubernetes.
-const PRIVATE_SUFFIXES: [&str; 3] = [".internal", ".svc", ".cluster.local"];
+const PRIVATE_SUFFIXES: [&str; 4] = [".internal", ".local", ".home.arpa", ".svc"];
 
 /// The origins and host names that the settings allow, in addition to local ones.
 #[derive(Debug, Default)]
@@ -146,8 +146,8 @@ impl Origins {
 
         Err(format!(
             "an open node does not show this page under the host name {name}: use an IP address, \
-             or start the node with --allow-origin {name}, or add that to allow_origins in its \
-             settings"
+             or add the name to the node's TRISTREAM_PUBLIC_NAMES. allow_origins accepts it too, \
+             but also lets the pages of that host use the cluster"
         ))
     }
 

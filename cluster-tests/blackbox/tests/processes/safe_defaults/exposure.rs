@@ -129,7 +129,8 @@ async fn a_page_at_a_private_address_cannot_read_the_cluster() -> anyhow::Result
 
 #[tokio::test]
 async fn an_open_node_shows_no_stream_under_a_foreign_name() -> anyhow::Result<()> {
-    let up_arguments = ["--stream", "payroll:1", "--allow-origin", "metrics.example"];
+    let up_arguments =
+        ["--stream", "payroll:1", "--allow-origin", "metrics.example", "--tls-name", "tls.example"];
     let variables = vec![("TRISTREAM_PUBLIC_URL", "https://streams.example:8443")];
     let up_arguments = up_arguments.map(str::to_owned).into();
     let cluster = Cluster::start(Options { up_arguments, variables, ..Options::default() }).await?;
@@ -156,6 +157,9 @@ async fn an_open_node_shows_no_stream_under_a_foreign_name() -> anyhow::Result<(
             "tristream-0.tristream.default.svc.cluster.local.",
             "streams.example",
             "metrics.example:4560",
+            "tls.example",
+            "node1.local",
+            "node1.home.arpa",
         ] {
             ensure!(get(host, path).await?.starts_with("HTTP/1.1 200"), "{host}{path}");
         }

@@ -42,12 +42,19 @@ impl Guard {
     /// from such a page, so the reason is logged too.
     pub(super) fn check_caller(&self, parts: &Parts, request_id: &str) -> Result<(), String> {
         self.origins.check_origin(parts).inspect_err(|reason| {
-            let mut warned = self.warned.lock();
-            if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
-                *warned = Some(Instant::now());
+            if self.is_warning_due() {
                 tracing::warn!(%request_id, %reason, "refused a request from a web page");
             }
         })
+    }
+
+    fn is_warning_due(&self) -> bool {
+        let mut warned = self.warned.lock();
+        let is_due = warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE);
+        if is_due {
+            *warned = Some(Instant::now());
+        }
+        is_due
     }
 
     /// Whether a request may read the console's data, or why not.
@@ -55,9 +62,14 @@ impl Guard {
         self.origins.check_reader(parts)
     }
 
-    /// Whether a request may read the node's metrics and status, or why not.
+    /// Whether a request may read the node's metrics and status, or why not. Prometheus shows only
+    /// the status of a response, so the reason is logged too.
     pub(super) fn check_monitor(&self, parts: &Parts) -> Result<(), String> {
-        self.origins.check_monitor(parts)
+        self.origins.check_monitor(parts).inspect_err(|reason| {
+            if self.is_warning_due() {
+                tracing::warn!(%reason, "refused a request for the metrics or the status");
+            }
+        })
     }
 
     /// The token, for a page under a trusted name. All nodes have the same, so a load balancer may
