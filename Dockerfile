@@ -20,6 +20,7 @@ RUN cargo build --jobs "$(tr -d '\r' <.cargo/jobs | sh)" --profile "$PROFILE" --
 # The context also has the lab's sources. Their crates stay empty here, so a change to them does not rebuild this image.
 COPY proto proto
 COPY client client
+COPY tools tools
 COPY node node
 COPY worker worker
 ARG TRISTREAM_COMMIT

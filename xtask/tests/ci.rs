@@ -93,7 +93,7 @@ fn all_has_every_step_and_so_have_the_jobs_on_github() {
     let repository = Repository::new();
     let all = BTreeSet::from_iter(steps().into_iter().map(|row| row[0].clone()));
     assert_eq!(repository.plan("all"), all);
-    let workflow = fs::read_to_string(Path::new(ROOT).join(".github/workflows/ci.yml")).unwrap();
+    let workflow = fs::read_to_string(Path::new(ROOT).join(".github/workflows/all.yml")).unwrap();
     let lists = workflow.split_once("list: [").unwrap().1.split_once(']').unwrap().0;
     assert_eq!(repository.plan(&lists.replace([',', '\n'], " ")), all);
 }
@@ -206,8 +206,10 @@ fn a_step_without_a_list_or_a_lane_is_an_error() {
 fn every_ignored_test_names_its_step() {
     let mut grep = Command::new("grep");
     grep.args(["-rE", "--include=*.rs", r"^\s*#\[ignore"]).current_dir(ROOT);
-    let output =
-        grep.args(["proto", "client", "node", "worker", "cluster-tests"]).output().unwrap();
+    let output = grep
+        .args(["proto", "client", "tools", "node", "worker", "cluster-tests"])
+        .output()
+        .unwrap();
     let ends = Vec::from_iter(steps().iter().map(|row| format!(": .ci/run {}\"]", row[0])));
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.lines().count() > 30, "{text}");

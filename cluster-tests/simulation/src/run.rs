@@ -40,7 +40,7 @@ use super::plant::Plant;
 use super::probes::{self, Probes};
 use super::recoverer::Stage;
 use super::report::Report;
-use super::scenario::{self, expectations};
+use super::scenario::{self, script_expectations};
 use super::script::Workload;
 use super::trace::Trace;
 use super::workloads::all_clients;
@@ -277,7 +277,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
     if let Err(error) = phases(settings, &mut cluster, &board, probes.as_deref(), faults) {
         violations.push(error);
     }
-    fault_notes.extend(outcomes.iter().map(expectations::Outcome::note));
+    fault_notes.extend(outcomes.iter().map(script_expectations::Outcome::note));
     fault_notes.sort_by_key(|note| note.at);
 
     // Without an audit, the checks would know no shard's range or parents.
@@ -308,7 +308,7 @@ fn storm_and_calm(settings: &Settings, trace: &Trace) -> anyhow::Result<Report> 
         None => losses::verdicts(history, level, verdicts),
     });
     violations.extend(board.with_history(|history| {
-        expectations::unmet(&settings.expect, &outcomes, history, &verdicts)
+        script_expectations::unmet(&settings.expect, &outcomes, history, &verdicts)
     }));
     board.count("records_lost_with_a_majority", board.with_history(History::lost_acks) as u64);
     let losses = settings.durability.map(|level| board.with_history(|it| Losses::of(it, level)));

@@ -4,8 +4,8 @@
 //! end or the pause of a process is simulated. An event that cannot be run is refused before the
 //! run.
 
-pub(super) mod expectations;
 pub(super) mod host;
+pub(super) mod script_expectations;
 
 use anyhow::ensure;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -18,8 +18,8 @@ use super::board::Board;
 use super::cluster::Cluster;
 use super::fault::{self, Fault, Milestone};
 use super::names::{AZS, name};
-use expectations::Outcome;
 use host::Order;
+use script_expectations::Outcome;
 
 /// How long the run waits for a leader, for a node or for the recovery between two steps.
 const WAIT_MAX_MS: u64 = 60_000;

@@ -190,7 +190,8 @@ fn packages() -> Vec<PathBuf> {
     };
     let outer = within(&workspace_root());
     let inner: Vec<PathBuf> = outer.iter().flat_map(|package| within(package)).collect();
-    [outer, inner].concat()
+    let tools = within(&workspace_root().join("tools"));
+    [outer, inner, tools].concat()
 }
 
 /// Whether a package or a program is called so in some `Cargo.toml`.

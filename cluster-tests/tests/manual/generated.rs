@@ -88,7 +88,7 @@ fn the_counts_of_a_call_are_current() {
 
 #[test]
 fn the_table_of_scenarios_is_current() {
-    let directory = "client/chaos/scenarios";
+    let directory = "tools/chaos/scenarios";
     let files = fs::read_dir(workspace_root().join(directory)).unwrap();
     let mut files =
         Vec::from_iter(files.map(|file| file.unwrap().file_name().display().to_string()));
@@ -127,7 +127,7 @@ fn the_catalog_of_the_console_is_current() {
         lines.push(format!("  {}: {entry},", kind.name()));
     }
     lines.push("};".to_owned());
-    assert_current("node/api/src/http/console/page/catalog.js", &lines);
+    assert_current("node/console/page/catalog.js", &lines);
 }
 
 #[test]

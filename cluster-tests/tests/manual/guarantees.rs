@@ -83,7 +83,7 @@ fn a_wrong_line_of_the_index_is_a_fault() {
 
 /// The promises of a report. Their list is private to the checker, so this reads its source.
 fn printed_promises() -> Vec<String> {
-    let source = read("client/checker/src/report/wording.rs");
+    let source = read("tools/checker/src/report/wording.rs");
     let between = |start: &str, end: &str| {
         let found = source.split_once(start).and_then(|(_, rest)| rest.split_once(end));
         found.unwrap_or_else(|| panic!("wording.rs lacks {start}")).0
@@ -119,7 +119,7 @@ fn defines(page: &str, promise: &str) -> bool {
             printed.lines().any(|line| line.contains("BROKEN") && line.contains(promise))
         }
         ["cargo", "test", "-p", "tristream-checker", filter] => {
-            let checker = format!("client/checker/src/promises/{promise}.rs");
+            let checker = format!("tools/checker/src/promises/{promise}.rs");
             filter == promise && !tests_in(&workspace_root().join(checker)).is_empty()
         }
         _ => false,

@@ -8,8 +8,8 @@ use tristream_cluster_tests::clusters::binary::workspace_root;
 use super::page::{Page, read};
 
 /// What a path within code begins with, if it is one of this repository.
-const DIRECTORIES: [&str; 7] =
-    [".ci/", "client/", "cluster-tests/", "docs/", "node/", "proto/", "xtask/"];
+const DIRECTORIES: [&str; 8] =
+    [".ci/", "client/", "cluster-tests/", "docs/", "node/", "proto/", "tools/", "xtask/"];
 
 /// Links to files that do not exist, or to headings that their pages do not have.
 pub(super) fn faults(page: &Page) -> Vec<String> {
@@ -65,7 +65,7 @@ pub(super) fn missing_files(page: &Page) -> Vec<String> {
             && !span.split(['/', '.']).any(placeholder)
     };
     let exists = |span: &str| {
-        let roots = ["", "node", "node/core"];
+        let roots = ["", "node", "node/core", "tools"];
         roots.iter().any(|root| workspace_root().join(root).join(span).exists())
     };
     let named = page.code_spans().into_iter().filter(|(_, span)| is_path(span));

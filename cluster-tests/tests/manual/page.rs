@@ -39,10 +39,11 @@ pub(super) fn read(path: &str) -> String {
     fs::read_to_string(workspace_root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-/// The pages of the top level, and every page below docs/, in the order of their names.
+/// The pages of the top level and of the tools, and every page below docs/ in the order of their
+/// names.
 pub(super) fn pages() -> Vec<Page> {
     let root = workspace_root();
-    let top = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
+    let top = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "tools/README.md"];
     let mut paths = Vec::from(top.map(|name| root.join(name)));
     collect(&root.join("docs"), &mut paths);
     let page = |path: &PathBuf| Page {

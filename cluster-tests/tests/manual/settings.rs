@@ -321,7 +321,7 @@ fn sources() -> String {
         }
     }
     let mut text = String::new();
-    for directory in ["client", "node", "proto", "worker", "cluster-tests"] {
+    for directory in ["client", "node", "proto", "tools", "worker", "cluster-tests"] {
         collect(&workspace_root().join(directory), &mut text);
     }
     text

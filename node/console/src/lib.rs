@@ -31,6 +31,7 @@ mod labels;
 mod latest;
 mod log_tail;
 mod own_faults;
+pub mod page;
 mod peers;
 mod probe;
 mod queues;

@@ -3,10 +3,10 @@
 use super::sources;
 
 /// Our other crates that the core may use: the vocabulary, and plumbing that knows no service.
-const LIBRARIES: [&str; 4] = ["boxed", "faults", "http", "proto"];
+const LIBRARIES: [&str; 5] = ["boxed", "faults", "http", "proto", "security"];
 
 /// Our crates that a manifest names as dependencies of any kind, unless they are `allowed`.
-fn forbidden<'a>(manifest: &'a str, allowed: &[&str]) -> Vec<&'a str> {
+pub(super) fn forbidden<'a>(manifest: &'a str, allowed: &[&str]) -> Vec<&'a str> {
     let settings = manifest.lines().filter(|line| !line.starts_with("name ="));
     let words = settings.flat_map(|line| line.split(|it: char| !it.is_alphanumeric() && it != '-'));
     let ours = words.filter_map(|word| word.strip_prefix("tristream-"));

@@ -165,7 +165,7 @@ fn circles<'a>(mut imports: BTreeMap<&'a str, BTreeSet<&'a str>>) -> Vec<&'a str
 
 #[test]
 fn the_modules_of_chaos_depend_in_one_direction() {
-    let chaos = Crate::read("client/chaos/src/");
+    let chaos = Crate::read("tools/chaos/src/");
     chaos.assert_layers(ROOT, 1);
     assert_eq!(circles(chaos.imports()), [""; 0], "these import each other in a circle");
 }

@@ -1,6 +1,7 @@
 //! Checks those coding conventions that can be checked automatically.
 
 mod core;
+mod directories;
 mod layers;
 mod plain_code;
 
@@ -22,7 +23,7 @@ struct Source {
 fn sources(extension: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found = Vec::new();
-    for directory in ["proto", "client", "node", "worker", "cluster-tests", "xtask", "docs"] {
+    for directory in directories::LAYERS.into_iter().chain(["xtask", "docs"]) {
         collect(&root, &root.join(directory), extension, &mut found);
     }
     found

@@ -12,7 +12,8 @@ use std::time::SystemTime;
 use anyhow::{Context, anyhow, bail};
 
 /// The sources of the program, as paths below the workspace root.
-const SOURCES: [&str; 6] = ["Cargo.toml", "Cargo.lock", "proto", "client", "node", "worker"];
+const SOURCES: [&str; 7] =
+    ["Cargo.toml", "Cargo.lock", "proto", "client", "tools", "node", "worker"];
 
 /// Path of an up-to-date `tristream`. The environment variable `TRISTREAM_BIN` names another one,
 /// which is then taken as it is. Builds at most once per process.
@@ -135,7 +136,7 @@ mod tests {
 
     fn house() -> tempfile::TempDir {
         let house = tempfile::tempdir().unwrap();
-        for directory in ["proto", "client", "node/src", "worker"] {
+        for directory in ["proto", "client", "tools", "node/src", "worker"] {
             fs::create_dir_all(house.path().join(directory)).unwrap();
         }
         for file in ["Cargo.toml", "Cargo.lock", "tristream"].into_iter().chain(EDITED) {

@@ -6,7 +6,7 @@ use tristream_simulation::Report;
 
 use crate::lab::{count, lab, report, stdout};
 
-const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../client/chaos/scenarios");
+const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/chaos/scenarios");
 
 fn simulate(script: &str) -> Output {
     let file = tempfile::NamedTempFile::new().expect("a file");

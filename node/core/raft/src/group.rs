@@ -53,7 +53,7 @@ use crate::replication::ack_tracker::AckTracker;
 use crate::replication::network::Transport;
 use crate::storage::state_machine::{Shared, StateMachine};
 use crate::types::{Command, LeaderId, Types};
-use crate::{Leadership, Machine, ProposeError, Status, floor};
+use crate::{Leadership, Machine, ProposeError, Status, vote_floor};
 
 pub(super) type Raft = openraft::Raft<Types, StateMachine>;
 
@@ -501,7 +501,7 @@ impl Inner {
     /// # Errors
     /// Its log has entries that it could not send to the others, or lacks entries that it once had.
     pub(super) fn check_candidacy(&self) -> Result<(), String> {
-        if floor::is_below(&self.log, self.floor) {
+        if vote_floor::is_below(&self.log, self.floor) {
             return Err("it has yet to receive the entries that it had before".to_owned());
         }
         if self.log.is_damaged() {

@@ -60,7 +60,7 @@ use crate::storage::founding;
 use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::{Shared, StateMachine};
 use crate::types::RaftVote;
-use crate::{Leadership, Machine, Status, convert, floor};
+use crate::{Leadership, Machine, Status, convert, vote_floor};
 
 /// How long a stopping node tries to transfer its leaderships.
 const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -221,7 +221,7 @@ impl Groups {
         let ack_tracker = registry.transport.ack_tracker.clone();
         let store = LogStore::new(id, repairing_log.clone(), ack_tracker, stamp_ms, covered);
         let vote = log.state().vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
-        let floor = floor::of(&log)?;
+        let floor = vote_floor::of(&log)?;
 
         if planted!(ResumedLeadership)
             && let Some(vote) = vote

@@ -20,7 +20,7 @@
 //! |---|---|
 //! | `config`, `quorum` | the timeouts, and who counts toward a quorum |
 //! | `runtime`, `types`, `convert`, `any_machine` | openraft's types, and their stored and wire forms |
-//! | `snapshot`, `floor` | the checkpoint that serves as a snapshot; what a discarded replica keeps |
+//! | `snapshot`, `vote_floor` | the checkpoint that serves as a snapshot; what a discarded replica keeps |
 //! | `health` | which peers are down or relayed, and whether this node is in service |
 //! | `replication` | sending entries, votes and checkpoints to peers |
 //! | `repair` | replacing damaged and unreadable entries with those of peers |
@@ -38,7 +38,6 @@ mod backup;
 mod config;
 mod convert;
 mod elections;
-mod floor;
 mod group;
 mod groups;
 mod health;
@@ -53,6 +52,7 @@ mod test_groups;
 #[cfg(test)]
 mod testing;
 mod types;
+mod vote_floor;
 
 use bytes::Bytes;
 use tristream_log::EntryId;

@@ -9,7 +9,7 @@
 //! | `ballots` | the votes in the groups that the console watches |
 //! | `transfers` | the leadership transfers that have begun |
 //! | `intake` | limits the rate at which moved replicas arrive |
-//! | `lost_memory` | detects a peer that has lost entries which it had acknowledged |
+//! | `lost_entries_alarm` | detects a peer that has lost entries which it had acknowledged |
 //! | `divergence` | detects a leader that lacks committed entries |
 //!
 //! `inbound` is the receiving side. Must not know any open group.
@@ -18,7 +18,7 @@ pub(crate) mod ack_tracker;
 pub(crate) mod ballots;
 pub(crate) mod divergence;
 pub(crate) mod intake;
-pub(crate) mod lost_memory;
+pub(crate) mod lost_entries_alarm;
 pub(crate) mod network;
 pub(crate) mod peer_stream;
 pub(crate) mod pieces;

@@ -217,7 +217,7 @@ impl Source for Process<'_> {
         world.records_read += records.len();
         world.is_at_tip = is_at_tip && !is_behind;
         let millis_behind = u64::from(!is_at_tip);
-        let time = Some(Timestamp(world.now));
+        let time = Timestamp(world.now);
         Ok(Some(Event { shard, records, millis_behind, stale, next, end, time }))
     }
 

@@ -21,7 +21,7 @@ const READ_TEXT: [(&str, &str); 9] = [
         "node/core/state/src/metadata/size.rs",
         "its own constant, because a released enum cannot grow",
     ),
-    ("client/cli/src/stream/api.rs", "AWS prescribes the messages, and has no finer codes"),
+    ("tools/cli/src/stream/api.rs", "AWS prescribes the messages, and has no finer codes"),
     ("worker/sql/src/duckdb.rs", "DuckDB reports only text"),
     ("worker/src/firehose/postgres/tls.rs", "rustls hides the type of this error"),
     ("worker/src/progress.rs", "it only avoids repeating a sentence"),
@@ -30,7 +30,7 @@ const READ_TEXT: [(&str, &str); 9] = [
         "the standard library reports a failed lookup as text",
     ),
     ("node/tables/src/input.rs", "serde reports only text"),
-    ("client/checker/src/recording/parsing.rs", "serde reports only text"),
+    ("tools/checker/src/recording/parsing.rs", "serde reports only text"),
 ];
 
 pub(super) fn root() -> PathBuf {
@@ -55,7 +55,7 @@ fn sources(dirs: &[&str]) -> anyhow::Result<Vec<(String, String)>> {
 /// The product's code without tests, comments and help texts. Strings that continue on another line
 /// are joined.
 fn product() -> anyhow::Result<Vec<(String, String)>> {
-    let mut files = sources(&["client", "node", "proto", "worker"])?;
+    let mut files = sources(&["client", "node", "proto", "tools", "worker"])?;
     files.retain(|(path, _)| path.contains("/src/") && !path.contains("test"));
     for (_, text) in &mut files {
         let mut code = String::new();

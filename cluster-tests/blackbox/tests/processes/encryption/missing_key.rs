@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use tristream_blackbox::clients::{raw_http, sdk};
 use tristream_blackbox::clusters::admin::{self, PATIENCE};
 use tristream_blackbox::clusters::processes::{Cluster, Options, ZONES};
@@ -59,6 +59,26 @@ async fn a_node_without_the_key_serves_through_the_others_and_is_not_whole() -> 
     cluster.use_variables(vec![(KEY_FILE_VARIABLE, key.display().to_string().leak())]);
     cluster.restart("az-c")?;
     admin::wait_whole(&keyless, PATIENCE).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_drain_of_the_only_node_with_the_key_says_why_it_fails() -> anyhow::Result<()> {
+    let mut cluster = encrypted().await?;
+    let other_key = tempfile::NamedTempFile::new()?;
+    fs::write(&other_key, "5a".repeat(32))?;
+    cluster.use_variables(vec![(KEY_FILE_VARIABLE, other_key.path().display().to_string().leak())]);
+    for zone in ["az-b", "az-c"] {
+        cluster.terminate(zone).await?;
+        cluster.restart(zone)?;
+        cluster.wait_ready(zone).await?;
+    }
+    run(&cluster, "moves --wait").await?;
+
+    let refused = run(&cluster, "drain az-a --timeout 10s").await.err();
+    let said = format!("{:#}", refused.context("the node was drained")?);
+    ensure!(said.contains("az-b: encrypted streams need the storage key"), "{said}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,8 +18,8 @@ use tristream_state::metadata::{Command, Reshard, Stream};
 use tristream_state::shard::{Inheritance, Inherited, Opening, Sealed, WindowPart};
 
 use super::calls::Calls;
+use super::child_opening::{missing, opening, reached};
 use super::driver::Stuck;
-use super::handover::{missing, opening, reached};
 use super::rescale::propose;
 
 /// The pause between checks whether the children's groups have leaders. A check sends no message.

@@ -23,7 +23,7 @@ use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 
 use crate::quorum::Voters;
 use crate::types::{RaftEntry, RaftMembership, RaftVote};
-use crate::{Machine, convert, floor};
+use crate::{Machine, convert, vote_floor};
 
 /// The term, leader and index of an entry. Of two logs, the one with the greater last id is more up
 /// to date.
@@ -110,7 +110,7 @@ pub async fn examine<M: Machine>(
 
     let vote = state.vote.map(|vote| convert::decode_vote(&vote)).transpose()?;
     let [last, floor] =
-        [state.last, floor::of(log)?].map(|id| id.map(|it| (it.term, it.node, it.index)));
+        [state.last, vote_floor::of(log)?].map(|id| id.map(|it| (it.term, it.node, it.index)));
     let term = vote.map_or(0, |vote| vote.leader_id().term);
     Ok((Remains { last, usable, floor, term, voters, is_damaged: log.is_damaged() }, machine))
 }

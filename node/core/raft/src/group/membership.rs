@@ -26,7 +26,7 @@ use super::dormancy::WakeReason;
 use super::{Group, Inner};
 use crate::quorum::Voters;
 use crate::types::Types;
-use crate::{Machine, ProposeError, floor};
+use crate::{Machine, ProposeError, vote_floor};
 
 /// A learner has caught up if it reaches, within this time, the commit index as of the start of the
 /// wait. Under load, no replica ever has the newest entry.
@@ -256,7 +256,7 @@ impl Inner {
     pub(crate) fn is_learner(&self) -> bool {
         let may_lack_vote = self.is_incoming || self.id.is_meta();
         (may_lack_vote && !is_voter(&self.raft, self.me))
-            || floor::is_below(&self.log, self.floor)
+            || vote_floor::is_below(&self.log, self.floor)
             || self.transport.diverged.contains(self.id)
     }
 
@@ -278,7 +278,7 @@ impl Inner {
     /// Whether a recovery has made this replica a voter before it has the log. No move wakes the
     /// group for it.
     pub(crate) fn awaits_log(&self) -> bool {
-        !self.is_incoming && floor::is_below(&self.log, self.floor)
+        !self.is_incoming && vote_floor::is_below(&self.log, self.floor)
     }
 }
 

@@ -33,7 +33,7 @@ use crate::quorum::Voters;
 use crate::replication::divergence::REFUSAL;
 use crate::snapshot::SnapshotOf;
 use crate::types::{RaftEntry, RaftVote, Types};
-use crate::{Leadership, ProposeError, Status, convert, floor};
+use crate::{Leadership, ProposeError, Status, convert, vote_floor};
 
 /// An open group without the type of its machine.
 pub(crate) trait Replica: Send + Sync {
@@ -430,7 +430,7 @@ impl Inner {
         let floor = self.floor;
         let room = self.room.clone();
         let admitted = requests.then(move |request| {
-            let is_learner = !is_voter(&raft, me) || floor::is_below(&log, floor);
+            let is_learner = !is_voter(&raft, me) || vote_floor::is_below(&log, floor);
             let transport = transport.clone();
             let bytes = convert::command_bytes(&request);
             let has_room = !is_learner || bytes == 0 || !room.is_low();

@@ -1,6 +1,7 @@
 //! Moves replicas between the nodes of a zone, and discards those that have moved away.
 //!
-//! `group/membership` has the steps of a move, and `floor` explains what a discarded replica keeps.
+//! `group/membership` has the steps of a move, and `vote_floor` explains what a discarded replica
+//! keeps.
 //! Must not know who decides on a move.
 
 use std::io;

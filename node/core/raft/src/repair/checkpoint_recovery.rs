@@ -38,7 +38,7 @@ use tristream_log::{EntryId, GroupLog};
 use tristream_proto::wire;
 
 use crate::types::RaftVote;
-use crate::{convert, floor, snapshot};
+use crate::{convert, snapshot, vote_floor};
 
 pub(crate) use replay::Replay;
 
@@ -81,7 +81,7 @@ async fn raise_vote(log: &GroupLog, at: EntryId) -> io::Result<()> {
     if vote.is_some_and(|vote| vote >= leader) {
         Ok(())
     } else {
-        log.save_vote(convert::encode_vote_above(&leader, floor::of(log)?)).await
+        log.save_vote(convert::encode_vote_above(&leader, vote_floor::of(log)?)).await
     }
 }
 

@@ -24,7 +24,7 @@ use tristream_proto::domain::limits::REPLICATION_BYTES_TARGET;
 use crate::repair::repairing_log::RepairingLog;
 use crate::replication::ack_tracker::AckTracker;
 use crate::types::{RaftEntry, RaftLogId, RaftVote, Types};
-use crate::{convert, floor};
+use crate::{convert, vote_floor};
 
 /// One group's log as openraft sees it.
 #[derive(Clone)]
@@ -165,7 +165,8 @@ impl RaftLogStorage<Types> for LogStore {
             self.group,
             stored()
         );
-        let saved = self.log.save_vote(convert::encode_vote_above(vote, floor::of(&self.log)?));
+        let saved =
+            self.log.save_vote(convert::encode_vote_above(vote, vote_floor::of(&self.log)?));
         if planted!(VoteNotFsynced) {
             return saved.now_or_never().unwrap_or(Ok(()));
         }

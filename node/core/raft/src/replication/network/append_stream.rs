@@ -16,7 +16,7 @@ use tristream_base::planted;
 use super::pipeline::Pipeline;
 use super::{Connection, RpcError, unreachable};
 use crate::convert;
-use crate::replication::lost_memory::Baseline;
+use crate::replication::lost_entries_alarm::Baseline;
 use crate::types::Types;
 
 /// A group that has nothing to send for this long releases its catch-up permit.

@@ -26,7 +26,7 @@ use crate::replication::ack_tracker::AckTracker;
 use crate::replication::ballots::Ballots;
 use crate::replication::divergence::Diverged;
 use crate::replication::intake::Intake;
-use crate::replication::lost_memory::Acknowledgments;
+use crate::replication::lost_entries_alarm::Acknowledgments;
 use crate::replication::peer_stream::{FORMAT, Lane, PeerStream, Session};
 use crate::replication::transfers::Transfers;
 
