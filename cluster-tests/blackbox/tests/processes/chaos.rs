@@ -17,12 +17,17 @@ mod verdicts;
 use std::time::Duration;
 
 use anyhow::ensure;
+use tokio::sync::Semaphore;
 use tristream_blackbox::clients::Kind;
 use tristream_blackbox::clients::producers::Pace;
 use tristream_blackbox::runs::chaos::{self, Report, Settings};
 use tristream_checker::recording;
 
+/// A run under load keeps a core busy. More of them at once would overload each other's clusters.
+static LOADED_RUNS: Semaphore = Semaphore::const_new(2);
+
 async fn run_clean(change: impl FnOnce(&mut Settings)) -> anyhow::Result<Report> {
+    let _turn = LOADED_RUNS.acquire().await?;
     let seed = match std::env::var("TRISTREAM_SEED") {
         Ok(seed) => seed.parse()?,
         Err(_) => rand::random::<u32>().into(),

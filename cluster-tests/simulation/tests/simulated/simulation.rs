@@ -203,6 +203,7 @@ fn a_lost_segment_and_a_refused_claim_break_nothing() {
 
 /// The file is there before the first try, so a search that is interrupted leaves a script.
 #[test]
+#[ignore = "slow: .ci/run simulation"]
 fn shrinking_shows_its_progress_and_saves_the_best_script_so_far() {
     let directory = tempfile::tempdir().unwrap();
     let given = directory.path().join("given.json").display().to_string();

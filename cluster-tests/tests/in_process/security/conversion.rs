@@ -207,7 +207,6 @@ async fn convert(older: Option<PathBuf>) -> Result<()> {
         kinesis(&cluster, Signer::Key(&secret.root_key()), "ListStreams", json!({})).await;
     assert!(refused.is_err_and(|error| error.starts_with("UnrecognizedClientException")));
     read_back(&cluster, &acked).await?;
-    println!("no put failed, and each was read once and in order: {acked:?}");
     Ok(())
 }
 

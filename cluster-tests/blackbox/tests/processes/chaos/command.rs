@@ -104,6 +104,7 @@ async fn without_faults_enabled_nothing_changes() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn at_leader_memory_it_names_the_lost_records_and_spares_other_streams() -> anyhow::Result<()>
 {
+    let _turn = super::LOADED_RUNS.acquire().await?;
     let cluster = start("--secure --enable-faults --durability leader-memory").await?;
     let line = "chaos --scenario isolated-leader --seed 1 --history run.jsonl --json";
     let [out, err] = run(&cluster, line, 1).await?;
@@ -150,6 +151,7 @@ async fn ctrl_c_heals_the_faults_of_a_script_and_no_others() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_ends_a_partition_and_a_full_disk_keeps_the_report() -> anyhow::Result<()> {
+    let _turn = super::LOADED_RUNS.acquire().await?;
     let cluster = start("--enable-faults --no-worker").await?;
     let script = r#"[{"at_ms": 0, "fault": "partition", "node": 1, "for_ms": 300000},
         {"at_ms": 2000, "fault": "kill", "node": 1, "for_ms": 1000}]"#;

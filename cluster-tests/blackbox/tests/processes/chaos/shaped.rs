@@ -10,6 +10,7 @@ const CLUSTER: &str = "--enable-faults --no-worker";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_shapes_the_load_and_a_flag_overrides_it() -> anyhow::Result<()> {
+    let _turn = super::LOADED_RUNS.acquire().await?;
     let cluster = start(CLUSTER).await?;
     let script = json!({
         "load": {"rate": 5_000, "bytes": 64, "batch": 2, "shards": 6},

@@ -39,7 +39,7 @@ async fn pass_on(mut caller: TcpStream, node: String, recording: Recording) -> a
     let requests = async {
         let mut buffer = vec![0; 4096];
         while let count @ 1.. = from_caller.read(&mut buffer).await? {
-            recording.lock().unwrap().extend_from_slice(&buffer[..count]);
+            recording.lock().expect("no writer panics").extend_from_slice(&buffer[..count]);
             to_node.write_all(&buffer[..count]).await?;
         }
         to_node.shutdown().await
@@ -70,6 +70,7 @@ async fn advertise(cluster: &mut Cluster, addresses: &[String]) -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
 async fn commands_send_the_fault_token_over_tls() -> anyhow::Result<()> {
     let mut cluster = start(Vec::new()).await?;
     let recording = Recording::default();
