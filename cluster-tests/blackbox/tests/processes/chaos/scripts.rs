@@ -119,7 +119,7 @@ async fn a_split_of_a_watched_stream_takes_a_shard_of_the_leader() -> anyhow::Re
 async fn a_merge_takes_another_neighbor_if_its_own_is_split_meanwhile() -> anyhow::Result<()> {
     // The delay keeps the split unfinished until the merge has begun.
     let script = json!([
-        {"at_ms": 0, "fault": "delay", "node": "all", "delay_ms": 200, "for_ms": 20_000},
+        {"at_ms": 0, "fault": "delay", "node": "all", "delay_ms": 50, "for_ms": 20_000},
         {"at_ms": 1_500, "fault": "merge"}
     ]);
     let cluster = start_with_endpoint("", script).await?;
