@@ -278,14 +278,14 @@ def test_rows_that_a_trigger_skips(c, db, table):
         CREATE FUNCTION {table}() RETURNS trigger LANGUAGE plpgsql
             AS $$ BEGIN {body}; RETURN NULL; END $$;
         CREATE TRIGGER own BEFORE INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION {table}()""")
-    load(c, table, numbered(3))
-    job = c.job(f"firehose.own-{table}", "the batch", lambda it: it.get("delivered"))
-    assert (job["delivered"], job["set_aside"]) == (3 - aside, aside)
+    job = load(c, table, numbered(3))()
+    assert (job.get("delivered", 0), job.get("set_aside", 0)) == (3 - aside, aside)
     assert (job.get("last_error") or {}).get("code") == code
     assert db.sql(f"TABLE {table} UNION ALL TABLE {table}_other") == list(rows)
     if aside:
-        (error,) = c.rows(f"own-{table}", 1)
-        assert json.loads(base64.b64decode(error["rawData"])) == {"n": 1}
+        errors = c.rows(f"own-{table}", aside)
+        numbers = [json.loads(base64.b64decode(it["rawData"]))["n"] for it in errors]
+        assert sorted(numbers) == ([1] if aside == 1 else [0, 1, 2])
 
 
 def test_nested_text_that_postgresql_writes_is_loaded_unchanged(c, db):
