@@ -215,7 +215,8 @@ pub(super) async fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 
     let mut public_names = tls_names;
     public_names.extend(args.exposure.public_urls());
-    if let Some(certificate) = config.tls_certificate.as_ref().filter(|_| config.tls_is_optional) {
+    let is_generated = config.tls_is_optional;
+    if is_generated && let Some(certificate) = &config.tls_certificate {
         public_names.extend(super::certificates::added_names(certificate)?);
     }
 
