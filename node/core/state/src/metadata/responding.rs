@@ -12,12 +12,13 @@
 //! replicated, the corrections remain until the next leader observes something else. Must not know
 //! why replicas move.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 use tristream_proto::domain::NodeId;
-use tristream_raft::ProposeError;
+use tristream_raft::{LOST_LEASES, ProposeError};
 
 use super::{Command, Handle, Health, Layout, Outcome, View};
 
@@ -33,6 +34,42 @@ pub(super) fn places_groups(command: &Command) -> bool {
             | Command::MergeShards { .. }
             | Command::CreateTables { .. }
     )
+}
+
+/// What the pulses show of one node.
+#[derive(Clone, Copy)]
+struct Pulses {
+    /// It responds, and its links carry records.
+    is_useful: bool,
+    /// The time since it was last heard.
+    silence: Duration,
+}
+
+/// The nodes that count as responding: in each zone the useful ones, or else those heard last.
+///
+/// A leader that was paused sees no peer respond. It can still tell a node that fell silent with
+/// all others from one that had failed before.
+fn responding(
+    layout: &Layout,
+    lease: Duration,
+    pulses: impl Fn(NodeId) -> Pulses,
+) -> BTreeSet<NodeId> {
+    let mut responding = BTreeSet::new();
+    for nodes in layout.zones().into_values() {
+        let zone: Vec<(NodeId, Pulses)> = nodes.iter().map(|it| (it.0, pulses(it.0))).collect();
+        let has_useful = zone.iter().any(|(_, seen)| seen.is_useful);
+        let shortest = zone.iter().map(|(_, seen)| seen.silence).min().unwrap_or_default();
+
+        for (node, seen) in zone {
+            let was_heard_last = seen.silence <= shortest + lease / 2;
+            let is_lost = seen.silence >= lease * LOST_LEASES;
+            let is_best_left = !has_useful && was_heard_last && !is_lost;
+            if seen.is_useful || is_best_left {
+                responding.insert(node);
+            }
+        }
+    }
+    responding
 }
 
 /// The commands before and after one that places groups. `None` if the recorded health leads to
@@ -84,8 +121,10 @@ impl Handle {
         }
         self.wait_for_pulses(end).await;
         let turn = timeout_at(end, self.placing.lock()).await.map_err(|_| late())?;
-        let responds = |node| node == self.groups.me() || self.groups.liveness().is_useful(node);
-        let Some([correct, restore]) = enclosure(&self.view().layout, responds) else {
+
+        let layout = self.view().layout.clone();
+        let responding = responding(&layout, self.groups.lease(), |node| self.pulses_of(node));
+        let Some([correct, restore]) = enclosure(&layout, |node| responding.contains(&node)) else {
             let outcome = self.submit(command, end).await?;
             drop(turn);
             return outcome.await;
@@ -98,6 +137,12 @@ impl Handle {
         }
         drop(turn);
         outcome?.await
+    }
+
+    fn pulses_of(&self, node: NodeId) -> Pulses {
+        let peers = self.groups.liveness();
+        let is_useful = node == self.groups.me() || peers.is_useful(node);
+        Pulses { is_useful, silence: peers.silence(node) }
     }
 
     /// Waits briefly while a node has missed pulses but does not count as down yet, or is heard but
@@ -125,6 +170,36 @@ mod tests {
 
     const HEALTHS: [Health; 4] =
         [Health::Active, Health::Full, Health::Silent, Health::Drained { until: START }];
+
+    /// The nodes of one zone that count as responding. Each is useful or not, and has been silent
+    /// for so many milliseconds.
+    fn responding_of(nodes: &[(bool, u64)]) -> Vec<u64> {
+        let row = Node { az: "az-a".to_owned(), health: Health::Active, is_leaving: false };
+        let rows = (0..nodes.len() as u64).map(|id| (NodeId(id), row.clone()));
+        let layout = Layout { nodes: rows.collect(), ..Layout::default() };
+
+        let pulses = |node: NodeId| {
+            let (is_useful, silence) = nodes[node.0 as usize];
+            Pulses { is_useful, silence: Duration::from_millis(silence) }
+        };
+        responding(&layout, Duration::from_secs(1), pulses).iter().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn a_leader_that_was_paused_avoids_the_node_that_fell_silent_first() {
+        assert_eq!(responding_of(&[(false, 700), (false, 2_100), (false, 790)]), [0, 2]);
+    }
+
+    #[test]
+    fn a_node_that_is_only_heard_counts_if_its_zone_has_no_better_one() {
+        assert_eq!(responding_of(&[(false, 0), (true, 90)]), [1]);
+        assert_eq!(responding_of(&[(false, 0), (false, 1_500)]), [0]);
+    }
+
+    #[test]
+    fn no_node_of_a_lost_zone_counts_as_responding() {
+        assert_eq!(responding_of(&[(false, 10_000), (false, 60_000)]), [0; 0]);
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::with_cases(512) })]
