@@ -21,7 +21,8 @@ const STREAM: &str = "backlog";
 /// One record in each third of the hash keys reaches three shards, and so a leader in each zone.
 const HASHES: [u128; 3] = [0, u128::MAX / 2, u128::MAX];
 const RECORD_KBYTES: u64 = 250;
-/// The node returns after this time even if the others could not take the records.
+/// The node returns after this time even if the others could not take the records. The links then
+/// keep their bandwidth.
 const OUTAGE_MAX_MS: u64 = 8_000;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -43,7 +44,13 @@ pub(super) fn build(
     }
     let is_written = board.backlog_kbytes.swap(0, Relaxed) == 0;
     cluster.count("fault_backlog", (is_down && is_written).into());
-    cluster.limit_links(ALL_LINKS, Limit::Kbits(kbits), lasts);
+
+    // A put that has found no majority is stored when the node returns. It is then no backlog but
+    // new load, for which these links have no room.
+    if is_written {
+        cluster.limit_links(ALL_LINKS, Limit::Kbits(kbits), lasts);
+    }
+
     cluster.after(0, Undo::Start(node));
     // The first tick starts the process, and in the second it runs.
     step(cluster)?;

@@ -44,3 +44,12 @@ fn the_backlog_of_a_new_leader_holds_up_no_other_shard() {
     let counts = ["fault_backlog", "nodes_served_during_faults"].map(|it| count([&report], it));
     assert_eq!(counts, [1, 2], "{report:?}");
 }
+
+/// One zone is being replaced, so the records of the backlog find no majority.
+#[test]
+#[ignore = "slow: .ci/run simulation"]
+fn a_backlog_that_cannot_be_written_overloads_no_link() {
+    let report = scripted("backlog_during_a_replacement.json");
+    let counts = ["fault_backlog", "nodes_served_during_faults"].map(|it| count([&report], it));
+    assert_eq!(counts, [0, 3], "{report:?}");
+}
