@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tristream_boxed::boxed;
 use tristream_cli::endpoints::{Endpoints, connect, explain};
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{credentials, screen, secrets, text_file};
+use tristream_cli::{aws_keys, screen, secrets, text_file};
 use tristream_client::wire::{WorkRequest, WorkResponse};
 use tristream_client::{Access, Options};
 use tristream_jobs::Job;
@@ -131,8 +131,7 @@ impl Args {
         };
         let access = match key {
             Some((key, authority)) => {
-                let key =
-                    credentials::parse(key, "default").context("--key-dir has no access key")?;
+                let key = aws_keys::parse(key, "default").context("--key-dir has no access key")?;
                 Some(Access::new(authority, key)?)
             }
             None => self.endpoints.access()?,

@@ -11,7 +11,7 @@ use tristream_archive::s3::{Credentials, S3};
 use tristream_archive::{Archive, Directory, Settings, Store};
 use tristream_base::entropy::{Entropy, OsEntropy};
 use tristream_base::tasks::Tasks;
-use tristream_cli::credentials::{Environment, Source, Sts};
+use tristream_cli::aws_keys::{Environment, Source, Sts};
 use tristream_cli::http::Web;
 use tristream_cli::{durable, when};
 

@@ -19,7 +19,6 @@ mod events;
 mod excerpt;
 pub mod group;
 mod interned;
-mod kept;
 mod liveness;
 mod names;
 mod notes;
@@ -30,6 +29,7 @@ mod readings;
 mod recorded;
 mod recovery;
 mod replicas;
+mod retention;
 mod store;
 pub mod tables;
 mod what_if;
@@ -97,7 +97,7 @@ pub struct History {
     pub(crate) asides: Vec<Aside>,
     recorded: Option<recorded::Recorded>,
     /// Only where records expire and the time is known.
-    kept: Option<kept::Kept>,
+    kept: Option<retention::Kept>,
     pub(crate) past: excerpt::Past,
 }
 

@@ -12,12 +12,12 @@
 //! | writes a history as lines | `recording/writing.rs` |
 //! | makes one history; tells records of equal data apart | `recording/assembly.rs`; `recording/matching.rs` |
 //! | judges the promises, and names the lines that each breach is about | `recording/judgement.rs` |
-//! | tells a breach from its lines; from a history that was not recorded | `recording/lines.rs`; `recording/story.rs` |
+//! | tells a breach from its lines; from a history that was not recorded | `recording/breach_lines.rs`; `recording/story.rs` |
 
 mod assembly;
+mod breach_lines;
 mod identity;
 mod judgement;
-mod lines;
 mod matching;
 mod merging;
 mod parsing;

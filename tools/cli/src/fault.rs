@@ -5,12 +5,12 @@
 //! Invariant: the command reports only what has happened.
 
 mod admin;
+mod for_console;
 mod heal;
 mod injection;
 mod order_record;
 pub mod own_halt;
 mod process;
-mod processes;
 mod remote;
 mod siblings;
 mod token;

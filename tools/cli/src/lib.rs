@@ -7,10 +7,10 @@
 //! The public items are those that the other commands of the binary share with these. They are not
 //! a stable API; applications should use `tristream-client`.
 
+pub mod aws_keys;
 pub mod backup;
 mod bench;
 pub mod binary;
-pub mod credentials;
 mod drain;
 pub mod durable;
 pub mod endpoints;

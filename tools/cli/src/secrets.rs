@@ -14,7 +14,7 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 use tristream_security::{SECRET_BYTES, Secret, Secrets, authority};
 
-use crate::{credentials, durable, text_file};
+use crate::{aws_keys, durable, text_file};
 
 /// The name of the file with the cluster secret.
 pub const SECRET: &str = "secret";
@@ -89,7 +89,7 @@ pub(crate) fn pem(secrets: &Secrets) -> anyhow::Result<String> {
 }
 
 fn derive(dir: &Path, secrets: &Secrets) -> anyhow::Result<()> {
-    update(dir, CREDENTIALS, &credentials::profile("default", &secrets.newest().root_key()))?;
+    update(dir, CREDENTIALS, &aws_keys::profile("default", &secrets.newest().root_key()))?;
     update(dir, AUTHORITY, &pem(secrets)?)?;
     let worker = dir.join(WORKER);
     let created = durable::create_dir_all(&worker, 0o700);
@@ -97,7 +97,7 @@ fn derive(dir: &Path, secrets: &Secrets) -> anyhow::Result<()> {
     // Every node has the oldest secret during a rotation.
     let key = secrets.all().last().unwrap_or(secrets.newest()).worker_key();
     update(&worker, AUTHORITY, &pem(secrets)?)?;
-    update(&worker, CREDENTIALS, &credentials::profile("default", &key))
+    update(&worker, CREDENTIALS, &aws_keys::profile("default", &key))
 }
 
 /// Leaves a file alone that has this text, so an up-to-date directory may be read-only.

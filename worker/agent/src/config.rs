@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Uri;
 use serde_json::{Value, json};
-use tristream_cli::credentials::Role;
+use tristream_cli::aws_keys::Role;
 use tristream_proto::domain::{PartitionKey, StreamName};
 use tristream_proto::sigv4::Credentials;
 

@@ -15,7 +15,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use http::Uri;
 use tokio::time::Instant;
-use tristream_cli::credentials::Role;
+use tristream_cli::aws_keys::Role;
 use tristream_cli::endpoints::{Endpoints, connect, explain};
 use tristream_cli::say_meant;
 use tristream_client::{Client, Error, Options};

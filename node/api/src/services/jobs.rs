@@ -117,7 +117,7 @@ impl<'a> JobCall<'a> {
 
     /// The caller's jobs of a service.
     pub(super) async fn list(&self, service: &str) -> Result<Vec<Job>, Failure> {
-        self.jobs.router().confirmed_view().await?;
+        self.jobs.confirmed_view().await?;
         let mut jobs = self.jobs.list().await?;
         let prefix = arn(self.caller, service, "");
         jobs.retain(|job| job.arn.starts_with(&prefix));
@@ -131,7 +131,7 @@ impl<'a> JobCall<'a> {
         let tail = |arn: &'_ str| arn.splitn(3, ':').last().unwrap_or_default().to_owned();
         let resource = tail(named).strip_prefix(&tail(&own)).map(str::to_owned).unwrap_or_default();
         let (name, consumer) = resource.split_once("/consumer/").unwrap_or((&resource, ""));
-        let view = self.jobs.router().confirmed_view().await?;
+        let view = self.jobs.confirmed_view().await?;
         let stream = stream_name(self.api, self.caller, name).and_then(|name| view.stream(&name));
         let consumer = consumer.split(':').next().filter(|name| !name.is_empty());
         let stream = stream.filter(|stream| {

@@ -312,7 +312,7 @@ impl Committer {
 
         let account = Segment { file, ..Segment::new(header) };
         self.shared.state.lock().segments.insert(header.sequence, account);
-        self.shared.sealer.notify_one();
+        self.shared.footer_writer.notify_one();
         Ok(writer)
     }
 
@@ -343,7 +343,7 @@ impl Committer {
         {
             account.stage = Stage::Full;
         }
-        self.shared.sealer.notify_one();
+        self.shared.footer_writer.notify_one();
     }
 
     /// Records in the index where the durable frames are.

@@ -14,7 +14,7 @@
 //!          |
 //!  0000000001.seg 0000000002.seg ..      files from the pool              (pool, open_files)
 //!          |
-//!      sealer             writes footers of full segments                 (sealer)
+//!      footer writer      writes footers of full segments                 (footer_writer)
 //!      compaction         drops or rewrites segments that are mostly dead (compaction)
 //!      scrubber           searches sealed segments for corruption         (scrub, repair)
 //!          |
@@ -45,6 +45,7 @@ mod compaction;
 mod dropped_batches;
 mod fetch;
 mod find;
+mod footer_writer;
 mod frame;
 mod group;
 mod hot_cache;
@@ -56,7 +57,6 @@ mod recovery;
 mod repair;
 mod scan;
 mod scrub;
-mod sealer;
 mod segment;
 mod segment_writer;
 mod state;
@@ -239,8 +239,8 @@ struct Shared {
     room_bytes: usize,
     /// Wakes the committer.
     work: Notify,
-    /// Wakes the sealer.
-    sealer: Notify,
+    /// Wakes the footer writer.
+    footer_writer: Notify,
     /// Wakes compaction.
     compaction: Notify,
     /// Held while a damaged footer is checked and written again.
@@ -339,7 +339,7 @@ impl Log {
             room: Arc::new(Semaphore::new(room_bytes)),
             room_bytes,
             work: Notify::new(),
-            sealer: Notify::new(),
+            footer_writer: Notify::new(),
             compaction: Notify::new(),
             read_ahead: Mutex::default(),
             read_health: Arc::default(),
@@ -349,14 +349,14 @@ impl Log {
 
         let committer = Committer::new(Arc::clone(&shared), recovered.active, recovered.next_batch);
         tasks.spawn_to_end(Kind::Committer, committer.run());
-        tasks.spawn(Kind::LogMaintenance, sealer::run(Arc::clone(&shared)));
+        tasks.spawn(Kind::LogMaintenance, footer_writer::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, compaction::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, hot_cache::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, scrub::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, read::watched::run(Arc::clone(&shared)));
         tasks.spawn(Kind::LogMaintenance, watermark::run(Arc::clone(&shared)));
 
-        shared.sealer.notify_one();
+        shared.footer_writer.notify_one();
         shared.compaction.notify_one();
         Ok(Log { shared })
     }

@@ -71,7 +71,7 @@ pub use inbound::Inbound;
 pub use quorum::Voters;
 pub use replication::ack_tracker::{AckTracker, Levels, RECEIPTS_MAX};
 pub use replication::ballots::{Ballot, Decision};
-pub use replication::transfers::Transfer;
+pub use replication::begun_transfers::Transfer;
 pub use test_groups::Alone;
 
 /// The target under which `openraft` logs. It reports an absent peer several times a second for

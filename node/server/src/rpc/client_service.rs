@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tristream_base::clock::Clock;
+use tristream_base::members::{Member, Members};
 use tristream_base::memory::Responses;
 use tristream_base::tasks::Tasks;
 use tristream_operations::Handles;
@@ -104,7 +105,7 @@ impl ClientService {
         let full_name = if exact.scope().is_some() { exact.to_string() } else { String::new() };
         Ok((
             wire::Stream { full_name, ..describe(&handles.router, &stream) },
-            nodes(&handles.router),
+            nodes(&handles.router.members()),
         ))
     }
 
@@ -470,14 +471,14 @@ fn describe(router: &Router, stream: &Stream) -> wire::Stream {
     }
 }
 
-pub(super) fn nodes(router: &Router) -> Vec<wire::NodeAddress> {
-    let address = |member: &tristream_base::members::Member| wire::NodeAddress {
+pub(super) fn nodes(members: &Members) -> Vec<wire::NodeAddress> {
+    let address = |member: &Member| wire::NodeAddress {
         node: member.node.0,
         az: member.az.clone(),
         peer: member.peer.clone(),
         kinesis: member.kinesis.clone(),
     };
-    router.members().members.iter().map(address).collect()
+    members.members.iter().map(address).collect()
 }
 
 #[cfg(test)]

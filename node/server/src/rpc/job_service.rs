@@ -55,7 +55,7 @@ impl JobService {
         };
         Ok(wire::WorkResponse {
             refusal: None,
-            nodes: nodes(jobs.router()),
+            nodes: nodes(&jobs.members()),
             jobs: all.iter().filter(|job| !jobs.is_paused(job)).map(order).collect(),
             is_enforced: enforced.is_some(),
         })

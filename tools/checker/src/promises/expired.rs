@@ -7,7 +7,7 @@
 //! | one that read during the run | any record that was old enough when the reader got the next one |
 //! | none reached the shard's end | all records of a shard that is no longer listed, each old enough by then |
 //!
-//! `history/kept.rs` decides what is old enough. Records that two readers both have are equal,
+//! `history/retention.rs` decides what is old enough. Records that two readers both have are equal,
 //! wherever they are. A record that is absent and may be is no evidence for a promise.
 
 use super::{About, Verdict, contents, short};

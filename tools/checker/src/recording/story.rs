@@ -4,7 +4,7 @@
 //! Invariant: lines are in the order of the history. Must not judge.
 
 use super::FaultNote;
-use super::lines::{FAULTS_AFTER, FAULTS_BEFORE, LINES_MAX, events_about, in_words};
+use super::breach_lines::{FAULTS_AFTER, FAULTS_BEFORE, LINES_MAX, events_about, in_words};
 use super::writing::written;
 use crate::history::{CLIENTS, Fact, History, RecordId};
 use crate::promises::About;

@@ -18,8 +18,8 @@ use tristream_proto::sigv4::Credentials;
 use tristream_security::Secrets;
 
 use super::Endpoints;
-use crate::credentials::{Environment, Source, Sts};
-use crate::{credentials, secrets, text_file};
+use crate::aws_keys::{Environment, Source, Sts};
+use crate::{aws_keys, secrets, text_file};
 
 /// How long a root key is used before its directory is read again.
 const REREAD_AFTER: Duration = Duration::from_millis(100);
@@ -58,7 +58,7 @@ impl Endpoints {
             )?;
             let key = source.own_key().context("a cluster accepts no web identity")?;
             let access = Access::new(&text_file::read(&file)?, key.credentials)
-                .map(|it| it.with_signer(credentials::signer(source)));
+                .map(|it| it.with_signer(aws_keys::signer(source)));
             let access = access.with_context(|| format!("cannot use --ca {}", file.display()))?;
             // A pipe can be read only once.
             return Ok(Some(

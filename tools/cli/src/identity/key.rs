@@ -13,7 +13,7 @@ use tristream_proto::wire::issue_token_request::Purpose;
 use super::{Common, Session};
 use crate::table::Align::Left;
 use crate::table::{Table, WIDTH};
-use crate::{credentials, screen, when};
+use crate::{aws_keys, screen, when};
 
 const HELP: &str = "\
 Examples:
@@ -99,7 +99,7 @@ async fn create(session: &Session, user: String) -> anyhow::Result<()> {
         "lagging": created.lagging,
     });
     screen::say(format!("key {access_key_id} is created; save it now, as it is not shown again"));
-    let profile = credentials::profile(&user, &Credentials { access_key_id, secret_access_key });
+    let profile = aws_keys::profile(&user, &Credentials { access_key_id, secret_access_key });
     session.print(json, profile.lines().map(String::from))
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Request, Uri};
 use serde_json::{Value, json};
-use tristream_cli::credentials::{Environment, Key, Source, Sts};
+use tristream_cli::aws_keys::{Environment, Key, Source, Sts};
 use tristream_cli::http::{Limits, Web, fetch};
 use tristream_cli::when;
 use tristream_proto::domain::SequenceNumber;

@@ -176,20 +176,18 @@ fn is_to_encrypt(job: &Job) -> bool {
 
 /// Whether the new records of a delivery are encrypted.
 pub(super) fn is_encrypted(call: &JobCall<'_>, job: &Job) -> bool {
-    let router = call.jobs.router();
-    let stream = router.view().streams.get(&job.stream).cloned();
+    let stream = call.jobs.view().streams.get(&job.stream).cloned();
     is_to_encrypt(job)
         && stream.is_some_and(|stream| call.jobs.admin().key_in_force(&stream).is_some())
 }
 
 /// Gives the stream the key that the stored delivery names. Both are read again after each change.
 async fn match_key(call: &JobCall<'_>, arn: &str) -> Result<(), Error> {
-    let router = call.jobs.router();
     let until = Instant::now() + DEADLINE;
     while let Some(job) = call.jobs.get(arn).await?.filter(Job::is_direct_put)
         && let Kind::Delivery { encryption, .. } = &job.kind
         && let Ok(key) = key(encryption)
-        && let Some(stream) = router.confirmed_view().await?.streams.get(&job.stream).cloned()
+        && let Some(stream) = call.jobs.confirmed_view().await?.streams.get(&job.stream).cloned()
         && is_own(&stream)
         && stream.settings.encryption_key != key
     {
@@ -221,14 +219,13 @@ pub(super) async fn create_stream(
     name: &StreamName,
     key: Option<String>,
 ) -> Result<Arc<Stream>, Failure> {
-    let router = call.jobs.router();
     if key.is_some() {
         call.jobs.admin().check_can_encrypt()?;
     }
 
     let until = Instant::now() + DEADLINE;
     while Instant::now() < until {
-        match router.confirmed_view().await?.stream(name) {
+        match call.jobs.confirmed_view().await?.stream(name) {
             Some(stream) if stream.status == StreamStatus::Deleting => sleep(PAUSE).await,
             Some(stream) if !stream.is_of_delivery() || stream.name != *name => {
                 return Err(Failure::Exists(format!(
@@ -273,8 +270,7 @@ pub(super) async fn create_stream(
 
 /// Fails if a queue or a channel would keep the delivery's stream from being deleted.
 pub(super) async fn check_unused(call: &JobCall<'_>, name: &StreamName) -> Result<(), Failure> {
-    let router = call.jobs.router();
-    let view = router.confirmed_view().await?;
+    let view = call.jobs.confirmed_view().await?;
     let Some(stream) = view.streams.get(name).filter(|it| is_own(it)) else { return Ok(()) };
     if let Some(queue) = view.queues_of(name).next() {
         let why = format!(
@@ -288,8 +284,7 @@ pub(super) async fn check_unused(call: &JobCall<'_>, name: &StreamName) -> Resul
 
 /// Deletes the stream, unless its delivery exists.
 pub(super) async fn delete_stream(call: &JobCall<'_>, name: &StreamName) -> Result<(), Failure> {
-    let router = call.jobs.router();
-    let stream: Option<Arc<Stream>> = router.confirmed_view().await?.streams.get(name).cloned();
+    let stream: Option<Arc<Stream>> = call.jobs.confirmed_view().await?.streams.get(name).cloned();
     match stream.filter(|stream| is_own(stream)) {
         Some(stream) => Ok(call.jobs.admin().delete_abandoned_stream(&stream, DEADLINE).await?),
         None => Ok(()),

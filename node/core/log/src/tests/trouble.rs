@@ -136,7 +136,7 @@ async fn work(log: &Log, deeds: Vec<Deed>) -> Left {
             return Left { acked, open, whole: false };
         }
         acked = open;
-        // The sealer and compaction have a turn.
+        // The footer writer and compaction have a turn.
         for _ in 0..5 {
             tokio::task::yield_now().await;
         }

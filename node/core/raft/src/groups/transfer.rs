@@ -12,8 +12,8 @@ use tristream_log::EntryId;
 use tristream_proto::domain::{GroupId, NodeId};
 
 use super::Groups;
+use crate::replication::begun_transfers::Transfer;
 use crate::replication::network::Connection;
-use crate::replication::transfers::Transfer;
 
 /// How long to wait for a peer to say whether it would take over leadership.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(500);

@@ -11,13 +11,14 @@
 //! | `put_batches.rs` | small forwarded puts that share a request |
 //! | `put_answer.rs` | a leader's response to a put |
 //! | `barrier.rs` | the confirmation of a group's tip by a quorum |
-//! | `views.rs` | views of the metadata that a quorum has confirmed |
+//! | `confirmed_views.rs` | views of the metadata that a quorum has confirmed |
 //! | `proposals.rs` | changes to the metadata |
 //! | `probes.rs` | what the other nodes say about themselves |
 //! | `unreachable_peers.rs` | why a node is down |
 //! | `outage_causes.rs` | why a group takes no writes, in the words of an error |
 
 mod barrier;
+pub(crate) mod confirmed_views;
 pub mod forward;
 pub(crate) mod leader_search;
 mod outage_causes;
@@ -27,7 +28,6 @@ pub(crate) mod put_answer;
 mod put_batches;
 pub(crate) mod retry;
 pub(crate) mod unreachable_peers;
-pub(crate) mod views;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

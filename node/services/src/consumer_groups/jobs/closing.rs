@@ -26,7 +26,7 @@ impl Jobs {
             return Ok(false);
         }
 
-        let view = self.router().confirmed_view().await?;
+        let view = self.confirmed_view().await?;
         let (Some(stream), Some(key)) = (view.stream(&job.stream), self.key(job)) else {
             return Ok(false);
         };

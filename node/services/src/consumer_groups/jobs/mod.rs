@@ -19,13 +19,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
+use tristream_base::members::Members;
 use tristream_boxed::boxed;
 use tristream_jobs::catalog::{Catalog, Name};
 use tristream_jobs::{Invalid, Job, Plan};
 use tristream_proto::domain::{Incarnation, ReadFrom, Timestamp};
 use tristream_proto::wire::{JobError, JobReport, JobStatus};
 use tristream_router::{Error, Router};
-use tristream_state::metadata::{Stream, StreamStatus};
+use tristream_state::metadata::{Stream, StreamStatus, View};
 use tristream_tables::Call;
 
 pub use self::channels::channel_status;
@@ -80,8 +81,22 @@ impl Jobs {
         &self.groups.inner.admin
     }
 
-    /// Knows the streams.
-    pub fn router(&self) -> &Router {
+    /// This node's view of the streams, which may be outdated.
+    pub fn view(&self) -> Arc<View> {
+        self.router().view()
+    }
+
+    /// A view of the streams that a quorum has confirmed.
+    pub async fn confirmed_view(&self) -> Result<Arc<View>, Error> {
+        self.router().confirmed_view().await
+    }
+
+    /// The nodes, at which workers can ask for jobs.
+    pub fn members(&self) -> Arc<Members> {
+        self.router().members()
+    }
+
+    fn router(&self) -> &Router {
         &self.groups.inner.router
     }
 
@@ -185,7 +200,7 @@ impl Jobs {
             return Ok(());
         }
         let is_kept = async {
-            let view = self.router().confirmed_view().await?;
+            let view = self.confirmed_view().await?;
             let stream = view.streams.get(&job.stream);
             let is_own =
                 |it: &&Arc<Stream>| job.incarnation().is_none_or(|own| own == it.incarnation);
@@ -281,7 +296,7 @@ impl Jobs {
 
     /// What to say if the job's stream has been deleted, which its workers may not have noticed.
     pub fn missing_stream(&self, job: &Job) -> Option<String> {
-        let lives = self.router().view().stream(&job.stream).is_some_and(|it| {
+        let lives = self.view().stream(&job.stream).is_some_and(|it| {
             it.status != StreamStatus::Deleting
                 && job.incarnation().is_none_or(|own| own == it.incarnation)
         });
@@ -294,7 +309,7 @@ impl Jobs {
     }
 
     fn key(&self, job: &Job) -> Option<Key> {
-        let view = self.router().view();
+        let view = self.view();
         let (account, region) = &self.groups.inner.home;
         let stream = view.streams.get(&job.stream)?;
         let incarnation = job.incarnation().unwrap_or(stream.incarnation);

@@ -47,7 +47,7 @@ pub fn in_rows(rows: Bytes) -> io::Result<Vec<Job>> {
 impl Jobs {
     /// Whether a restore has paused this job.
     pub fn is_paused(&self, job: &Job) -> bool {
-        self.router().view().paused_jobs.get(&job.arn) == Some(&job.created)
+        self.view().paused_jobs.get(&job.arn) == Some(&job.created)
     }
 }
 

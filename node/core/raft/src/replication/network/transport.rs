@@ -24,11 +24,11 @@ use crate::health::claims::Claims;
 use crate::health::peer_liveness::Liveness;
 use crate::replication::ack_tracker::AckTracker;
 use crate::replication::ballots::Ballots;
+use crate::replication::begun_transfers::Transfers;
 use crate::replication::divergence::Diverged;
 use crate::replication::intake::Intake;
 use crate::replication::lost_entries_alarm::Acknowledgments;
 use crate::replication::peer_stream::{FORMAT, Lane, PeerStream, Session};
-use crate::replication::transfers::Transfers;
 
 /// The connections to all peers, shared by all groups of the node.
 pub(crate) struct Transport {

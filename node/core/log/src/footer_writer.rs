@@ -1,4 +1,4 @@
-//! The sealer: writes the footers of full segments, in the background.
+//! The footer writer: writes the footers of full segments, in the background.
 //!
 //! Invariants: a footer is written only once the next segment is durable, so if the newest segment
 //! on disk has a footer, a later segment is missing. A segment's directory stays in memory until
@@ -19,7 +19,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// Seals segments as they become full, until the node stops.
 pub(super) async fn run(shared: Arc<Shared>) {
     loop {
-        shared.sealer.notified().await;
+        shared.footer_writer.notified().await;
         while let Some(sequence) = next(&shared) {
             if let Err(error) = seal(&shared, sequence).await {
                 if shared.state.lock().stop.is_some() {
