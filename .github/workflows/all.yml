@@ -6,12 +6,23 @@ on:
     - cron: '47 1 * * *'
   workflow_dispatch:
   workflow_call:
+    inputs:
+      needs-kubelets:
+        type: boolean
+        default: false
 
 permissions:
   contents: read
 
 jobs:
+  build:
+    uses: ./.github/workflows/steps.yml
+    with:
+      list: all
+      builds: save
+
   run:
+    needs: build
     strategy:
       fail-fast: false
       matrix:
@@ -20,6 +31,8 @@ jobs:
     uses: ./.github/workflows/steps.yml
     with:
       list: ${{ matrix.list }}
+      builds: use
+      needs-kubelets: ${{ inputs.needs-kubelets || false }}
 
   # This is no step of .ci/run, because it needs the database of RustSec, which changes without a commit.
   advisories:

@@ -16,6 +16,8 @@ defaults:
 jobs:
   test:
     uses: ./.github/workflows/all.yml
+    with:
+      needs-kubelets: true
 
   build:
     strategy:

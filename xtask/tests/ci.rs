@@ -27,6 +27,7 @@ impl Repository {
     fn bash(&self, script: &str) -> Output {
         let mut bash = Command::new("bash");
         bash.args(["-ec", script]).current_dir(&self.directory);
+        bash.env_remove("NEEDS_KUBELETS");
         bash.env("GIT_CONFIG_GLOBAL", "/dev/null").env_remove("GIT_DIR").output().unwrap()
     }
 
@@ -113,6 +114,17 @@ fn a_missing_tool_fails_the_run() {
     let (has_passed, output) = Repository::new().run("matrix-sample", arms);
     assert!(!has_passed, "{output}");
     assert!(output.contains("matrix-sample may not skip in CI"), "{output}");
+}
+
+#[test]
+fn only_a_release_fails_without_kubelets() {
+    let repository = Repository::new();
+    let arms = "kubernetes) echo 'SKIPPED: this machine cannot run kubelets';;";
+    let (has_passed, output) = repository.run("kubernetes", arms);
+    assert!(has_passed, "{output}");
+
+    let release = repository.bash("CI=true NEEDS_KUBELETS=true .ci/run kubernetes");
+    assert!(!release.status.success(), "{release:?}");
 }
 
 #[test]
