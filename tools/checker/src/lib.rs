@@ -23,7 +23,7 @@
 //! | calls to a lease table are linearizable | `promises/tables_are_linearizable.rs` |
 //! | a consumer group gets every record, parents first | `promises/groups_deliver_in_order.rs` |
 //! | its batches are repeated whole, and never overlap | `promises/batches_repeat_whole.rs` |
-//! | its deposed members cannot commit, and its positions never fall | `promises/old_epochs_are_fenced.rs` |
+//! | one member holds a shard, deposed ones cannot commit, and positions never fall | `promises/old_epochs_are_fenced.rs` |
 //! | a recovery loses only what no survivor had | `promises/after_recovery.rs` |
 
 pub mod history;

@@ -34,9 +34,9 @@ mod status;
 pub mod stop_signals;
 pub mod storage_key;
 mod stream;
-mod table;
 mod tail;
 pub mod text_file;
+mod text_table;
 mod waiting;
 pub mod when;
 

@@ -14,8 +14,8 @@ use crate::endpoints::{Endpoints, explain};
 use crate::screen::{self, Colours, harmless};
 use crate::stream::api::{Api, items, text};
 use crate::stream::{print, print_fields};
-use crate::table::Align::{Left, Right};
-use crate::table::Table;
+use crate::text_table::Align::{Left, Right};
+use crate::text_table::Table;
 
 const HELP: &str = "\
 Create a queue with CreateQueue in an AWS SDK. A queue of another account or region is named

@@ -19,7 +19,7 @@ use super::endpoints::{Endpoints, explain_status};
 use super::fault::{self, Node};
 use super::group::{job, show::summary_json};
 use super::screen::{self, CLEAR, Colours};
-use super::table::{Align, Table, WIDTH};
+use super::text_table::{Align, Table, WIDTH};
 use super::waiting::has_grown;
 use super::{moves, when};
 use nodes::summary;

@@ -3,13 +3,13 @@
 
 mod account;
 pub(crate) mod api;
-mod change;
 mod consumers;
 mod create;
 mod lineage;
 mod picture;
 mod policy;
 mod receipt;
+mod reshard;
 mod settings;
 mod tags;
 mod tree;
@@ -26,11 +26,11 @@ use tristream_proto::domain::{HashKey, SequenceNumber, ShardId, StreamName};
 
 use super::endpoints::{Endpoints, explain};
 use super::screen::{self, Colours};
-use super::table::{Align, Table, WIDTH};
+use super::text_table::{Align, Table, WIDTH};
 use super::when;
-use change::{Mode, WaitFlags};
 pub use create::InitialStreams;
 use lineage::Lineage;
+use reshard::{Mode, WaitFlags};
 
 /// Longest wait of `--wait`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -122,11 +122,11 @@ enum Command {
         /// Name of the stream.
         name: StreamName,
         /// The shard, as 3 or shardId-000000000003.
-        #[arg(value_parser = change::shard_id)]
+        #[arg(value_parser = reshard::shard_id)]
         shard: ShardId,
         /// First hash key of the second child, in decimal or in hexadecimal with 0x. By default,
         /// the middle of the range.
-        #[arg(long, value_name = "HASH", value_parser = change::hash_key)]
+        #[arg(long, value_name = "HASH", value_parser = reshard::hash_key)]
         at: Option<HashKey>,
         #[command(flatten)]
         flags: WaitFlags,
@@ -137,10 +137,10 @@ enum Command {
         /// Name of the stream.
         name: StreamName,
         /// One shard.
-        #[arg(value_parser = change::shard_id)]
+        #[arg(value_parser = reshard::shard_id)]
         shard: ShardId,
         /// The adjacent shard.
-        #[arg(value_parser = change::shard_id)]
+        #[arg(value_parser = reshard::shard_id)]
         adjacent: ShardId,
         #[command(flatten)]
         flags: WaitFlags,
@@ -195,15 +195,15 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Shards { name, json, svg } => shards(&client, &name, json, svg.as_deref()).await,
         Command::Record { name, number, json } => receipt::run(&client, &name, number, json).await,
         Command::Split { name, shard, at, flags } => {
-            change::split(&client, &name, shard, at, flags).await
+            reshard::split(&client, &name, shard, at, flags).await
         }
         Command::Merge { name, shard, adjacent, flags } => {
-            change::merge(&client, &name, shard, adjacent, flags).await
+            reshard::merge(&client, &name, shard, adjacent, flags).await
         }
         Command::Scale { name, shards, flags } => {
-            change::scale(&client, &name, shards, flags).await
+            reshard::scale(&client, &name, shards, flags).await
         }
-        Command::Mode { name, mode, flags } => change::mode(&client, &name, mode, flags).await,
+        Command::Mode { name, mode, flags } => reshard::mode(&client, &name, mode, flags).await,
         Command::Delete { name } => delete(&client, &name).await,
     };
 

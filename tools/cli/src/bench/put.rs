@@ -20,7 +20,7 @@ use super::latency::Latency;
 use crate::endpoints::{Endpoints, explain};
 use crate::http::{Connection, Limits, kinesis};
 use crate::screen;
-use crate::table::{Align, Table, WIDTH};
+use crate::text_table::{Align, Table, WIDTH};
 
 /// Load before the measurement, which opens connections and fills caches.
 pub(super) const WARM_UP: Duration = Duration::from_secs(2);

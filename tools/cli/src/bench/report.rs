@@ -8,7 +8,7 @@ use tristream_proto::domain::ShardId;
 use super::load::Shape;
 use super::tally::{Phase, Tally};
 use crate::screen::Colours;
-use crate::table::{Align, Table, WIDTH};
+use crate::text_table::{Align, Table, WIDTH};
 
 /// A split or merge that the bench made.
 #[derive(Clone, Debug)]

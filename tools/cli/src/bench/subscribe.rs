@@ -24,7 +24,7 @@ use super::latency::Latency;
 use crate::endpoints::{Endpoints, explain};
 use crate::http::{self, Connection, Limits, Port};
 use crate::screen;
-use crate::table::{Align, Table, WIDTH};
+use crate::text_table::{Align, Table, WIDTH};
 
 /// Load before the measurement.
 const WARM_UP: Duration = Duration::from_secs(2);

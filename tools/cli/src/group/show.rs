@@ -7,8 +7,8 @@ use tristream_client::wire::{GroupLag, ShardLag};
 use tristream_proto::domain::{SequenceNumber, ShardId, Timestamp};
 
 use crate::screen::harmless;
-use crate::table::Align::{Left, Right};
-use crate::table::Table;
+use crate::text_table::Align::{Left, Right};
+use crate::text_table::Table;
 use crate::when;
 
 /// A table shows this many characters of a checkpoint.
@@ -160,7 +160,7 @@ fn ending(text: &str, chars_max: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::WIDTH;
+    use crate::text_table::WIDTH;
 
     #[test]
     fn tables_fit_a_terminal_that_owners_cannot_control() {

@@ -11,8 +11,8 @@ use tristream_proto::wire::change_access_request::Change;
 use tristream_proto::wire::issue_token_request::Purpose;
 
 use super::{Common, Session};
-use crate::table::Align::Left;
-use crate::table::{Table, WIDTH};
+use crate::text_table::Align::Left;
+use crate::text_table::{Table, WIDTH};
 use crate::{aws_keys, screen, when};
 
 const HELP: &str = "\

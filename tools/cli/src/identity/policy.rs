@@ -12,8 +12,8 @@ use tristream_proto::wire::{Attachment, CheckAccessRequest, NamedPolicy, User};
 use tristream_security::policy::{self, Kind, Policy};
 
 use super::{Common, Listing, Session, listed};
-use crate::table::Align::Left;
-use crate::table::{Table, WIDTH};
+use crate::text_table::Align::Left;
+use crate::text_table::{Table, WIDTH};
 use crate::{screen, text_file};
 
 const HELP: &str = "\

@@ -9,8 +9,8 @@ use tristream_proto::wire::change_access_request::Change;
 use tristream_proto::wire::{Attachment, NewUser, User};
 
 use super::{Common, Session, listed};
-use crate::table::Align::{Left, Right};
-use crate::table::{Table, WIDTH};
+use crate::text_table::Align::{Left, Right};
+use crate::text_table::{Table, WIDTH};
 use crate::when;
 
 const HELP: &str = "\

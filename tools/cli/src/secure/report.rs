@@ -15,8 +15,8 @@ use super::rules::Goal;
 use crate::identity::listed;
 use crate::screen::harmless;
 use crate::secrets::{AUTHORITY, CREDENTIALS, SECRET};
-use crate::table::Align::Left;
-use crate::table::{Table, WIDTH};
+use crate::text_table::Align::Left;
+use crate::text_table::{Table, WIDTH};
 use crate::when;
 
 /// How many kinds of refused calls are shown as text.

@@ -9,7 +9,7 @@ use tristream_proto::wire;
 
 use super::size;
 use crate::screen::Colours;
-use crate::table::{Align, Table};
+use crate::text_table::{Align, Table};
 use crate::waiting::has_grown;
 
 /// The first line, and a second one during a replacement.

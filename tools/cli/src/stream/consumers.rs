@@ -7,7 +7,7 @@ use tristream_proto::domain::{StreamName, Timestamp};
 
 use super::api::{Stream, items, text};
 use crate::screen::{self, Colours};
-use crate::table::{Align, Table};
+use crate::text_table::{Align, Table};
 use crate::when;
 
 const HELP: &str = "\

@@ -14,7 +14,7 @@ use tristream_proto::domain::StreamName;
 use tristream_proto::domain::limits::{ACCOUNT_SHARDS_MAX, SHARDS_DEFAULT};
 
 use super::api::{Api, Refusal, Stream};
-use super::change::Mode;
+use super::reshard::Mode;
 use super::settings::Settings;
 use super::{WAIT_MAX, WAIT_STEP, tags};
 use crate::http::Port;

@@ -8,7 +8,7 @@ use tristream_proto::domain::{Durability, SequenceNumber, StreamName, Timestamp}
 use tristream_proto::wire;
 
 use crate::screen::{self, Colours};
-use crate::table::{Align, Table, WIDTH};
+use crate::text_table::{Align, Table, WIDTH};
 use crate::when;
 
 pub(super) async fn run(

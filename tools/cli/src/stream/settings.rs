@@ -9,8 +9,8 @@ use tristream_client::Client;
 use tristream_proto::domain::StreamName;
 
 use super::api::{Stream, items, text};
-use super::change::Mode;
 use super::print_fields;
+use super::reshard::Mode;
 use crate::when;
 
 /// The shard-level metrics of the Kinesis API.

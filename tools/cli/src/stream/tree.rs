@@ -9,7 +9,7 @@ use tristream_proto::domain::{HashKeyRange, ShardId};
 
 use super::lineage::{Lineage, Node};
 use crate::screen::Colours;
-use crate::table::{Align, Table};
+use crate::text_table::{Align, Table};
 
 /// Greatest width of a line.
 pub(super) const COLUMNS: usize = 100;
