@@ -9,8 +9,8 @@ from pathlib import Path
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from .cluster import Node, wait, within
-from .disks import STREAM, demand, exits, impatient_sdk, poll
+from .cluster import Node, run, wait, within
+from .disks import STAYS_DOWN, STREAM, demand, exits, impatient_sdk, poll
 from .faults import Scene
 from .networks import create, sdk_at
 
@@ -53,15 +53,39 @@ def has_records(node: Node) -> bool:
     return False
 
 
-def restart(nodes: Sequence[Node]) -> None:
+@contextmanager
+def stopped(nodes: Sequence[Node]) -> Iterator[None]:
     """Stops the nodes in an orderly way. Each must start again at its first attempt."""
     before = {node: exits(node) for node in nodes}
+    STAYS_DOWN.touch()
     for pid in [node.pid() for node in nodes]:
         os.kill(pid, signal.SIGTERM)
     wait("the nodes to exit", lambda: all(exits(node) > before[node] for node in nodes))
 
+    yield
+
+    STAYS_DOWN.unlink()
     within(30, lambda: [node.get("/readyz") for node in nodes])
     demand([f"{it.name} does not start" for it in nodes if exits(it) > before[it] + 1])
+
+
+def restart(nodes: Sequence[Node]) -> None:
+    with stopped(nodes):
+        pass
+
+
+def demand_restore(scene: Scene, node: Node) -> None:
+    """The directory of a stopped node must restore whole, although it has bad sectors."""
+    on_bad_disk = ["env", f"LD_PRELOAD={Path('disk_shim.so').resolve()}", scene.cluster.binary]
+    report = run(*on_bad_disk, "restore", node.name, f"--data-dir=restored-{node.name}")
+    if "INCOMPLETE" in report or STREAM not in report:
+        raise RuntimeError(f"the restore of {node.name} lacks records: {report}")
+
+
+def restore_and_restart(scene: Scene, nodes: Sequence[Node]) -> None:
+    with stopped(nodes):
+        for node in nodes:
+            demand_restore(scene, node)
 
 
 def demand_records(scene: Scene) -> None:
@@ -87,7 +111,7 @@ def under_records(count: int, scene: Scene) -> Iterator[None]:
             spoil(stack, newest, newest.read_bytes().index(record))
 
         wait("the nodes to replace the records", are_replaced, 60)
-        restart(nodes)
+        restore_and_restart(scene, nodes)
         yield
         demand_records(scene)
 
@@ -106,7 +130,7 @@ def in_footers(count: int, scene: Scene) -> Iterator[None]:
             for sealed in segments(node)[:-2]:
                 spoil(stack, sealed, sealed.stat().st_size - TRAILER_BYTES)
 
-        restart(nodes)
+        restore_and_restart(scene, nodes)
         yield
         demand_records(scene)
         untouched = [it for it in nodes if "footer of a log segment" not in it.log.read_text()]
