@@ -29,7 +29,7 @@ from kube import (
 )
 from load import client, load, new_stream, progress
 
-PREVIOUS_RELEASE = "35ea9f6"
+PREVIOUS_RELEASE = (ROOT / ".ci/previous-release").read_text().strip()
 LIST_STREAMS = (
     "curl -sS --retry 20 --retry-delay 1 --retry-all-errors -d {} "
     "-H X-Amz-Target:Kinesis_20131202.ListStreams -H Content-Type:application/x-amz-json-1.1"
@@ -63,11 +63,12 @@ def install() -> None:
 def install_the_previous_chart() -> None:
     paths = "deploy/helm/tristream docs/monitoring"
     sh(f"mkdir previous; git -C '{ROOT}' archive {PREVIOUS_RELEASE} {paths} | tar x -C previous")
-    # Without TRISTREAM_OLDER_BIN the image has the current binary, which needs this variable.
-    env = [{"name": "TRISTREAM_OPEN", "value": "1"}]
-    set_values(image="localhost/tristream:older", proxy=None, open=None, env=env)
+    set_values(image="localhost/tristream:older", proxy=None)
     sh("helm install tristream previous/deploy/helm/tristream --values my-values.yaml")
-    set_values(open=True, env=None)
+    settle()
+
+    older = tristream("--version")
+    assert older != sh("tristream --version"), f"TRISTREAM_OLDER_BIN is the current {older}"
 
 
 def delete_a_pod() -> None:
@@ -213,6 +214,20 @@ def only_the_proxy_names_a_client() -> None:
     assert attempt(f"{in_pod('guard')} {call}").returncode
     log = "kubectl logs tristream-az-a-0"
     until("the node says why", lambda: "--proxy-from does not list" in sh(log))
+
+
+def only_the_names_of_the_chart_get_metrics() -> None:
+    curl = f"{in_pod('guard')} curl -sS --output /dev/null --write-out %{{http_code}}"
+    for address in [
+        "tristream:4567",
+        "tristream.default.svc:4567",
+        "tristream.default.svc.cluster.local:4567",
+        "tristream-proxy.default:4560",
+        "tristream-az-a-0.tristream-nodes:4567",
+    ]:
+        assert sh(f"{curl} http://{address}/metrics") == "200", address
+
+    assert sh(f"{curl} --header Host:evil.example http://tristream:4567/metrics") == "403"
 
 
 def enable_the_proxy_and_chaos() -> None:

@@ -51,6 +51,7 @@ def outages() -> None:
         checks.install,
         checks.an_installation_with_pending_nodes_fails,
         checks.only_the_proxy_names_a_client,
+        checks.only_the_names_of_the_chart_get_metrics,
         checks.clients_leave_a_failed_node,
         checks.the_proxy_outlasts_an_outage_of_dns,
         checks.restart,
