@@ -32,6 +32,35 @@ async fn new_groups_avoid_a_frozen_metadata_leader_which_keeps_its_vote() -> any
     result.with_context(|| cluster.last_words())
 }
 
+/// The leader sees no node of one zone respond, as it also does after a pause of its own.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn new_groups_go_to_the_node_of_a_silent_zone_that_was_heard_last() -> anyhow::Result<()> {
+    let (cluster, mut added, before) = six_nodes().await?;
+    let leading = metadata(&before)?.leader.and_then(|node| before.az(node));
+    let leading = leading.context("no leader")?;
+    let silent = usize::from(leading == ZONES[0]);
+    let address = cluster.kinesis(leading)?;
+    let client = sdk::client(&address, 10);
+
+    let killed = added.remove(silent).kinesis.clone();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.pause(ZONES[silent])?;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let created = client.create_stream().stream_name("orders").shard_count(4).send().await;
+    cluster.resume(ZONES[silent])?;
+    created?;
+
+    sdk::wait_shards(&client, "orders", 4, LIMIT).await?;
+    let killed = before.nodes.iter().find(|node| node.kinesis == killed).context("no node")?.id;
+    let after = admin::view(&address).await?;
+    let groups = after.groups.iter().chain(&after.dormant_groups);
+    let shards: Vec<&Group> = groups.filter(|it| it.stream.as_deref() == Some("orders")).collect();
+    ensure!(shards.len() == 4, "{shards:?}");
+    ensure!(shards.iter().all(|it| !it.members.contains(&killed)), "{killed} is dead: {shards:?}");
+    Ok(())
+}
+
 async fn six_nodes() -> anyhow::Result<(Cluster, Vec<Added>, View)> {
     let up_arguments = vec!["--no-worker".to_owned()];
     let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;

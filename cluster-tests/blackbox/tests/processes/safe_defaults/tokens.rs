@@ -69,11 +69,8 @@ async fn advertise(cluster: &mut Cluster, addresses: &[String]) -> anyhow::Resul
     cluster.start_by_hand().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: .ci/run processes"]
-async fn commands_send_the_fault_token_over_tls() -> anyhow::Result<()> {
-    let mut cluster = start(Vec::new()).await?;
-    let recording = Recording::default();
+/// Puts a relay before the Kinesis port of each node. The relays end when the set is dropped.
+async fn eavesdrop(cluster: &mut Cluster, recording: &Recording) -> anyhow::Result<JoinSet<()>> {
     let mut relays = JoinSet::new();
     let mut addresses = Vec::new();
     for node in cluster.addresses() {
@@ -82,7 +79,17 @@ async fn commands_send_the_fault_token_over_tls() -> anyhow::Result<()> {
         addresses.push(format!("localhost:{}", listener.local_addr()?.port()));
         relays.spawn(relay(listener, node, recording.clone()));
     }
-    advertise(&mut cluster, &addresses).await?;
+
+    advertise(cluster, &addresses).await?;
+    Ok(relays)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn commands_send_the_fault_token_over_tls() -> anyhow::Result<()> {
+    let mut cluster = start(Vec::new()).await?;
+    let recording = Recording::default();
+    let _relays = eavesdrop(&mut cluster, &recording).await?;
 
     for line in [
         "fault delay --az az-a --by 1ms",
@@ -102,6 +109,27 @@ async fn commands_send_the_fault_token_over_tls() -> anyhow::Result<()> {
             "`{line}` shows the token"
         );
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_console_forwards_the_fault_token_over_tls() -> anyhow::Result<()> {
+    let mut cluster = start(Vec::new()).await?;
+    let recording = Recording::default();
+    let _relays = eavesdrop(&mut cluster, &recording).await?;
+
+    let address = cluster.kinesis("az-a")?;
+    let token = format!("Bearer {TOKEN}");
+    let headers = [("authorization", &*token)];
+    let order = br#"{"do":"inject","az":"az-b","order":{"fault":"slow_disk","delay_ms":1}}"#;
+    let response =
+        raw_http::send(&address, "POST", "/console/api/fault", &headers, order, PATIENCE).await?;
+    ensure!(response.status == 200, "{}", String::from_utf8_lossy(&response.body));
+
+    let sent = recording.lock().unwrap();
+    ensure!(!sent.is_empty(), "the console has passed the relays by");
+    ensure!(memchr::memmem::find(&sent, TOKEN.as_bytes()).is_none(), "the console shows the token");
     Ok(())
 }
 
