@@ -1,6 +1,6 @@
 //! Footers: a segment's directory and the places of its entries, stored after its blocks.
 //!
-//! The footer writer writes a footer once the segment is full and the next one has begun, so a segment
+//! A footer is written once the segment is full and the next one has begun, so a segment
 //! with a footer is never the newest. Invariant: an intact footer gives the same index as a scan of
 //! the blocks. Must not know when it is written.
 //!

@@ -107,7 +107,7 @@ async fn the_only_segment_is_missed_after_a_power_loss() {
     }
 }
 
-/// The segment before it has no footer, as if the power had failed before the footer writer wrote that.
+/// The segment before it has no footer, as if the power had failed before that was written.
 #[tokio::test(start_paused = true)]
 async fn a_segment_that_has_just_begun_is_missed_after_a_power_loss() {
     for seed in 0..20 {
