@@ -66,6 +66,9 @@ pub enum Event {
         /// How long after its planned start the call is sent, if the load has a fixed rate.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         late_ms: Option<u32>,
+        /// Its call has stored an earlier record of its key, which this one must follow.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        follows_in_call: bool,
         /// Its data.
         #[serde(flatten)]
         data: Data,
@@ -208,6 +211,7 @@ mod tests {
             key: Some("k".to_owned()),
             hash_key: None,
             late_ms: None,
+            follows_in_call: false,
             data: Data::from(data),
         };
         let shard = Shard {

@@ -4,6 +4,7 @@
 
 use anyhow::{Context, anyhow};
 use tristream_checker::history::with;
+use tristream_client::recording::Note;
 
 use crate::load::PutClient;
 use crate::run::{Load, Run, leaders};
@@ -26,7 +27,7 @@ impl Run<'_> {
         let stream = &load.stream;
 
         // The report counts from its first note, and so shows the same times as the narration.
-        self.observed.enter("start");
+        self.observed.note_at(0, Note::Phase { name: "start".to_owned() });
         with(&self.observed.history, |history| history.set_retention(self.cluster.retention));
         self.progress.begin("starting the clients");
         let created = client.create_stream(stream, Some(load.shards.into())).await;

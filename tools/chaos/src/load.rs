@@ -60,6 +60,11 @@ pub trait PutClient: Send {
         stream: &'a str,
         records: &'a [Put],
     ) -> BoxFuture<'a, anyhow::Result<Vec<Outcome>>>;
+
+    /// Whether the last call is known to promise the order of the records of each key.
+    fn was_ordered(&self) -> bool {
+        false
+    }
 }
 
 /// Whether a client that is told this code (by AWS's rules) tries again.

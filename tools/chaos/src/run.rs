@@ -33,6 +33,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tokio::sync::Mutex;
 use tokio::sync::watch::Sender;
 use tokio_util::sync::CancellationToken;
 use tristream_checker::history::with;
@@ -118,6 +119,8 @@ pub struct Run<'a> {
     pub(crate) allows_deaths: bool,
     /// Whether a power loss follows the plan, if the cluster allows one.
     ends_with_power_loss: bool,
+    /// The reshards of a script take turns, so that each finds a shard of its own.
+    reshard_turn: Mutex<()>,
     pub(crate) observed: Observed,
 }
 
@@ -145,6 +148,7 @@ impl<'a> Run<'a> {
             recover_within: Default::default(),
             allows_deaths: false,
             ends_with_power_loss: false,
+            reshard_turn: Mutex::new(()),
             observed: Observed::default(),
         }
     }

@@ -8,6 +8,7 @@ mod conditions;
 mod expectations;
 mod judgement;
 mod slow_periods;
+mod starvation;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -143,6 +144,8 @@ pub struct Report {
     pub(crate) load_only: bool,
     /// Set if the user has shaped the load.
     pub(crate) load: Option<Throughput>,
+    /// Why a promise about time has no verdict, if the cluster was too slow even without faults.
+    pub(crate) starved: Option<String>,
     /// In how many the run was checked.
     pub(crate) rounds: usize,
     /// Why the user's faults kept the run from completing its checks.
@@ -195,6 +198,7 @@ impl Report {
             watch: None,
             load_only: false,
             load: None,
+            starved: None,
             rounds: 0,
             inconclusive: None,
         }
@@ -215,7 +219,8 @@ impl Report {
 
     /// Why the cluster did not carry the load, if it did not.
     pub(crate) fn overload(&self) -> Option<&str> {
-        self.load.as_ref()?.overload.as_deref()
+        let behind = self.load.as_ref().and_then(|load| load.overload.as_deref());
+        behind.or(self.starved.as_deref())
     }
 
     /// Whether nothing is wrong, apart from an overload.

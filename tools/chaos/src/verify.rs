@@ -30,7 +30,8 @@ and several runs. The order of events within a file is reliable; clocks of diffe
 compared only to tell whether a reader began after an acknowledgement, and to order the work of a \
 group. Your own program can write a recording too: see docs/guides/your-program.md. The exit status \
 is 0 if nothing is wrong, 1 after a broken promise or a mistake of the application, 2 if the files \
-are not recordings of one stream, and 3 if a program stopped before it had finished.";
+are not recordings of one stream, and 3 if a program stopped before it had finished or a \
+recording is cut off.";
 
 /// Arguments of `verify`.
 #[derive(Debug, Args)]
@@ -109,7 +110,7 @@ fn judge(arguments: &Arguments, suite: Option<&Suite<'_>>) -> anyhow::Result<Exi
     let is_unfinished = proof.application.iter().any(|trial| !trial.unfinished.is_empty());
     let (outcome, status) = if !judged.is_clean() || has_mistakes || is_excerpt && !proof.clean {
         (Outcome::Failed, ExitCode::FAILURE)
-    } else if is_unfinished {
+    } else if is_unfinished || recording.is_cut_off() {
         (Outcome::Error, INCONCLUSIVE.into())
     } else {
         (Outcome::Passed, ExitCode::SUCCESS)
@@ -118,7 +119,7 @@ fn judge(arguments: &Arguments, suite: Option<&Suite<'_>>) -> anyhow::Result<Exi
     let text = if arguments.json {
         in_json(&judged, &proof, outcome == Outcome::Passed, is_excerpt).to_string()
     } else {
-        in_words(&judged, &proof, is_excerpt)
+        in_words(&judged, &proof, is_excerpt, recording.is_cut_off())
     };
     writeln!(std::io::stdout(), "{text}")?;
 
@@ -153,7 +154,7 @@ fn in_json(judged: &Judgement, proof: &Proof, is_clean: bool, is_excerpt: bool) 
     json
 }
 
-fn in_words(judged: &Judgement, proof: &Proof, is_excerpt: bool) -> String {
+fn in_words(judged: &Judgement, proof: &Proof, is_excerpt: bool, is_cut_off: bool) -> String {
     let promises = promises_in_words(judged);
     let verdict = &proof.verdict;
     if is_excerpt {
@@ -162,6 +163,8 @@ fn in_words(judged: &Judgement, proof: &Proof, is_excerpt: bool) -> String {
     } else if let Some(trial) = &proof.application {
         let verdict = screen::harmless(verdict);
         format!("{promises}\n\n{}\n\n{verdict}", mistakes_in_words(trial))
+    } else if is_cut_off {
+        format!("{promises}\n\n{verdict}")
     } else {
         promises
     }

@@ -2,7 +2,8 @@
 //!
 //! Pure. Invariant: a record counts as lost only if no reader ever got it at its place, although
 //! its shard was read whole or, in a round or a recording, across that place. So a record that was
-//! seen and then vanished stays a breach of the other promises. Must not know how a run goes.
+//! seen and then vanished stays a breach of the other promises, and only the total of a run
+//! includes it. Must not know how a run goes.
 
 mod blame;
 #[cfg(test)]
@@ -164,6 +165,22 @@ impl Losses {
         self.acked += later.acked;
     }
 
+    /// Adds the records that one reader got and another did not, so that `missing` are lost in all.
+    pub(crate) fn raise_to(&mut self, missing: usize) {
+        if missing <= self.lost {
+            return;
+        }
+
+        self.by_fault.push(Loss {
+            fault: "no fault is known".to_owned(),
+            fault_id: None,
+            why: "One reader got them, but another found them missing or changed.".to_owned(),
+            records: Vec::new(),
+            further_records: missing - self.lost,
+        });
+        self.lost = missing;
+    }
+
     /// Whether they are why this promise is broken, and the level allows them.
     pub fn explain(&self, promise: &str) -> bool {
         promise == "acked_records_survive" && self.lost > 0 && !self.durability.is_full()
@@ -265,7 +282,7 @@ impl fmt::Display for Losses {
         for loss @ Loss { fault, why, records, further_records, .. } in by_fault {
             write!(f, "\n  {} lost: {fault}\n    {why}", loss.count())?;
             records.iter().take(SHOWN_MAX).try_for_each(|record| write!(f, "\n      {record}"))?;
-            if loss.count() > SHOWN_MAX {
+            if loss.count() > SHOWN_MAX && !records.is_empty() {
                 let named = if *further_records == 0 { ", which --json names" } else { "" };
                 write!(f, "\n      and {} more{named}", loss.count() - SHOWN_MAX)?;
             }

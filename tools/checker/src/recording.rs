@@ -120,6 +120,15 @@ impl Recording {
         })
     }
 
+    /// Whether a run's recording lacks its end. `chaos` and the simulation note their phases as
+    /// they go, and their command line last of all.
+    pub fn is_cut_off(&self) -> bool {
+        let asides = self.history.asides();
+        let phase = asides.iter().find(|aside| matches!(aside.note, Note::Phase { .. }));
+        let has_ended = |by| asides.iter().any(|it| it.by == by && matches!(it.note, Note::Run(_)));
+        phase.is_some_and(|phase| !has_ended(phase.by))
+    }
+
     /// Set if the run was checked in rounds, and most of its records are left out.
     pub fn rounds(&self) -> Option<&Rounds> {
         self.history.asides().iter().find_map(|aside| match &aside.note {

@@ -121,6 +121,11 @@ impl Proof {
         let mut clean =
             head.failures.is_empty() && !promises.iter().any(verdicts::Promise::is_broken);
 
+        if clean && recording.is_cut_off() {
+            verdict = "Not proven: the recording is cut off before the end of its run.".to_owned();
+            clean = false;
+        }
+
         let application = Trial::of(recording, judgement, terms);
         if let Some(trial) = &application {
             if clean && head.acked == 0 {

@@ -27,7 +27,7 @@ use std::time::Duration;
 use tristream_client::domain::Durability;
 use tristream_client::recording::{self, Note};
 
-use self::digests::Digests;
+use self::digests::{Comparison, Digests};
 use self::evidence::Evidence;
 use self::totals::Totals;
 use crate::history::{Fact, History, Name, RecordId, Selection};
@@ -41,6 +41,8 @@ pub use self::totals::Total;
 
 /// A round has at least so many records. A shorter run is checked and recorded as a whole.
 pub const ROUND_RECORDS: usize = 100_000;
+
+const SURVIVE: &str = "acked_records_survive";
 
 /// Judges a history, and leaves it as it was.
 pub type Judge<'a> = &'a dyn Fn(&mut History) -> Vec<Verdict>;
@@ -128,7 +130,7 @@ impl Rounds {
     }
 
     fn is_expected(&self, promise: &str) -> bool {
-        let is_loss = matches!(promise, "acked_records_survive" | "acks_are_durable");
+        let is_loss = matches!(promise, SURVIVE | "acks_are_durable");
         is_loss && !self.losses.durability.is_full()
     }
 
@@ -150,25 +152,33 @@ impl Rounds {
     }
 
     /// Compares what the final readers have found with the digests, and takes the records that may
-    /// have expired by now out of the history. Returns whether all digests have matched.
+    /// have expired by now out of the history. Returns whether none of the records is lost.
     pub fn conclude_audits(&mut self, audits: &[Audit], history: &mut History) -> bool {
-        let is_full = self.losses.durability.is_full();
+        let Comparison { checked, losses, lost, extras, reorderings } =
+            self.digests.compare(audits, history);
+
         // A lower level may lose a record, but these have been read.
-        let promise = if is_full { "acked_records_survive" } else { "read_records_survive" };
-        let comparison = self.digests.compare(audits, history);
-        let has_matched = comparison.differences.is_empty();
-        if is_full || !has_matched {
-            self.totals.add_comparison(promise, comparison);
+        if lost > 0 && !self.losses.durability.is_full() {
+            self.totals.add_comparison("read_records_survive", checked, losses.clone(), lost);
         }
+        self.totals.add_comparison(SURVIVE, checked, losses, lost);
+        self.totals.add_comparison("no_phantom_records", 0, extras, 0);
+        self.totals.add_comparison("order_within_shard", 0, reorderings, 0);
 
         if history.is_past_retention(0) {
             *history = without_expired(history);
         }
-        has_matched
+        lost == 0
     }
 
     /// Adds the last round, with its verdicts. Returns the verdicts and the losses of the run.
-    pub fn finish(&mut self, history: &History, verdicts: &[Verdict]) -> (Vec<Total>, Losses) {
+    /// Unless the stream `is_read` to its end, a record that no reader has may still exist.
+    pub fn finish(
+        &mut self,
+        history: &History,
+        verdicts: &[Verdict],
+        is_read: bool,
+    ) -> (Vec<Total>, Losses) {
         for verdict in verdicts {
             let is_broken = self.totals.add_round(verdict, None, history, |_| true);
             let is_expected = self.is_expected(verdict.promise);
@@ -186,7 +196,14 @@ impl Rounds {
             self.losses.add(last);
             self.measure(history, u64::MAX, verdicts);
         }
-        (self.totals.take(), self.losses.clone())
+
+        // Every output takes the number of lost records from this promise.
+        let totals = self.totals.take();
+        let survival = totals.iter().find(|total| total.promise == SURVIVE);
+        if let Some(survival) = survival.filter(|_| is_read) {
+            self.losses.raise_to(survival.finding.affected());
+        }
+        (totals, self.losses.clone())
     }
 
     /// The attempts of unknown outcome, once the run is finished.

@@ -102,6 +102,7 @@ impl Recording {
             key: Some(record.partition_key.as_str().to_owned()),
             hash_key: record.explicit_hash_key.map(|key| key.to_string()),
             late_ms: None,
+            follows_in_call: false,
             data: Data::from(&record.data[..]),
         })
     }

@@ -8,6 +8,8 @@ mod costs;
 mod deaths;
 mod endpoint;
 mod kinds;
+mod liar;
+mod lies;
 mod load_only;
 mod scripts;
 mod shaped;

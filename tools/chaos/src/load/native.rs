@@ -29,6 +29,10 @@ impl PutClient for Native {
             Ok(outcomes.into_iter().map(outcome).collect())
         })
     }
+
+    fn was_ordered(&self) -> bool {
+        true
+    }
 }
 
 fn record(put: &Put) -> Record {

@@ -240,7 +240,8 @@ impl Producer {
         let begun = Instant::now();
         let outcomes = self.client.put(stream, &puts).await?;
         anyhow::ensure!(outcomes.len() == puts.len(), "{} outcomes", outcomes.len());
-        let ended_ms = with(history, |history| note(&numbers, &outcomes, history))?;
+        let is_ordered = self.client.was_ordered();
+        let ended_ms = with(history, |history| note(&numbers, &outcomes, is_ordered, history))?;
 
         let acked = outcomes.iter().flatten().count();
         acks.fetch_add(acked, Ordering::Relaxed);
@@ -284,13 +285,23 @@ fn ids(numbers: &[u64], history: &History) -> anyhow::Result<Vec<RecordId>> {
 }
 
 /// Writes the outcomes of a call down, and returns the time.
-fn note(numbers: &[u64], outcomes: &[Outcome], history: &mut History) -> anyhow::Result<u64> {
-    let events =
-        ids(numbers, history)?.into_iter().zip(outcomes).map(|(id, outcome)| match outcome {
-            Ok(position) => (Event::Acked(id, *position), ""),
-            Err(failure) if failure.nothing_stored => (Event::Refused(id), failure.why.as_str()),
-            Err(failure) => (Event::Unknown(id), failure.why.as_str()),
-        });
+fn note(
+    numbers: &[u64],
+    outcomes: &[Outcome],
+    is_ordered: bool,
+    history: &mut History,
+) -> anyhow::Result<u64> {
+    let ids = ids(numbers, history)?;
+    if is_ordered {
+        let acked = ids.iter().zip(outcomes).filter(|(_, outcome)| outcome.is_ok());
+        history.note_order_in_call(acked.map(|(id, _)| *id));
+    }
+
+    let events = ids.into_iter().zip(outcomes).map(|(id, outcome)| match outcome {
+        Ok(position) => (Event::Acked(id, *position), ""),
+        Err(failure) if failure.nothing_stored => (Event::Refused(id), failure.why.as_str()),
+        Err(failure) => (Event::Unknown(id), failure.why.as_str()),
+    });
     history.push_outcomes(events);
     Ok(history.age_ms())
 }

@@ -26,6 +26,8 @@ pub struct Raw {
     turn: usize,
     attempts: u32,
     repeats_parts: bool,
+    /// Whether the last call took more than one attempt.
+    was_retried: bool,
     style: Style,
 }
 
@@ -39,7 +41,14 @@ impl Raw {
     /// One that begins at the node `first` of `ports`, and sends a call up to `attempts` times.
     pub fn new(ports: impl IntoIterator<Item: Into<Port>>, first: usize, attempts: u32) -> Raw {
         let ports = ports.into_iter().map(Into::into).collect();
-        Raw { ports, turn: first, attempts, repeats_parts: false, style: Style::Plain }
+        Raw {
+            ports,
+            turn: first,
+            attempts,
+            repeats_parts: false,
+            was_retried: false,
+            style: Style::Plain,
+        }
     }
 
     /// One that keeps its connection to one address, and backs off between its attempts.
@@ -65,6 +74,7 @@ impl Raw {
         let mut last = Failure { nothing_stored: true, ..Failure::unknown("no attempt") };
 
         for attempt in 1..=self.attempts {
+            self.was_retried = attempt > 1;
             let counted = format!("attempt={attempt}; max={}", self.attempts);
             let head = port::operation(operation)
                 .header("amz-sdk-invocation-id", &invocation)
@@ -126,6 +136,11 @@ impl PutClient for Raw {
         records: &'a [Put],
     ) -> BoxFuture<'a, anyhow::Result<Vec<Outcome>>> {
         Box::pin(self.call(stream, records))
+    }
+
+    /// A retry may store the records that the fault `partial-put` has refused in the first attempt.
+    fn was_ordered(&self) -> bool {
+        !self.was_retried
     }
 }
 

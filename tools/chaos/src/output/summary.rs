@@ -99,15 +99,21 @@ impl Report {
         writeln!(f)
     }
 
+    /// The line about a promise, with the extent of its breaches.
+    pub(crate) fn ruling(&self, promise: &Promise) -> String {
+        let Promise { promise: name, checked, .. } = promise;
+        match self.affected_records.get(name).zip(self.failed_checks.get(name)) {
+            Some((records, failed)) => {
+                format!("{name:<24} BROKEN: {}", extent(*records, *failed, *checked))
+            }
+            None => promise.to_string(),
+        }
+    }
+
     fn verdicts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for promise in self.promises.iter().filter(|it| it.promise != HEALS) {
-            let Promise { promise: name, checked, .. } = promise;
-            match self.affected_records.get(name).zip(self.failed_checks.get(name)) {
-                Some((records, failed)) => {
-                    writeln!(f, "{name:<24} BROKEN: {}", extent(*records, *failed, *checked))
-                }
-                None => writeln!(f, "{promise}"),
-            }?;
+            let name = promise.promise;
+            writeln!(f, "{}", self.ruling(promise))?;
 
             let lines: Vec<String> = match self.stories.get(name) {
                 _ if self.is_explained(name) => continue,

@@ -98,6 +98,8 @@ impl Run<'_> {
         let mut last = None::<Probe>;
         let mut recorded = Health::Serving;
         let mut alone_ms = None;
+        // When the last probe began, if the node passed its check but did not list its faults.
+        let mut unanswered_ms = None;
         let (pause, patience) = if self.is_load_only() { CLOSELY } else { (PAUSE, PATIENCE) };
 
         loop {
@@ -123,6 +125,13 @@ impl Run<'_> {
                 recorded = health;
             }
             let is_silent = matches!(health, Health::Gone | Health::Silent) && listed.is_none();
+
+            // A node may fall silent between the two requests. The next probe shows that, but only
+            // after this one has run out of patience.
+            let first_asked_ms = unanswered_ms.take().filter(|_| is_silent).unwrap_or(asked_ms);
+            if passes && listed.is_none() && self.cluster.lists_faults && !was_stalled {
+                unanswered_ms = Some(asked_ms);
+            }
 
             let mut faults: BTreeMap<u64, Value> = match listed {
                 Some(all) => {
@@ -154,14 +163,16 @@ impl Run<'_> {
             for (_, place) in known.extract_if(.., |id, _| !faults.contains_key(id)) {
                 place.inspect(|place| self.foreign_fault_ends(*place, answered_ms));
             }
-            let probe = Probe { asked_ms, health };
+            let probe = Probe { asked_ms: first_asked_ms, health };
             for (id, fault) in faults {
                 known.entry(id).or_insert_with(|| {
                     let is_own = self.observed.monitor.borrow().is_own(node, id, asked_ms);
                     (!is_own).then(|| self.foreign_fault_begins(node, &fault, probe, last))
                 });
             }
-            last = Some(probe);
+            if unanswered_ms.is_none() {
+                last = Some(probe);
+            }
         }
     }
 

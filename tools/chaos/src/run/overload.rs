@@ -20,7 +20,7 @@ use crate::run::Run;
 use crate::span::seconds;
 
 /// A producer or a reader that is at most this far behind has caught up.
-const BEHIND_MS_MAX: u64 = 2_000;
+pub(crate) const BEHIND_MS_MAX: u64 = 2_000;
 /// The recovery and the first pass of the faults may prolong a run by this much.
 const PROLONGATION: Duration = Duration::from_secs(90);
 /// `--rate max` is measured for this long, to see whether the disks can hold it.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tristream_checker::history::History;
@@ -32,6 +32,7 @@ impl Run<'_> {
         what: &str,
     ) -> anyhow::Result<()> {
         let stream = self.affected_stream().context("there is no stream")?;
+        let _turn = self.reshard_turn.lock().await;
         let open = self.cluster.open_shards(stream).await?;
         let shard = open.iter().find(|id| led.contains(&id.to_string())).or(open.first());
         let shard = *shard.context("there is no shard")?;
@@ -78,17 +79,27 @@ pub(crate) async fn close(
         anyhow::Ok(())
     };
 
-    eventually(async || {
+    let closed = eventually(async || {
         // The response may be lost in a fault, so only the shard map counts.
         let requested = request().await;
         tokio::time::sleep(RESULT_PAUSE).await;
-        if client.describe_stream(stream).await?.map.open().any(|open| open.id == shard) {
+        let described = client.describe_stream(stream).await?;
+        if described.map.open().any(|open| open.id == shard) {
             requested?;
             bail!("{shard} is still open");
         }
-        Ok(())
-    })
-    .await
+        Ok(described)
+    });
+
+    let closed = closed.await?;
+    let children = closed.map.shards().iter().filter(|child| child.parents.contains(&shard));
+    let was_merged = children.count() == 1;
+    ensure!(
+        was_merged == (action == Action::Merge),
+        "somebody else has {} {shard}",
+        if was_merged { "merged" } else { "split" }
+    );
+    Ok(())
 }
 
 /// An open shard and one of its open neighbors, in the order of their hash keys.

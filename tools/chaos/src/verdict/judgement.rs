@@ -14,7 +14,7 @@ use tristream_client::recording::{FaultKind, Note};
 use crate::cluster::Cluster;
 use crate::load::call_log::Experience;
 use crate::load::slow_seconds::SlowSeconds;
-use crate::plan::promises::{DURABLE, HEALS, Needs, PROMISES};
+use crate::plan::promises::{DURABLE, HEALS, Needs, PROMISES, SERVES};
 use crate::plan::schedule::Plan;
 use crate::port::Port;
 use crate::run::applications::uses_endpoint;
@@ -29,7 +29,7 @@ use crate::run::reshards;
 use crate::run::rounds::Checker;
 use crate::span::{OPEN, Span};
 use crate::verdict::availability::Conditions;
-use crate::verdict::{Promise, Report, slow_periods};
+use crate::verdict::{Promise, Report, slow_periods, starvation};
 
 /// All that the verdict knows of a run: its terms, and what it has observed.
 pub(crate) struct Evidence<'a> {
@@ -72,6 +72,7 @@ impl Report {
             measures.add(history, &rounds.window(OPEN), &consumers)
         });
 
+        let starved = why_starved(run, &outcome);
         let clients = experiences(run, &mut outcome, measures);
         let slow = std::mem::take(&mut outcome.slow);
         let is_read = outcome.is_read;
@@ -80,7 +81,7 @@ impl Report {
             report.add_slow_periods(run, &slow);
         }
 
-        report.judge(run, &clients, checker, is_read);
+        report.judge(run, &clients, checker, is_read, starved);
         if let Plan::Script(script) = run.plan {
             report.expected_breaches.clone_from(&script.expect.breaks);
         }
@@ -119,12 +120,18 @@ impl Report {
         clients: &[Experience],
         checker: &mut Checker,
         is_read: bool,
+        starved: Option<String>,
     ) {
         let Checker { rounds, measures, has_mismatch } = checker;
         let conditions = run.observed.monitor.borrow().conditions(&run.observed.whole_at.borrow());
         self.measure(&measures.pauses, &conditions, clients);
         self.silence_ms = measures.silence_ms.into();
         self.rounds = rounds.count() + 1;
+
+        let served = self.availability(run, &conditions, clients);
+        if let Some(why) = starved {
+            self.excuse_slowness(run, served.as_ref(), why);
+        }
 
         let has_rounds = rounds.count() > 0;
         let power_losses =
@@ -133,11 +140,11 @@ impl Report {
             // Records that could not be read are not known to be lost.
             history.is_in_progress = has_rounds && !is_read;
             let mut verdicts = judge(history, run.cluster.durability, &power_losses);
-            verdicts.extend(self.availability(run, &conditions, clients));
+            verdicts.extend(served);
             verdicts.push(verdict(HEALS, 1, self.not_healed.iter().cloned().collect()));
 
             let mut totals;
-            (totals, self.losses) = rounds.finish(history, &verdicts);
+            (totals, self.losses) = rounds.finish(history, &verdicts, is_read);
             self.acked = self.losses.acked;
             self.unknown = rounds.unknown();
             self.reshards = reshards::done(history);
@@ -164,6 +171,21 @@ impl Report {
             self.suspect_endpoint = run.cluster.endpoint.as_ref().map(Port::url);
         }
         Some(served)
+    }
+
+    /// A promise about time that fails has no verdict, because the cluster was starved.
+    fn excuse_slowness(&mut self, run: &Evidence<'_>, served: Option<&Verdict>, why: String) {
+        let mut skipped = run.observed.skipped.borrow_mut();
+        if let Some(unhealed) = self.not_healed.take() {
+            self.inconclusive = Some(format!("{why}, and the final checks failed: {unhealed}"));
+            skipped.insert(HEALS, why.clone());
+        }
+
+        if served.is_some_and(|served| served.broken > 0) {
+            self.suspect_endpoint = None;
+            skipped.insert(SERVES, why.clone());
+            self.starved = Some(why);
+        }
     }
 
     /// Unless the history `is_judged`, the recording judges the records instead, because it knows
@@ -228,6 +250,20 @@ impl Report {
         self.promises.push(Promise { promise, holds, checked: finding.checked, told });
         history.note(Note::Judged(finding));
     }
+}
+
+/// With `--load-only`, a slow put may be the effect of a fault that no probe has met.
+fn why_starved(run: &Evidence<'_>, outcome: &Outcome) -> Option<String> {
+    if matches!(run.plan, Plan::LoadOnly) {
+        return None;
+    }
+
+    let monitor = run.observed.monitor.borrow();
+    let injected = monitor.own.iter().map(|own| own.trouble.span.clone());
+    let ended = outcome.events.iter().map(|event| event.at_ms..event.until_ms);
+    let foreign = outcome.foreign_faults.iter().map(|fault| fault.onset_ms()..fault.until_ms);
+    let faults = Vec::from_iter(injected.chain(ended).chain(foreign));
+    starvation::find(&outcome.producers, &faults, &run.observed.whole_at.borrow(), &monitor.stalls)
 }
 
 /// What the producers and the consumers have gone through.

@@ -119,6 +119,8 @@ pub struct Record {
     pub number: u64,
     /// How long after its planned start its first call was sent.
     pub late_ms: u32,
+    /// Its call has stored an earlier record of its key, which this one must follow.
+    pub follows_in_call: bool,
 }
 
 /// The contents of a [`Record`].

@@ -122,6 +122,7 @@ impl History {
             let record = &self[id];
             let new = copy.add_record(record.sender, record.number, self.intent(id));
             copy.note_lateness(new, record.late_ms);
+            copy.note_follows_in_call(new, record.follows_in_call);
             ids[id.index()] = Some(new);
         }
         copy.store.intended = self.store.intended;

@@ -10,7 +10,7 @@ use super::data::abridged;
 use super::interned::{Texts, Values};
 use super::{
     CLIENTS, Data, History, Intent, Key, Listing, Map, Name, Place, Position, Reason, Record,
-    RecordId, Seen, ShardSeen, Sighting,
+    RecordId, Seen, Set, ShardSeen, Sighting,
 };
 
 #[derive(Debug)]
@@ -82,7 +82,8 @@ impl History {
         let data = self.intern_data(intent.data);
 
         let id = RecordId(self.store.records.len() as u32);
-        self.store.records.push(Record { key, data, sender, number, late_ms: 0 });
+        let record = Record { key, data, sender, number, late_ms: 0, follows_in_call: false };
+        self.store.records.push(record);
         self.store.hash_keys.extend(intent.hash.map(|hash| (id, hash)));
         self.store.by_data[data.index()].get_or_insert(id);
         id
@@ -91,6 +92,20 @@ impl History {
     /// The first call of the record is sent so long after its planned start.
     pub fn note_lateness(&mut self, id: RecordId, late_ms: u32) {
         self.store.records[id.index()].late_ms = late_ms;
+    }
+
+    /// One call has stored these records, and has promised their order for each key.
+    pub fn note_order_in_call(&mut self, ids: impl IntoIterator<Item = RecordId>) {
+        let mut keys = Set::default();
+        for id in ids {
+            let Some(key) = self[id].key else { continue };
+            let follows = !keys.insert(key);
+            self.note_follows_in_call(id, follows);
+        }
+    }
+
+    pub(crate) fn note_follows_in_call(&mut self, id: RecordId, follows: bool) {
+        self.store.records[id.index()].follows_in_call = follows;
     }
 
     pub(crate) fn intern_key(&mut self, key: &str) -> Key {

@@ -1,6 +1,7 @@
 //! Every key has one order, through all generations of its shards: if A was acknowledged before B
 //! of the same key was first sent, A comes before every copy of B, in the order parents before
-//! children and then by number. Readers get the records of a key in that order.
+//! children and then by number. The same holds if A precedes B in a call that promises its order.
+//! Readers get the records of a key in that order.
 //!
 //! The place of A is the acknowledged one: a copy that an attempt of unknown outcome stored may
 //! come later. The key is the stored one, so that keys which the client chose are judged too.
@@ -33,7 +34,8 @@ pub fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// A record that was acknowledged before another one of the key was sent comes before it.
+/// A record that was acknowledged before another one of the key was sent comes before it. So does
+/// an earlier record of the same call, whose acknowledgment is noted first.
 fn real_time(verdict: &mut Verdict, history: &History, lineage: &Lineage<'_>) {
     let rank = |place: Place| lineage.place(&history[place]);
     let stored = first_copies(history, lineage);
@@ -61,7 +63,24 @@ fn real_time(verdict: &mut Verdict, history: &History, lineage: &Lineage<'_>) {
             }
             Fact::Acked(_, place) => {
                 let highest = acked.entry((source, key)).or_insert(place);
-                if *highest != place && rank(*highest) < rank(place) {
+                if *highest == place {
+                    continue;
+                }
+
+                let is_highest = rank(*highest) < rank(place);
+                if history[id].follows_in_call {
+                    verdict.check_about(is_highest, || {
+                        let data = short(history.intent(id).data);
+                        let key = &history[key];
+                        let before = &history[*highest];
+                        let at = &history[place];
+                        let words = format!(
+                            "{data} is at {at}, though {before} of key {key:?} came first in its call"
+                        );
+                        (About::record(id).at(before).at(at), words)
+                    });
+                }
+                if is_highest {
                     *highest = place;
                 }
             }
@@ -204,6 +223,25 @@ mod tests {
         story.ack(b, 1);
         story.read_all("one", &[(1, "k", "b"), (2, "k", "a")]);
         assert_eq!(check(&story.0).broken, 0);
+    }
+
+    #[test]
+    fn a_swap_within_an_ordered_call_is_noticed() {
+        for (places, broken) in [([1, 2, 3], 0), ([2, 1, 3], 0), ([3, 2, 1], 1)] {
+            let mut story = Story::new();
+            let records = [("k", "a"), ("j", "b"), ("k", "c")];
+            let ids = records.map(|(key, data)| story.send(key, data));
+            story.0.note_order_in_call(ids);
+
+            let mut stored = Vec::new();
+            for ((id, place), (key, data)) in ids.into_iter().zip(places).zip(records) {
+                story.ack(id, place);
+                stored.push((place, key, data));
+            }
+            stored.sort_unstable();
+            story.read_all("one", &stored);
+            assert_eq!(check(&story.0).broken, broken, "{places:?}");
+        }
     }
 
     #[test]

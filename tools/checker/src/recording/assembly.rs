@@ -174,7 +174,7 @@ impl Assembly {
     }
 
     fn invoke(&mut self, by: Name, invoke: Invoke) -> anyhow::Result<RecordId> {
-        let Invoke { record, key, hash, late_ms, data } = invoke;
+        let Invoke { record, key, hash, late_ms, follows_in_call, data } = invoke;
         let history = &mut self.recording.history;
         let intent = Intent { key: key.as_deref(), hash: hash.map(|hash| *hash), data: &data };
 
@@ -187,6 +187,7 @@ impl Assembly {
 
         let id = history.add_record(by, record, intent);
         history.note_lateness(id, late_ms);
+        history.note_follows_in_call(id, follows_in_call);
         self.ids.insert((by, record), id);
         Ok(id)
     }

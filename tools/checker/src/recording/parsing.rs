@@ -81,6 +81,7 @@ pub struct Invoke {
     pub key: Option<String>,
     pub hash: Option<Box<HashKey>>,
     pub late_ms: u32,
+    pub follows_in_call: bool,
     pub data: Vec<u8>,
 }
 
@@ -95,6 +96,8 @@ struct RecordLine<'a> {
     key: Option<String>,
     hash_key: Option<String>,
     late_ms: Option<u32>,
+    #[serde(default)]
+    follows_in_call: bool,
     data: Option<String>,
     data_base64: Option<String>,
     #[serde(borrow, default)]
@@ -145,6 +148,7 @@ impl RecordLine<'_> {
                 key,
                 hash: hash_key.and_then(|hash| hash.parse().ok()).map(Box::new),
                 late_ms: late_ms.unwrap_or_default(),
+                follows_in_call: self.follows_in_call,
                 data: data()?,
             }),
             Kind::Again => Says::Again { record: record()? },

@@ -131,6 +131,7 @@ pub(super) fn written(history: &History, fact: Fact) -> Option<Event> {
                 key: intent.key.map(str::to_owned),
                 hash_key: intent.hash.map(|hash| hash.to_string()),
                 late_ms: Some(history[id].late_ms).filter(|ms| *ms > 0),
+                follows_in_call: history[id].follows_in_call,
                 data: Data::from(intent.data),
             }
         }

@@ -110,6 +110,19 @@ fn an_older_recording_has_fewer_lanes_and_still_a_tree() {
 }
 
 #[test]
+fn a_recording_that_is_cut_off_proves_nothing() {
+    let mut lines = Lines::default();
+    lines.add(0, "lab", json!({"note": "phase", "name": "start"}));
+    lines.put(10, 20, "s0").read_all(30, "r", &["10"]);
+    let proof = lines.proof();
+    assert!(!proof.clean);
+    assert!(proof.verdict.contains("cut off"), "{}", proof.verdict);
+
+    lines.add(40, "lab", json!({"note": "run", "kind": "chaos"}));
+    assert!(lines.proof().clean);
+}
+
+#[test]
 fn what_nobody_read_back_is_not_proven() {
     let mut lines = Lines::default();
     lines.put(0, 5, "s0").add(6, "p", json!({"note": "of_a_newer_program", "more": 1}));

@@ -1,9 +1,10 @@
 //! What is kept of forgotten records: for each range of a shard, their number and a digest of their
-//! positions, keys and data, in order. The final readers must find the same.
+//! positions, keys and data. The final readers must find the same, with rising numbers.
 //!
 //! Invariant: the ranges of a shard follow each other without a gap, and there are at most about
 //! 256 of them.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::Round;
@@ -12,28 +13,49 @@ use crate::history::{Fact, History, Map, Name, Position, SequenceNumber, Set, St
 
 /// Neighbors are joined while together they have at most this share of their shard's records.
 const RANGES_AIMED: u64 = 128;
-/// Odd, so that no record's part of a digest ever vanishes.
-const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Some records in their order. The sums of two ranges can be joined.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Some records of a shard. The sums of two ranges can be joined.
+#[derive(Clone, Copy, Debug, Default)]
 struct Sum {
     count: u64,
+    /// The same for any order.
     digest: u64,
+    /// Whether a record came after one with the same or a higher number.
+    is_out_of_order: bool,
 }
 
 impl Sum {
     /// `data` must be abridged.
     fn add(&mut self, number: SequenceNumber, key: &str, data: &[u8]) {
         self.count += 1;
-        self.digest = self.digest.wrapping_mul(BASE).wrapping_add(digest((number, key, data)));
+        self.digest = self.digest.wrapping_add(digest((number, key, data)));
     }
 
     fn append(&mut self, later: Sum) {
-        let shift = BASE.wrapping_pow(later.count as u32);
         self.count += later.count;
-        self.digest = self.digest.wrapping_mul(shift).wrapping_add(later.digest);
+        self.digest = self.digest.wrapping_add(later.digest);
     }
+
+    /// How the records that a reader has `found` differ from these, if they do.
+    fn difference(self, found: Sum) -> Option<Difference> {
+        match found.count.cmp(&self.count) {
+            Ordering::Less => Some(Difference::Missing(self.count - found.count)),
+            Ordering::Equal if found.digest != self.digest => Some(Difference::Changed),
+            _ if found.is_out_of_order => Some(Difference::Reordered),
+            Ordering::Greater => Some(Difference::Extra),
+            Ordering::Equal => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Difference {
+    /// At least so many records.
+    Missing(u64),
+    /// At least one record.
+    Changed,
+    Extra,
+    Reordered,
 }
 
 #[derive(Clone, Copy)]
@@ -99,16 +121,23 @@ impl Digests {
         for (shard, ranges) in BTreeMap::from_iter(&self.0) {
             let due = ranges.iter().enumerate();
             for (index, range) in due.filter(|(_, it)| !history.is_past_retention(it.from_ms)) {
-                let mut affected = 0;
+                // Several readers miss the same records.
+                let mut lost = 0;
                 for audit in audits {
                     let found = audit.shards[shard].sums[index];
                     comparison.checked += range.sum.count;
-                    if found != range.sum {
-                        affected = affected.max(found.count.abs_diff(range.sum.count)).max(1);
-                        comparison.differences.push(tell(audit.reader, *shard, range, found));
-                    }
+                    let Some(difference) = range.sum.difference(found) else { continue };
+
+                    let (list, count) = match difference {
+                        Difference::Missing(count) => (&mut comparison.losses, count),
+                        Difference::Changed => (&mut comparison.losses, 1),
+                        Difference::Extra => (&mut comparison.extras, 0),
+                        Difference::Reordered => (&mut comparison.reorderings, 0),
+                    };
+                    list.push(tell(audit.reader, *shard, range, found));
+                    lost = lost.max(count);
                 }
-                comparison.records += affected as usize;
+                comparison.lost += lost as usize;
             }
         }
         comparison
@@ -131,10 +160,12 @@ fn join_small(ranges: &mut Vec<Range>, history: &History) {
 
 fn tell(reader: Name, shard: Name, range: &Range, found: Sum) -> String {
     let Range { first, last, from_ms, to_ms, sum } = range;
-    let what = if found.count == sum.count {
-        format!("other contents or another order than the {} records", sum.count)
-    } else {
-        format!("{} records instead of the {}", found.count, sum.count)
+    let what = match sum.difference(found) {
+        Some(Difference::Changed) => format!("other contents than the {} records", sum.count),
+        Some(Difference::Reordered) => {
+            format!("a repeat or another order in the {} records", sum.count)
+        }
+        _ => format!("{} records instead of the {}", found.count, sum.count),
     };
     let [from, to] = [from_ms, to_ms].map(|ms| *ms as f64 / 1000.0);
     format!(
@@ -148,10 +179,13 @@ fn tell(reader: Name, shard: Name, range: &Range, found: Sum) -> String {
 pub(super) struct Comparison {
     /// Each record counts once for each reader.
     pub(super) checked: u64,
-    /// Each range that a reader has otherwise, in words.
-    pub(super) differences: Vec<String>,
-    /// At least so many records are affected.
-    pub(super) records: usize,
+    /// In words: each range in which a reader misses a record, or has it with other contents.
+    pub(super) losses: Vec<String>,
+    /// At least so many records are missing or changed.
+    pub(super) lost: usize,
+    /// The same for the ranges with further records, and for those with another order.
+    pub(super) extras: Vec<String>,
+    pub(super) reorderings: Vec<String>,
 }
 
 /// A final reader, who sums up the forgotten records instead of adding them to the history.
@@ -166,6 +200,8 @@ pub struct Audit {
 struct Sums {
     lasts: Vec<SequenceNumber>,
     sums: Vec<Sum>,
+    /// The number of the reader's previous record.
+    previous: Option<SequenceNumber>,
 }
 
 impl Audit {
@@ -173,6 +209,7 @@ impl Audit {
         let sums = |ranges: &Vec<Range>| Sums {
             lasts: ranges.iter().map(|range| range.last).collect(),
             sums: vec![Sum::default(); ranges.len()],
+            previous: None,
         };
         Audit {
             reader,
@@ -189,12 +226,16 @@ impl Audit {
     /// Takes the reader's next record. Returns whether it also belongs in the history.
     pub fn take(&mut self, record: &Stored) -> bool {
         let Stored { position, key, data } = record;
-        let Some(Sums { lasts, sums }) = self.shards.get_mut(&position.shard) else { return true };
+        let Some(Sums { lasts, sums, previous }) = self.shards.get_mut(&position.shard) else {
+            return true;
+        };
+        let is_out_of_order = previous.replace(position.number) >= Some(position.number);
         let Some(sum) = sums.get_mut(lasts.partition_point(|last| *last < position.number)) else {
             return true;
         };
 
         sum.add(position.number, key, &abridged(data));
+        sum.is_out_of_order |= is_out_of_order;
         self.carried.contains(position)
     }
 }

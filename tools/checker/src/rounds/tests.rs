@@ -12,8 +12,6 @@ use crate::promises::tables_are_linearizable;
 use crate::recording::{Recording, Settings};
 use crate::report::Proof;
 
-const SURVIVE: &str = "acked_records_survive";
-
 #[tokio::test(start_paused = true)]
 async fn an_honest_run_keeps_few_records_and_counts_each_check_once() {
     for seed in 0..20 {
@@ -50,12 +48,13 @@ async fn each_read_of_the_live_readers_is_checked_exactly_once() {
 #[tokio::test(start_paused = true)]
 async fn the_final_read_finds_any_change_of_an_early_round() {
     type Damage = fn(&mut Vec<crate::history::Stored>);
-    let damages: [(Damage, &str); 3] = [
-        (|log| drop(log.remove(5)), "records instead of"),
-        (|log| log[5].data = "other".into(), "other contents"),
-        (|log| log.swap(5, 6), "another order"),
+    let damages: [(Damage, &str, &str, usize); 4] = [
+        (|log| drop(log.drain(5..8)), SURVIVE, "records instead of", 3),
+        (|log| log[5].data = "other".into(), SURVIVE, "other contents", 1),
+        (|log| log.swap(5, 6), "order_within_shard", "another order", 0),
+        (|log| log.insert(5, log[5].clone()), "order_within_shard", "a repeat", 0),
     ];
-    for (damage, words) in damages {
+    for (damage, promise, words, lost) in damages {
         let mut run = Run::new(2, Durability::QuorumFsync);
         run.work(600).await;
         let first = run.shards[0].log[0].position;
@@ -63,8 +62,9 @@ async fn the_final_read_finds_any_change_of_an_early_round() {
         damage(&mut run.shards[0].log);
 
         let outcome = run.finish();
-        let Total { finding, told, .. } = outcome.of(SURVIVE);
-        assert_eq!(finding.affected(), 1, "{told:?}");
+        let Total { told, .. } = outcome.of(promise);
+        assert_eq!(outcome.of(SURVIVE).finding.affected(), lost, "{told:?}");
+        assert_eq!(outcome.losses.lost, lost, "{told:?}");
         assert!(told[0].contains(words), "{told:?}");
         assert!(
             told[0].contains(&format!("in {} from {} to", first.shard, first.number)),

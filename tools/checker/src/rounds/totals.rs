@@ -2,7 +2,6 @@
 
 use tristream_client::recording::{Breach, Finding};
 
-use super::digests::Comparison;
 use crate::history::{History, RecordId};
 use crate::promises::{TOLD_MAX, Verdict};
 
@@ -61,10 +60,17 @@ impl Totals {
         true
     }
 
-    pub(super) fn add_comparison(&mut self, promise: &'static str, comparison: Comparison) {
-        let Comparison { checked, differences, records } = comparison;
+    /// Adds `checked` comparisons of forgotten records, and their `differences`, which are about so
+    /// many `records`.
+    pub(super) fn add_comparison(
+        &mut self,
+        promise: &'static str,
+        checked: u64,
+        differences: Vec<String>,
+        records: usize,
+    ) {
         let Total { finding, told, .. } = self.of(promise);
-        finding.checked += checked;
+        finding.checked += checked.max(differences.len() as u64);
         finding.broken += differences.len() as u64;
         finding.further_records += records;
         if let Some(what) = differences.first() {

@@ -72,6 +72,19 @@ async fn a_watched_stream_is_resharded_only_with_permission() -> anyhow::Result<
     has_all(&run(&cluster, "stream shards chaos --json", 0).await?[0], &["shardId-000000000003"])
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn splits_at_the_same_time_each_take_a_shard_of_their_own() -> anyhow::Result<()> {
+    let split = json!({"at_ms": 0, "fault": "split"});
+    let cluster = start_with_endpoint("", json!([split, split, split, split])).await?;
+    let line = "chaos --faults-only --watch chaos --scenario script.json --allow-reshard";
+    let mut chaos = Running::start(tristream(&cluster, line))?;
+    chaos.until("the faults are over").await?;
+
+    let [shards, _] = run(&cluster, "stream describe chaos", 0).await?;
+    ensure!(shards.matches(" closed").count() == 4, "{shards}");
+    Ok(())
+}
+
 const WATCH_PAIR: &str = "chaos --faults-only --watch pair --scenario script.json --allow-reshard";
 
 /// Makes `pair`, with two shards, the only stream. The target `leader` leads its second shard: of

@@ -40,7 +40,7 @@ fn of_promise(promise: &Promise, report: &Report) -> Case {
     } else {
         Outcome::Failed
     };
-    let details = format!("{promise}\n{}", promise.told.join("\n"));
+    let details = format!("{}\n{}", report.ruling(promise), promise.told.join("\n"));
     Case { class: "promises", name: promise.promise.to_owned(), outcome, details }
 }
 

@@ -284,7 +284,7 @@ impl Run {
         self.rounds.conclude_audits(&[audit], &mut self.history);
 
         let verdicts = losses::verdicts(&mut self.history, self.level, judge);
-        let (totals, losses) = self.rounds.finish(&self.history, &verdicts);
+        let (totals, losses) = self.rounds.finish(&self.history, &verdicts, true);
         let Run { rounds, history, calls, acked, unknown, reads, .. } = self;
         let unknown = (unknown, rounds.unknown());
         Outcome { totals, losses, rounds, history, calls, acked, unknown, reads }
