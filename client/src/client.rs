@@ -4,11 +4,13 @@
 //! it names the node to ask, which is the shard's leader if known. Must not know how records are
 //! batched.
 
+mod confirmed;
 mod control;
 mod group_admin;
 mod operator;
 mod receipt;
 mod security;
+mod status;
 mod worker;
 
 use std::future::Future;
@@ -64,6 +66,17 @@ pub struct StreamSummary {
     pub shard_count: usize,
     /// When it was created.
     pub created: Timestamp,
+    /// No quorum has confirmed the list, so the stream may have changed or been deleted.
+    pub stale: bool,
+}
+
+/// How recent a description must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Freshness {
+    /// A quorum confirms it, if there is one.
+    Confirmed,
+    /// The node waits briefly for a shard map of this version or a newer one.
+    Since(MapVersion),
 }
 
 impl Client {
@@ -213,8 +226,8 @@ impl Client {
     pub async fn check_own_stream(&self, name: &StreamName) -> Result<(), Error> {
         let request = wire::DescribeStreamRequest {
             name: name.to_string(),
-            map_version_min: 0,
             is_for_change: true,
+            ..Default::default()
         };
         self.ask(Policy::Always, |mut node| {
             let request = request.clone();
@@ -229,47 +242,52 @@ impl Client {
     }
 
     /// Like [`Client::list_streams`], but without a quorum it returns the streams that a node
-    /// knows.
+    /// knows, and marks them as `stale`.
     pub async fn list_known_streams(&self) -> Result<Vec<StreamSummary>, Error> {
         self.list(wire::ListStreamsRequest { allows_stale: true }).await
     }
 
     async fn list(&self, request: wire::ListStreamsRequest) -> Result<Vec<StreamSummary>, Error> {
         let answer = self
-            .ask(Policy::Always, |mut node| async move { answer(node.list_streams(request).await) })
+            .ask_confirmed(|mut node| async move { answer(node.list_streams(request).await) })
             .await?;
+        let stale = answer.stale;
         let summary = |stream| {
             let stream = StreamDescription::try_from(stream)?;
             let shard_count = stream.map.open().count();
             let status = stream.status;
             let created = stream.created;
-            Ok(StreamSummary { name: stream.name, status, shard_count, created })
+            Ok(StreamSummary { name: stream.name, status, shard_count, created, stale })
         };
         answer.streams.into_iter().map(summary).collect()
     }
 
-    /// Asks a node for the stream, with its shard map and leaders.
+    /// The stream with its shard map and leaders, from a node that has a quorum. If no reachable
+    /// node has one, the description is marked as `stale`.
     pub async fn describe_stream(
         &self,
         name: &StreamName,
     ) -> Result<Arc<StreamDescription>, Error> {
-        self.describe_from(name, MapVersion(0)).await
+        self.describe(name, Freshness::Confirmed).await
     }
 
-    /// Like `describe_stream`, but the node waits briefly for a shard map of `version` or newer.
-    async fn describe_from(
+    async fn describe(
         &self,
         name: &StreamName,
-        version: MapVersion,
+        freshness: Freshness,
     ) -> Result<Arc<StreamDescription>, Error> {
         let meant = self.inner.maps.meant(name);
         let request = wire::DescribeStreamRequest {
             name: meant.as_ref().unwrap_or(name).to_string(),
-            map_version_min: version.0,
+            map_version_min: match freshness {
+                Freshness::Confirmed => 0,
+                Freshness::Since(version) => version.0,
+            },
             is_for_change: false,
+            asks_quorum: freshness == Freshness::Confirmed,
         };
         let answer = self
-            .ask(Policy::Always, |mut node| {
+            .ask_confirmed(|mut node| {
                 let mut request = tonic::Request::new(request.clone());
                 // The node may then respond with the full name of a stream that another account
                 // shares.
@@ -293,7 +311,8 @@ impl Client {
         let stream = answer
             .stream
             .ok_or_else(|| Error::Protocol("the description contains no stream".to_owned()))?;
-        let stream = StreamDescription::try_from(stream)?;
+        let stale = answer.stale || !request.asks_quorum;
+        let stream = StreamDescription { stale, ..StreamDescription::try_from(stream)? };
         if stream.name.plain() != name.plain() {
             return Err(Error::Protocol(format!(
                 "requested {name}, but the response describes {}",
@@ -308,23 +327,6 @@ impl Client {
 
         self.inner.maps.means(name, &stream.name);
         Ok(self.inner.maps.insert(stream))
-    }
-
-    /// Returns the nodes, and the leader and lag of each Raft group, as collected by one node.
-    pub async fn cluster_status(&self) -> Result<wire::ClusterStatusResponse, Error> {
-        let status = self
-            .ask(Policy::Always, |mut node| async move {
-                answer(node.cluster_status(wire::ClusterStatusRequest {}).await)
-            })
-            .await?;
-        let address = |node: &wire::NodeStatus| wire::NodeAddress {
-            node: node.id,
-            az: node.az.clone(),
-            peer: node.peer.clone(),
-            kinesis: node.kinesis.clone(),
-        };
-        self.inner.connections.learn(&status.nodes.iter().map(address).collect::<Vec<_>>());
-        Ok(status)
     }
 
     /// Stores one record. After `Ok` it is durable on a majority of its shard's replicas. A caller
@@ -439,11 +441,12 @@ impl Client {
         &self.inner.maps
     }
 
-    /// The stream from the cache, or from a node if it is not cached.
+    /// The stream from the cache, or from any node if it is not cached. A put must not wait for
+    /// the metadata group, and a shard refuses a map that is out of date.
     pub(crate) async fn stream(&self, name: &StreamName) -> Result<Arc<StreamDescription>, Error> {
         match self.inner.maps.get(name) {
             Some(stream) => Ok(stream),
-            None => self.describe_stream(name).await,
+            None => self.describe(name, Freshness::Since(MapVersion(0))).await,
         }
     }
 
@@ -468,7 +471,7 @@ impl Client {
     ) -> Result<Arc<StreamDescription>, Error> {
         let mut retries = Retries::new(Policy::Always, self.options());
         loop {
-            match self.describe_from(name, version).await {
+            match self.describe(name, Freshness::Since(version)).await {
                 Ok(stream) if stream.map.version() >= version => return Ok(stream),
                 // The node lags, or the new shard map is not published yet.
                 Ok(_) => self.inner.connections.prefer_another(),

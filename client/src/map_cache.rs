@@ -49,6 +49,8 @@ pub struct StreamDescription {
     pub leaders: Vec<Option<NodeId>>,
     /// The most data in a record.
     pub record_bytes_max: usize,
+    /// No quorum has confirmed it, so the stream may have changed or been deleted.
+    pub stale: bool,
 }
 
 impl StreamDescription {
@@ -90,6 +92,7 @@ impl TryFrom<wire::Stream> for StreamDescription {
             map,
             leaders: stream.shards.iter().map(|shard| node(shard.leader)).collect(),
             record_bytes_max: usize::try_from(stream.record_bytes_max).unwrap_or(usize::MAX),
+            stale: true,
         })
     }
 }
@@ -154,7 +157,7 @@ impl MapCache {
         if let Some(cached) = cached
             && cached.version() > fresh.version()
         {
-            return cached.clone();
+            return Arc::new(StreamDescription { stale: fresh.stale, ..(**cached).clone() });
         }
 
         // If the node knows no leader of a shard, the earlier hint stays.
@@ -251,6 +254,7 @@ mod tests {
             map: ShardMap::new(MapVersion(version), vec![shard]).expect("tiles"),
             leaders: vec![node(leader)],
             record_bytes_max: 0,
+            stale: false,
         }
     }
 

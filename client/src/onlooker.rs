@@ -179,7 +179,7 @@ impl Onlooker {
         let zone = self.nodes[at].az.clone();
         let answered = answer.is_some();
         let mut pause = PAUSE;
-        let DescribeStreamResponse { stream, nodes, refusal } = answer.unwrap_or_default();
+        let DescribeStreamResponse { stream, nodes, refusal, .. } = answer.unwrap_or_default();
         let is_unavailable = refusal.is_some_and(|refusal| refusal.kind() == Kind::Unavailable);
         self.sights.remove(&at);
         let mut notes = Vec::new();

@@ -309,6 +309,9 @@ pub struct ListStreamsRequest {
 pub struct ListStreamsResponse {
     #[prost(message, repeated, tag = "1")]
     pub streams: ::prost::alloc::vec::Vec<Stream>,
+    /// No quorum has confirmed the list.
+    #[prost(bool, tag = "2")]
+    pub stale: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeStreamRequest {
@@ -320,6 +323,9 @@ pub struct DescribeStreamRequest {
     /// The caller will change the stream, so a plain name means only a stream of its own account and region.
     #[prost(bool, tag = "3")]
     pub is_for_change: bool,
+    /// The node first waits a moment for a quorum to confirm its view.
+    #[prost(bool, tag = "4")]
+    pub asks_quorum: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeStreamResponse {
@@ -329,6 +335,9 @@ pub struct DescribeStreamResponse {
     pub nodes: ::prost::alloc::vec::Vec<NodeAddress>,
     #[prost(message, optional, tag = "3")]
     pub refusal: ::core::option::Option<Refusal>,
+    /// The node has asked for a quorum, and none has confirmed the description.
+    #[prost(bool, tag = "4")]
+    pub stale: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutRequest {
@@ -437,7 +446,11 @@ pub struct ChildShard {
     pub shard: ::core::option::Option<Shard>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ClusterStatusRequest {}
+pub struct ClusterStatusRequest {
+    /// The node first waits a moment for a quorum to confirm its view.
+    #[prost(bool, tag = "1")]
+    pub asks_quorum: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterStatusResponse {
     #[prost(string, tag = "1")]
@@ -488,6 +501,9 @@ pub struct ClusterStatusResponse {
     /// What stands for 24 hours of retention, if the cluster overrides that.
     #[prost(uint64, optional, tag = "17")]
     pub retention_override_seconds: ::core::option::Option<u64>,
+    /// The node has asked for a quorum, and none has confirmed its view.
+    #[prost(bool, tag = "18")]
+    pub stale: bool,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

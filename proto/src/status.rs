@@ -44,6 +44,9 @@ pub struct Cluster {
     /// Present only after recent changes of health, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     health_changes: Vec<HealthChange>,
+    /// Present only if no quorum has confirmed the status.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stale: bool,
 }
 
 #[derive(Serialize)]
@@ -151,6 +154,7 @@ impl From<ClusterStatusResponse> for Cluster {
             archive: status.archive,
             zone_delay_ms: Some(status.zone_delay_ms).filter(|ms| *ms > 0),
             health_changes: status.health_changes,
+            stale: status.stale,
         }
     }
 }

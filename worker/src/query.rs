@@ -68,13 +68,7 @@ impl Query {
         &self,
         records: &[UserRecord],
     ) -> anyhow::Result<(Vec<Values>, Option<&'static str>)> {
-        // This link still leads to the running binary after an upgrade has replaced its file.
-        let program = if cfg!(target_os = "linux") {
-            "/proc/self/exe".into()
-        } else {
-            std::env::current_exe()?
-        };
-        let mut child = Command::new(program)
+        let mut child = Command::new(tristream_cli::own_binary::path()?)
             .arg0(tristream_cli::NAME)
             .args(["worker", "--evaluate-query"])
             .env_clear()

@@ -38,7 +38,8 @@ impl Onlooker {
             }
         });
         let statuses = turns.map(|mut stub| async move {
-            let response = timeout(STATUS_TIME, stub.cluster_status(ClusterStatusRequest {})).await;
+            let response =
+                timeout(STATUS_TIME, stub.cluster_status(ClusterStatusRequest::default())).await;
             Some(response.ok()?.ok()?.into_inner())
         });
         let statuses = statuses.buffer_unordered(REQUESTS_MAX).filter_map(std::future::ready);

@@ -124,8 +124,11 @@ async fn respond(
 
 /// The address that a call for the node `id` reaches.
 async fn reached(client: &Client, id: u64) -> Result<String, Error> {
-    let response =
-        client.node(NodeId(id)).unwrap().cluster_status(wire::ClusterStatusRequest {}).await;
+    let response = client
+        .node(NodeId(id))
+        .unwrap()
+        .cluster_status(wire::ClusterStatusRequest::default())
+        .await;
     Ok(answer(response)?.durability)
 }
 

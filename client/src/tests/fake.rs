@@ -290,7 +290,7 @@ impl Node {
             ..Default::default()
         };
         let nodes = state.addresses.iter().map(address).collect();
-        wire::DescribeStreamResponse { stream: Some(stream), nodes, refusal: None }
+        wire::DescribeStreamResponse { stream: Some(stream), nodes, ..Default::default() }
     }
 
     fn store(&self, request: wire::PutRequest) -> Result<wire::PutResponse, Status> {
@@ -441,7 +441,7 @@ impl Tristream for Node {
         _request: Request<wire::ListStreamsRequest>,
     ) -> Result<Response<wire::ListStreamsResponse>, Status> {
         let streams = self.describe("orders".to_owned()).stream.into_iter().collect();
-        Ok(Response::new(wire::ListStreamsResponse { streams }))
+        Ok(Response::new(wire::ListStreamsResponse { streams, stale: false }))
     }
 
     async fn describe_stream(

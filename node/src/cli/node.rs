@@ -693,8 +693,7 @@ mod tests {
     #[test]
     fn a_folder_in_use_is_said_in_words() {
         let dir = tempfile::tempdir().expect("a directory");
-        let node = crate::cli::fake_process::Fake::start("node");
-        std::fs::write(dir.path().join(pid_file::NAME), node.id().to_string()).expect("written");
+        let node = crate::cli::fake_process::Fake::node(dir.path());
         let refused = io::Error::from(io::ErrorKind::WouldBlock);
         let text = format!("{:#}", advise(anyhow::Error::new(refused), dir.path()));
         assert!(text.contains(&format!("`kill {}`", node.id())), "{text}");

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
-use tristream_cli::screen;
 use tristream_cli::stop_signals::StopSignals;
+use tristream_cli::{own_binary, screen};
 
 /// Like [`at_once`], after the log's last lines are written.
 pub(super) fn gracefully() -> anyhow::Error {
@@ -32,7 +32,7 @@ pub(super) fn at_once() -> anyhow::Error {
 
 /// Runs the same command as a child, passes requests to stop on to it, and returns its exit status.
 pub(super) async fn as_child(signals: &mut StopSignals) -> anyhow::Result<ExitCode> {
-    let mut command = tokio::process::Command::new(std::env::current_exe()?);
+    let mut command = tokio::process::Command::new(own_binary::path()?);
     let child = command.args(std::env::args_os().skip(1)).spawn();
     let mut child = child.context("cannot start the node's process")?;
     let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no ID")?;

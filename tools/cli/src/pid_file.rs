@@ -1,8 +1,8 @@
 //! Pid files: `node.pid` in a node's data directory, and `up.pid` in the directory of a
 //! `tristream up`.
 //!
-//! Invariant: a process that a file names counts only if it is alive and a `tristream` that runs a
-//! node (or `up`), because the system reuses process ids.
+//! Invariant: a process that a file names counts only if it is alive and has the lock file of the
+//! node's directory open (or is a `tristream up`), because the system reuses process ids.
 
 use std::fs;
 use std::io;
@@ -14,6 +14,8 @@ use rustix::process::{Pid, test_kill_process};
 pub const NAME: &str = "node.pid";
 /// Name of the file within a cluster's directory.
 pub const UP_NAME: &str = "up.pid";
+/// The file that a node keeps open and locked within its data directory.
+pub const LOCK_NAME: &str = "LOCK";
 
 /// The pid file of this process. Dropping it removes the file, unless the file names another
 /// process by then.
@@ -64,24 +66,43 @@ impl Drop for PidFile {
 
 /// The process that runs the node of this data directory.
 pub fn node(data_dir: &Path) -> Option<Pid> {
-    running(read_at(&data_dir.join(NAME))?, "node")
+    let pid = alive(&data_dir.join(NAME))?;
+    let is_node = !can_inspect_processes() || has_lock_file_open(pid, data_dir);
+    is_node.then_some(pid)
 }
 
 /// The process of the `tristream up` that runs the cluster of this directory.
 pub fn up(cluster_dir: &Path) -> Option<Pid> {
-    running(read_at(&cluster_dir.join(UP_NAME))?, "up")
+    let pid = alive(&cluster_dir.join(UP_NAME))?;
+    let is_up = !can_inspect_processes() || has_argument(pid, "up");
+    is_up.then_some(pid)
 }
 
-/// The process of this number, if it is alive and was started as `tristream COMMAND`.
-fn running(number: u32, command: &str) -> Option<Pid> {
-    let pid = Pid::from_raw(i32::try_from(number).ok()?)?;
-    test_kill_process(pid).ok()?;
-    // A system without /proc cannot tell, so the pid file must do.
-    let Ok(arguments) = fs::read(format!("/proc/{number}/cmdline")) else {
-        return (!Path::new("/proc/self").exists()).then_some(pid);
-    };
-    let mut arguments = arguments.split(|byte| *byte == 0).skip(1);
-    arguments.any(|argument| argument == command.as_bytes()).then_some(pid)
+/// The process that a pid file names, if it is alive.
+fn alive(path: &Path) -> Option<Pid> {
+    let pid = Pid::from_raw(i32::try_from(read_at(path)?).ok()?)?;
+    test_kill_process(pid).ok().map(|()| pid)
+}
+
+/// On a system without /proc, the pid file must do.
+fn can_inspect_processes() -> bool {
+    Path::new("/proc/self").exists()
+}
+
+/// This does not try the lock, because that could refuse a node which is starting.
+fn has_lock_file_open(pid: Pid, data_dir: &Path) -> bool {
+    let Ok(data_dir) = data_dir.canonicalize() else { return false };
+    let Ok(descriptors) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
+
+    // The node keeps running if somebody deletes the file.
+    let paths = [data_dir.join(LOCK_NAME), data_dir.join(format!("{LOCK_NAME} (deleted)"))];
+    let mut open = descriptors.flatten().filter_map(|it| fs::read_link(it.path()).ok());
+    open.any(|path| paths.contains(&path))
+}
+
+fn has_argument(pid: Pid, word: &str) -> bool {
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    arguments.split(|byte| *byte == 0).skip(1).any(|argument| argument == word.as_bytes())
 }
 
 fn read_at(path: &Path) -> Option<u32> {

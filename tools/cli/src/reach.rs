@@ -22,10 +22,12 @@ pub(crate) const SHELL: &str = "with compose, run it in `docker compose run --rm
 /// A lookup may take seconds, and the cluster's page lists every shard.
 const LIMITS: Limits = Limits::new(Duration::from_secs(10), 64 << 20);
 
-/// The Kinesis ports of the nodes that are alive.
+/// The Kinesis ports of the nodes that are alive. The first is that of the node which has collected
+/// the status, because it has a quorum if any node has.
 pub(crate) fn advertised(client: &Client, status: &Status) -> Vec<Port> {
-    let alive = status.nodes.iter().filter(|node| node.alive);
-    alive.map(|node| Port::for_calls(client, status, node.kinesis.clone())).collect()
+    let mut alive = Vec::from_iter(status.nodes.iter().filter(|node| node.alive));
+    alive.sort_by_key(|node| node.id != status.collected_by);
+    alive.iter().map(|node| Port::for_calls(client, status, node.kinesis.clone())).collect()
 }
 
 /// The same, for a command that needs each node. Fails if this machine reaches none of them.

@@ -121,7 +121,7 @@ async fn check_other_endpoints(args: &Args, coordinator: &String) -> anyhow::Res
         let client = connect(std::slice::from_ref(address), options, access).ok()?;
         // During a recovery, the node may be the one that replaces the lost one.
         client.recover(&[], false).await.ok().filter(|it| it.waits_for.is_empty())?;
-        let status = client.cluster_status().await.ok()?;
+        let status = client.unconfirmed_status().await.ok()?;
         let name = &status.nodes.iter().find(|node| node.id == status.collected_by)?.name;
         args.lost.contains(name).then(|| format!("{name} is running at {address}"))
     };

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
 use tristream_client::Client;
-use tristream_proto::domain::{Durability, GroupId};
+use tristream_proto::domain::{Durability, GroupId, NodeId};
 use tristream_proto::status::Cluster;
 use tristream_proto::{load, wire};
 
@@ -57,8 +57,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let clear = args.watch && !args.json && std::io::stdout().is_terminal();
     loop {
         let text = match client.cluster_status().await {
-            Ok(status) => {
-                let (faults, jobs) = tokio::join!(faults(&client, &status), jobs(&client, &status));
+            Ok(mut status) => {
+                let (faults, jobs, cut_off) = tokio::join!(
+                    faults(&client, &status),
+                    jobs(&client, &status),
+                    cut_off_nodes(&client, &status)
+                );
+                nodes::warn_of_cut_off(&mut status, &cut_off);
                 if args.json {
                     let mut json = as_json(&status, &faults);
                     json["jobs"] =
@@ -87,6 +92,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         tokio::time::sleep(WATCH_STEP).await;
     }
+}
+
+/// The nodes that disagree with the majority. Without a majority there are none.
+async fn cut_off_nodes(client: &Client, status: &wire::ClusterStatusResponse) -> Vec<NodeId> {
+    if status.stale { Vec::new() } else { client.cut_off_nodes(status).await }
 }
 
 /// The deliveries and mappings, unless the cluster cannot tell in time.
@@ -118,6 +128,11 @@ fn show(status: &wire::ClusterStatusResponse, faults: &Faults, colours: Colours)
     let names: BTreeMap<u64, &str> =
         status.nodes.iter().map(|node| (node.id, node.name())).collect();
     let mut lines = vec![summary(status, colours)];
+    if status.stale {
+        let name = names.get(&status.collected_by).unwrap_or(&"one node");
+        let line = format!("no majority has confirmed this view of {name}, so it may be stale");
+        lines.push(colours.bad(&line));
+    }
     lines.extend(status.outages.iter().map(|line| colours.bad(line)));
     lines
         .extend(Durability::from_wire(&status.durability).warning().map(|line| colours.bad(&line)));

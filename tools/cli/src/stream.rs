@@ -27,7 +27,7 @@ use tristream_proto::domain::{HashKey, SequenceNumber, ShardId, StreamName};
 use super::endpoints::{Endpoints, explain};
 use super::screen::{self, Colours};
 use super::text_table::{Align, Table, WIDTH};
-use super::when;
+use super::{staleness, when};
 pub use create::InitialStreams;
 use lineage::Lineage;
 use reshard::{Mode, WaitFlags};
@@ -228,7 +228,7 @@ async fn meant(client: &Client, name: &StreamName) -> Result<StreamName, Error> 
 
 /// Says which stream a command takes, if the user has not named it in full.
 pub fn say_meant(name: &StreamName, meant: &StreamName) {
-    if name != meant {
+    if name.scope().is_none() && name != meant {
         screen::say(format!("tristream: {name} means the stream {meant}"));
     }
 }
@@ -261,6 +261,7 @@ async fn list(client: &Client, allows_stale: bool, json: bool) -> anyhow::Result
     } else {
         client.list_streams().await.map_err(explain_unconfirmed)?
     };
+    staleness::warn_if(streams.iter().any(|stream| stream.stale));
     if json {
         let stream = |stream: &tristream_client::StreamSummary| {
             json!({
@@ -301,6 +302,7 @@ async fn list(client: &Client, allows_stale: bool, json: bool) -> anyhow::Result
 
 async fn describe(client: &Client, name: &StreamName, json: bool) -> anyhow::Result<()> {
     let stream = client.describe_stream(name).await?;
+    staleness::warn_if(stream.stale);
     if json {
         screen::line(as_json(&stream).to_string())?;
         return Ok(());
@@ -321,6 +323,7 @@ async fn shards(
     svg: Option<&Path>,
 ) -> anyhow::Result<()> {
     let stream = client.describe_stream(name).await?;
+    staleness::warn_if(stream.stale);
     let lineage = Lineage::new(&stream, &client.cluster_status().await?);
     if let Some(path) = svg {
         let picture = picture::draw(&lineage, when::now());
@@ -442,6 +445,7 @@ mod tests {
             map: ShardMap::new(MapVersion(1), all).expect("tiles"),
             leaders: vec![Some(NodeId(3)), None],
             record_bytes_max: 0,
+            stale: false,
         };
         assert_eq!(
             shard_table(&stream).lines(WIDTH),

@@ -344,6 +344,10 @@ impl StopAt {
             }
             stop_at.open.entry(event.shard).or_insert(tip);
         }
+        if stream.stale && args.shard.is_empty() {
+            // The stream may have shards that this description lacks.
+            stop_at.stale.extend(&open);
+        }
         for shard in open {
             stop_at.open.entry(shard).or_insert_with(|| {
                 stop_at.stale.insert(shard);
@@ -484,6 +488,7 @@ mod tests {
                 .expect("tiles"),
             leaders: vec![],
             record_bytes_max: 0,
+            stale: false,
         };
         let (open, closed) = StopAt::shards(&stream, &[]);
         assert_eq!((open, &closed), (vec![ShardId::from(1)], &[ShardId::from(0)].into()));

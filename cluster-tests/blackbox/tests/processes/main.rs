@@ -19,6 +19,7 @@ mod encryption;
 mod endpoint;
 mod failover;
 mod faults;
+mod first_endpoint;
 mod group_members;
 mod growth;
 mod histories;
@@ -28,6 +29,8 @@ mod memory;
 mod operations;
 mod orderly_stop;
 mod placement;
+#[cfg(target_os = "linux")]
+mod rebuilt_binary;
 mod repeated_calls;
 mod replaced_files;
 mod replacement;

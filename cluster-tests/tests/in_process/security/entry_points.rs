@@ -203,7 +203,7 @@ fn grpc_entry_points(named: &Named) -> Vec<EntryPoint> {
                             "49681522575974109793815451343644029618751467316905508882".to_owned();
                         wire::GetReceiptRequest { stream, sequence_number }.encode_to_vec()
                     }
-                    ("Tristream", "ListStreams") => Vec::new(),
+                    ("Tristream", "ListStreams" | "ClusterStatus") => Vec::new(),
                     // All other requests that name a stream have it as their first field.
                     ("Tristream", _) => wire::DeleteStreamRequest { name: stream }.encode_to_vec(),
                     _ => Vec::new(),

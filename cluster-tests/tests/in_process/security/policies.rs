@@ -108,7 +108,7 @@ async fn only_a_first_description_spells_out_the_name_of_a_shared_stream() -> Re
     let again = wire::DescribeStreamRequest {
         name: "orders".to_owned(),
         map_version_min: 1,
-        is_for_change: false,
+        ..Default::default()
     };
     let grpc = Grpc::over_tls(&cluster).await?;
     let again = once(again.encode_to_vec());

@@ -131,6 +131,7 @@ impl Monitoring {
             retention_override_seconds: view.day_or(None).map(|day| day.as_secs()),
             is_planning,
             outages: Vec::new(),
+            stale: false,
             health_changes,
             archive,
             cluster,

@@ -160,10 +160,13 @@ impl Watcher {
 
             // Writing to a log file on a stalled disk would block the node, which then could not
             // report that disk.
-            if !self.groups.is_stalled()
-                && let Some(lasted) = news.look(self.trouble(is_unled, lags), now)
-            {
-                self.tell(&news.told, lasted);
+            if !self.groups.is_stalled() {
+                if let Some(lasted) = news.look(self.trouble(is_unled, lags), now) {
+                    self.tell(&news.told, lasted);
+                }
+                if news.is_over(is_all_well) {
+                    tracing::info!("all nodes are responding again, and all groups have a leader");
+                }
             }
 
             tokio::select! {
@@ -244,7 +247,7 @@ impl Watcher {
         Trouble { is_unled, lags, has_moved: self.router.looked_for_elsewhere().is_some(), absent }
     }
 
-    /// Writes one line to the log, and renews the warnings.
+    /// Renews the warnings, and logs them if there are any.
     fn tell(&self, trouble: &Trouble, lasted: Duration) {
         let warnings = self.groups.warnings();
         let absent = self.router.absent();
@@ -268,9 +271,7 @@ impl Watcher {
             }
         }
 
-        if texts.is_empty() {
-            tracing::info!("all nodes are responding again, and all groups have a leader")
-        } else {
+        if !texts.is_empty() {
             tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; "))
         }
     }
@@ -303,6 +304,8 @@ struct News {
     told: Trouble,
     seen: Trouble,
     since: Option<Instant>,
+    /// Trouble was told, and its end was not.
+    has_warned: bool,
 }
 
 impl News {
@@ -317,7 +320,15 @@ impl News {
             return None;
         }
         self.told = self.seen.clone();
+        self.has_warned |= self.told != Trouble::default();
         Some(lasted)
+    }
+
+    /// Whether the end of the trouble is to be told now. A node that has just fallen silent is not
+    /// yet part of what is `seen`, but all is no longer well.
+    fn is_over(&mut self, is_all_well: bool) -> bool {
+        let is_calm = self.told == Trouble::default() && self.seen == self.told;
+        is_calm && is_all_well && std::mem::take(&mut self.has_warned)
     }
 }
 
@@ -350,6 +361,24 @@ mod tests {
         let looks = [(5, 0), (5, 9), (5, 12), (8, 15), (9, 20), (10, 25), (25, 25)];
         let lasts = looks.map(|(applied, committed)| lag.lasts(applied, committed));
         assert_eq!(lasts, [false, true, true, true, false, true, false]);
+    }
+
+    #[test]
+    fn the_end_of_trouble_is_not_told_while_a_new_outage_begins() {
+        let mut news = News::default();
+        let start = Instant::now();
+        let unled = Trouble { is_unled: true, ..Trouble::default() };
+        for second in [0.0, 3.0] {
+            news.look(unled.clone(), at(start, second));
+        }
+        for second in [4.0, 7.0] {
+            assert!(!news.is_over(true));
+            news.look(Trouble::default(), at(start, second));
+        }
+
+        assert!(!news.is_over(false));
+        assert!(news.is_over(true));
+        assert!(!news.is_over(true), "it is told once");
     }
 
     #[test]

@@ -90,7 +90,10 @@ impl ClientService {
         grant: &Grant,
         request: &wire::DescribeStreamRequest,
         is_first: bool,
-    ) -> Result<(wire::Stream, Vec<wire::NodeAddress>), wire::Refusal> {
+    ) -> Result<wire::DescribeStreamResponse, wire::Refusal> {
+        // The stream is then found in this view, or in a later one.
+        let stale = request.asks_quorum && !self.streams.confirm().await?;
+
         let age = if request.is_for_change {
             Age::Confirmed
         } else {
@@ -103,10 +106,12 @@ impl ClientService {
         // mistake another spelling of the name for another stream.
         let exact = if is_first { exact_name(grant, &stream.name) } else { stream.name.clone() };
         let full_name = if exact.scope().is_some() { exact.to_string() } else { String::new() };
-        Ok((
-            wire::Stream { full_name, ..describe(&handles.router, &stream) },
-            nodes(&handles.router.members()),
-        ))
+        Ok(wire::DescribeStreamResponse {
+            stream: Some(wire::Stream { full_name, ..describe(&handles.router, &stream) }),
+            nodes: nodes(&handles.router.members()),
+            refusal: None,
+            stale,
+        })
     }
 
     async fn receipt(
@@ -258,7 +263,7 @@ impl Tristream for ClientService {
             .filter(is_visible)
             .map(|stream| describe(&handles.router, stream))
             .collect();
-        Ok(Response::new(wire::ListStreamsResponse { streams }))
+        Ok(Response::new(wire::ListStreamsResponse { streams, stale: !is_confirmed }))
     }
 
     async fn describe_stream(
@@ -270,9 +275,7 @@ impl Tristream for ClientService {
         let request = request.into_inner();
         let described = grant.audit(self.describe(&grant, &request, is_first).await);
         Ok(Response::new(match described {
-            Ok((stream, nodes)) => {
-                wire::DescribeStreamResponse { stream: Some(stream), nodes, refusal: None }
-            }
+            Ok(response) => response,
             Err(refusal) => {
                 wire::DescribeStreamResponse { refusal: Some(refusal), ..Default::default() }
             }
@@ -355,7 +358,11 @@ impl Tristream for ClientService {
         let grant = Grant::of(&request);
         let opened = self.streams.handles.open(&grant, Need::of_cluster(OBSERVE)).await;
         let handles = grant.audit(opened).map_err(failed)?;
-        Ok(Response::new(handles.monitoring.cluster_status().await))
+
+        let asks_quorum = request.get_ref().asks_quorum;
+        let stale = asks_quorum && !handles.router.fresh_view().await.is_confirmed;
+        let status = handles.monitoring.cluster_status().await;
+        Ok(Response::new(wire::ClusterStatusResponse { stale, ..status }))
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
-use tristream_cli::InitialStreams;
+use tristream_cli::{InitialStreams, own_binary};
 
 use super::layout::Place;
 use crate::cli::{streams, zone_delay};
@@ -37,7 +37,7 @@ impl Child {
             .open(&place.log)
             .with_context(|| format!("cannot write {}", place.log.display()))?;
         let log_from = log.metadata().map_or(0, |metadata| metadata.len());
-        let program = std::env::current_exe().context("cannot find the path of this binary")?;
+        let program = own_binary::path().context("cannot find the path of this binary")?;
         let process = tokio::process::Command::new(&program)
             .args(["node", "--detailed-exit-status"])
             .arg("--config")

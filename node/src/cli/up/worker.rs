@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::{sleep, timeout};
-use tristream_cli::{durable, screen, secrets};
+use tristream_cli::{durable, own_binary, screen, secrets};
 
 use super::layout::Layout;
 use crate::cli::security::UP_SECRETS;
@@ -76,7 +76,7 @@ impl Worker {
             .append(true)
             .mode(PRIVATE)
             .open(self.dir.join("worker.log"))?;
-        let mut child = Command::new(std::env::current_exe()?)
+        let mut child = Command::new(own_binary::path()?)
             .args(["worker", "--until-input-closes", "--endpoint", &self.peers, "--config"])
             .arg(self.dir.join("worker.toml"))
             .arg("--key-dir")

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use anyhow::{Context, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
-use tristream_cli::screen;
+use tristream_cli::{own_binary, screen};
 use tristream_client::domain::Durability;
 
 const LOG: &str = "up.log";
@@ -47,7 +47,7 @@ impl Temporary {
         // The variables of the user's own cluster, such as its archive, must not apply.
         let variables = std::env::vars_os()
             .filter(|(name, _)| !name.to_string_lossy().starts_with("TRISTREAM"));
-        let up = Command::new(std::env::current_exe()?)
+        let up = Command::new(own_binary::path()?)
             .args(flags.split(' '))
             .current_dir(&dir.0)
             .env_clear()

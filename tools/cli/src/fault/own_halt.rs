@@ -22,7 +22,7 @@ use tristream_proto::processes::Halt;
 use super::process::{CHECK_PAUSE, may_be_stopped, wait_until};
 use super::wake::{self, Listener};
 use crate::stop_signals::StopSignals;
-use crate::{screen, when};
+use crate::{own_binary, screen, when};
 
 const MARKER: &str = "fault.json";
 const DOWN_MS_MAX: u64 = 600_000;
@@ -174,10 +174,7 @@ impl OwnProcess {
     }
 
     async fn run_child(&self, last: Duration, wipes: bool) -> anyhow::Result<()> {
-        // This path stays valid when an upgrade replaces the binary.
-        let own = PathBuf::from("/proc/self/exe");
-        let program = if own.exists() { own } else { std::env::current_exe()? };
-        let mut command = tokio::process::Command::new(program);
+        let mut command = tokio::process::Command::new(own_binary::path()?);
         command.arg0(crate::NAME).args(["fault", "hold-parent"]).process_group(0);
         let mut child = command.stdin(Stdio::piped()).spawn().context("cannot start a process")?;
         let order = serde_json::to_vec(&(self, last, wipes))?;

@@ -88,7 +88,7 @@ impl Siblings {
         verb: &str,
         arguments: &[String],
     ) -> anyhow::Result<()> {
-        let program = std::env::current_exe().context("cannot find the path of this binary")?;
+        let program = crate::own_binary::path().context("cannot find the path of this binary")?;
         let mut child = Command::new(program)
             .args(["fault", verb, "--data-dir"])
             .arg(self.folder())

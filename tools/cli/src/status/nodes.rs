@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use tristream_proto::domain::NodeId;
 use tristream_proto::wire;
 
 use super::size;
@@ -38,6 +39,16 @@ pub(super) fn summary(status: &wire::ClusterStatusResponse, colours: Colours) ->
     let good = alive == status.nodes.len() && leaderless == 0 && trouble.is_none();
     let health = format!("{nodes}, {groups}{}", trouble.unwrap_or_default());
     format!("cluster {}: {}", status.cluster, if good { health } else { colours.bad(&health) })
+}
+
+/// Adds a warning to each node that responds to this command, but not to the majority.
+pub(super) fn warn_of_cut_off(status: &mut wire::ClusterStatusResponse, cut_off: &[NodeId]) {
+    const WARNING: &str =
+        "the node is running, but cut off from the majority: what it says is stale";
+    for node in status.nodes.iter_mut().filter(|node| cut_off.contains(&NodeId(node.id))) {
+        node.warnings.push(WARNING.to_owned());
+        node.warning_kinds.push(wire::WarningKind::Other.into());
+    }
 }
 
 /// The end of the summary while a replaced node is still a voter. Such groups need both of their

@@ -16,7 +16,9 @@ use tristream_proto::domain::StreamName;
 
 use super::{WAIT_MAX, WAIT_STEP};
 use crate::http::{Connection, Limits, Port, Region, kinesis};
+use crate::staleness;
 
+const STALE: &str = "x-tristream-stale";
 const CONNECT: Limits = Limits::new(Duration::from_secs(5), 0);
 /// A queue can deliver 10 MiB, which Base64 makes larger.
 const RESPONSE: Limits = Limits::new(Duration::from_secs(60), 16 << 20);
@@ -31,6 +33,13 @@ pub(crate) struct Api {
     ports: Vec<Port>,
     /// The account and region; `None` for the cluster's own.
     scope: Option<(String, String)>,
+}
+
+/// The output of an operation.
+struct Output {
+    value: Value,
+    /// No quorum has confirmed it.
+    stale: bool,
 }
 
 /// An error response.
@@ -85,7 +94,7 @@ impl Api {
         Api { ports: vec![port], scope: None }
     }
 
-    /// The API of the nodes that are alive.
+    /// The API of the nodes that are alive, beginning with one that has a quorum.
     pub(crate) async fn of(client: &Client) -> anyhow::Result<Api> {
         let ports = crate::reach::cluster(client, &client.cluster_status().await?).await?;
         Ok(Api { ports, scope: None })
@@ -109,24 +118,33 @@ impl Api {
             .extension(Region(region.clone()))
     }
 
-    /// Calls an operation. An error response becomes a [`Refusal`].
+    /// Calls an operation, and warns if its output is stale. An error response becomes a
+    /// [`Refusal`].
     pub(crate) async fn call(&self, operation: &str, input: Value) -> anyhow::Result<Value> {
+        let Output { value, stale } = self.output(operation, input).await?;
+        staleness::warn_if(stale);
+        Ok(value)
+    }
+
+    async fn output(&self, operation: &str, input: Value) -> anyhow::Result<Output> {
         let until = Instant::now() + RETRY_MAX;
         let mut first = 0;
         loop {
             let head = self.head(operation);
             let mut connection = self.connect(first).await?;
-            let response = connection.send(head, input.to_string().into(), RESPONSE).await;
-            let (status, body) = response.with_context(|| {
-                format!("no response to {operation}: check whether it took effect")
-            })?;
+            let silence = || format!("no response to {operation}: check whether it took effect");
+            let response = connection.begin(head, input.to_string().into(), RESPONSE).await;
+            let (head, body) = response.with_context(silence)?.into_parts();
+            let body = RESPONSE.read(body).await.with_context(silence)?;
+
+            let status = head.status;
             let output =
                 if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body) };
             let output = output.with_context(|| {
                 format!("the response to {operation} ({status}) is not from a Tristream node")
             })?;
             if status.is_success() {
-                return Ok(output);
+                return Ok(Output { value: output, stale: head.headers.contains_key(STALE) });
             }
             let kind = output["__type"].as_str().unwrap_or(status.as_str()).to_owned();
             let message = output["message"].as_str().or(output["Message"].as_str());
@@ -204,24 +222,44 @@ impl Stream {
 
     /// The `StreamDescriptionSummary`.
     pub(super) async fn summary(&self) -> anyhow::Result<Value> {
+        let Output { value, stale } = self.describe().await?;
+        staleness::warn_if(stale);
+        Ok(value)
+    }
+
+    async fn describe(&self) -> anyhow::Result<Output> {
         let input = json!({ "StreamName": self.name.plain() });
-        let output = self.api.call("DescribeStreamSummary", input).await?;
-        let summary = &output["StreamDescriptionSummary"];
+        let output = self.api.output("DescribeStreamSummary", input).await?;
+        let summary = &output.value["StreamDescriptionSummary"];
         let arn = text(&summary["StreamARN"]);
         if let Some((account, _)) = self.name.scope() {
             let is_meant = arn.split(':').nth(4) == Some(account);
             ensure!(is_meant, "this key finds {arn} instead: use a key of the account {account}");
         }
-        Ok(summary.clone())
+        Ok(Output { value: summary.clone(), stale: output.stale })
     }
 
-    /// The `StreamStatus`; `None` if the stream does not exist.
+    /// The `StreamStatus` that a quorum confirms; `None` if the stream does not exist.
     pub(super) async fn status(&self) -> anyhow::Result<Option<String>> {
         let is_missing = |refusal: &Refusal| refusal.kind == "ResourceNotFoundException";
-        match self.summary().await {
-            Ok(summary) => Ok(Some(text(&summary["StreamStatus"]))),
-            Err(error) if error.downcast_ref().is_some_and(is_missing) => Ok(None),
-            Err(error) => Err(error),
+        let until = Instant::now() + RETRY_MAX;
+        loop {
+            match self.describe().await {
+                Ok(Output { value, stale: false }) => {
+                    return Ok(Some(text(&value["StreamStatus"])));
+                }
+                Ok(Output { stale: true, .. }) => {}
+                Err(error) if error.downcast_ref().is_some_and(is_missing) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+
+            ensure!(
+                Instant::now() < until,
+                "no majority can confirm whether stream {} exists, so nothing was changed: try \
+                 again later (see `tristream status`)",
+                self.name
+            );
+            sleep(RETRY_PAUSE).await;
         }
     }
 

@@ -227,6 +227,7 @@ pub(super) mod sample {
             leaders: vec![None; shards.len()],
             map: ShardMap::new(MapVersion(5), shards).expect("tiles"),
             record_bytes_max: 0,
+            stale: false,
         }
     }
 

@@ -4,6 +4,6 @@ use super::{Api, Error, Members, Reply, shapes};
 
 /// Describes the settings of the account.
 pub(super) async fn run(api: &Api, _: Members) -> Result<Reply, Error> {
-    let view = api.streams.fresh_view().await.view;
-    Ok(shapes::commitment(api, &view).into())
+    let fresh = api.streams.fresh_view().await;
+    Ok(Reply::of_description(shapes::commitment(api, &fresh.view), !fresh.is_confirmed))
 }

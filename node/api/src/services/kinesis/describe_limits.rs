@@ -14,13 +14,13 @@ pub(super) async fn run(api: &Api, _: Members) -> Result<Reply, Error> {
     let own = api.own_streams(&view);
     let of = |mode: StreamMode| own.iter().filter(move |stream| stream.mode == mode);
     let open = |stream: &Stream| stream.map.open().count();
-    Ok(Members::new()
+    let limits = Members::new()
         .with("ShardLimit", view.shards_max())
         .with("OpenShardCount", of(StreamMode::Provisioned).map(open).sum::<usize>())
         .with("OnDemandStreamCount", of(StreamMode::OnDemand).count())
         // A stream on demand begins with that many shards, so no more streams find room.
         .with("OnDemandStreamCountLimit", view.shards_max() / SHARDS_DEFAULT as usize)
         .with_some("ChannelCount", channels)
-        .with("ChannelCountLimit", JOBS_MAX)
-        .into())
+        .with("ChannelCountLimit", JOBS_MAX);
+    Ok(Reply::of_description(limits, !fresh.is_confirmed))
 }

@@ -4,7 +4,7 @@ use tristream_state::metadata::StreamStatus;
 
 use super::address::Address;
 use super::validate::{Checks, NAME};
-use super::{Api, Error, Members, Reply, Value, shapes};
+use super::{Api, Described, Error, Members, Reply, Value, shapes};
 
 /// Shards in one answer, also when `Limit` is higher.
 const SHARDS_MAX: usize = 100;
@@ -20,7 +20,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     address.check(&mut checks);
     checks.finish()?;
 
-    let stream = api.described(&address.resolve(api)?).await?;
+    let Described { stream, stale } = api.described(&address.resolve(api)?).await?;
     let count = limit.map_or(SHARDS_MAX, |limit| (limit as usize).min(SHARDS_MAX));
     // AWS shows no shards of a stream that is being created or deleted.
     let shown = match stream.status {
@@ -35,5 +35,5 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let description = shapes::description(api, &stream)
         .with("Shards", page)
         .with("HasMoreShards", rest.next().is_some());
-    Ok(Members::new().with("StreamDescription", description).into())
+    Ok(Reply::of_description(Members::new().with("StreamDescription", description), stale))
 }

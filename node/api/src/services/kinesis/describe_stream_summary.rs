@@ -2,7 +2,7 @@
 
 use super::address::Address;
 use super::validate::Checks;
-use super::{Api, Error, Members, Reply, shapes};
+use super::{Api, Described, Error, Members, Reply, shapes};
 
 /// Describes a stream without its shards.
 pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
@@ -11,7 +11,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     address.check(&mut checks);
     checks.finish()?;
 
-    let stream = api.described(&address.resolve(api)?).await?;
+    let Described { stream, stale } = api.described(&address.resolve(api)?).await?;
     let queues = stream.name.queues(&api.streams.watch_view().borrow()).count();
     let summary = shapes::description(api, &stream)
         .with("OpenShardCount", stream.map.open().count())
@@ -21,5 +21,5 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         .with_some("WarmThroughput", shapes::warm_throughput(&stream))
         .with("MaxRecordSizeInKiB", stream.record_bytes_max / 1024)
         .with_some("RecordDistributionStrategy", shapes::told_distribution(&stream));
-    Ok(Members::new().with("StreamDescriptionSummary", summary).into())
+    Ok(Reply::of_description(Members::new().with("StreamDescriptionSummary", summary), stale))
 }

@@ -13,7 +13,7 @@ use tristream_state::metadata::StreamStatus;
 
 use super::address::Address;
 use super::validate::{Checks, NAME, NEXT_TOKEN};
-use super::{Api, Error, Members, Name, Reply, Stream, Value, page_token, shapes};
+use super::{Api, Described, Error, Members, Name, Reply, Stream, Value, page_token, shapes};
 
 const OPERATION: &str = "ListShards";
 /// Shards in one answer, also when more are asked for.
@@ -99,7 +99,7 @@ impl Input {
     }
 
     /// The stream, and where the page begins.
-    async fn place(self, api: &Api) -> Result<(Place, Stream), Error> {
+    async fn place(self, api: &Api) -> Result<(Place, Described), Error> {
         let invalid = |text: &str| Err(Error::InvalidArgument(text.to_owned()));
         let Some(token) = self.token else {
             if !self.address.has_name() && !self.address.has_arn() {
@@ -107,7 +107,8 @@ impl Input {
             }
 
             let filter = self.filter.map_or(Ok(Filter::FromTrimHorizon), FilterInput::filter)?;
-            let stream = api.described(&self.address.resolve(api)?).await?;
+            let described = api.described(&self.address.resolve(api)?).await?;
+            let stream = &described.stream;
             // Another creation time means another stream of that name. Clients may know whole
             // seconds only.
             if self.created.is_some_and(|at| at.seconds() != stream.created.seconds()) {
@@ -115,7 +116,7 @@ impl Input {
             }
             let name = stream.name.clone();
             let incarnation = stream.incarnation;
-            return Ok((Place { stream: name, incarnation, filter, after: self.after }, stream));
+            return Ok((Place { stream: name, incarnation, filter, after: self.after }, described));
         };
 
         let place: Place = page_token::open(api, OPERATION, &token)?;
@@ -131,11 +132,12 @@ impl Input {
             }
         }
 
-        let stream = api.described(&place.stream).await?;
+        let described = api.described(&place.stream).await?;
+        let stream = &described.stream;
         if stream.incarnation != place.incarnation {
             return Err(api.no_such_stream(&stream.name));
         }
-        Ok((place, stream))
+        Ok((place, described))
     }
 }
 
@@ -229,7 +231,7 @@ pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
     let input = Input::take(input)?;
     input.check()?;
     let count = input.limit.map_or(SHARDS_MAX, |limit| (limit as usize).min(SHARDS_MAX));
-    let (place, mut stream) = input.place(api).await?;
+    let (place, Described { mut stream, mut stale }) = input.place(api).await?;
     let serves = |it: &Stream| matches!(it.status, StreamStatus::Active | StreamStatus::Updating);
     if !serves(&stream) {
         // SDKs do not retry this error, so it must not come from a view that no quorum confirms.
@@ -238,6 +240,7 @@ pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
             return Err(api.not_active(&place.stream, stream.status));
         }
         stream = newest;
+        stale = false;
     }
     let mut wanted = place.filter.choose(&stream.map);
     wanted.retain(|shard| place.after.as_ref().is_none_or(|after| shard.id.to_string() > *after));
@@ -251,7 +254,8 @@ pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
         }
         _ => None,
     };
-    Ok(Members::new().with("Shards", shards).with_some("NextToken", token).into())
+    let output = Members::new().with("Shards", shards).with_some("NextToken", token);
+    Ok(Reply::of_description(output, stale))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use tristream_proto::domain::Incarnation;
 
 use super::consumers::{shape, status};
 use super::validate::{Checks, NEXT_TOKEN, STREAM_ARN};
-use super::{Api, Error, Members, Name, Reply, Value, page_token};
+use super::{Api, Described, Error, Members, Name, Reply, Value, page_token};
 
 const OPERATION: &str = "ListStreamConsumers";
 /// Consumers in one answer, also when `MaxResults` is higher.
@@ -39,7 +39,7 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         return Err(Error::InvalidArgument(text.to_owned()));
     }
     let place = token.map(|token| page_token::open::<Place>(api, OPERATION, &token)).transpose()?;
-    let stream = api.described(&name).await?;
+    let Described { stream, stale } = api.described(&name).await?;
     let is_another = created.is_some_and(|at| at.seconds() != stream.created.seconds())
         || place.as_ref().is_some_and(|place| {
             (&place.stream, place.incarnation) != (&stream.name, stream.incarnation)
@@ -65,5 +65,5 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         .into_iter()
         .map(|consumer| shape(api, &stream, consumer, status(api, consumer)).into());
     let output = Members::new().with("Consumers", consumers.collect::<Vec<Value>>());
-    Ok(output.with_some("NextToken", token).into())
+    Ok(Reply::of_description(output.with_some("NextToken", token), stale))
 }

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use super::address::Address;
 use super::validate::{Checks, Text};
-use super::{Api, Error, Members, Reply, tags};
+use super::{Api, Described, Error, Members, Reply, tags};
 
 const KEY: Text = Text::new(1, 128);
 /// Also the default: all tags that a stream can have.
@@ -21,10 +21,10 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     address.check(&mut checks);
     checks.finish()?;
 
-    let stream = api.described(&address.resolve(api)?).await?;
+    let Described { stream, stale } = api.described(&address.resolve(api)?).await?;
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);
     let mut rest = stream.tags.range((from, Bound::Unbounded));
     let page = tags::list(rest.by_ref().take(limit.unwrap_or(LIMIT_MAX) as usize));
     let more = rest.next().is_some();
-    Ok(Members::new().with("Tags", page).with("HasMoreTags", more).into())
+    Ok(Reply::of_description(Members::new().with("Tags", page).with("HasMoreTags", more), stale))
 }

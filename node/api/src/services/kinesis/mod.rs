@@ -214,10 +214,24 @@ pub struct Api {
 pub struct Reply {
     /// The output; operations without an output shape answer with an empty body.
     pub output: Option<Members>,
-    /// No quorum confirmed the records: there may be newer ones.
+    /// No quorum confirmed the records or the description: there may be newer ones.
     pub stale: bool,
     /// What follows for as long as the client listens, instead of an output.
     pub events: Option<Events>,
+}
+
+impl Reply {
+    /// A description, which is `stale` unless a quorum has confirmed it.
+    fn of_description(output: Members, stale: bool) -> Reply {
+        Reply { stale, ..output.into() }
+    }
+}
+
+/// A stream to describe.
+struct Described {
+    stream: Stream,
+    /// No quorum has confirmed it.
+    stale: bool,
 }
 
 impl From<Members> for Reply {
@@ -381,9 +395,11 @@ impl Api {
 
     /// The stream, to describe it: from a view that a quorum confirms, or, without a quorum, as
     /// this node knows it.
-    async fn described(&self, name: &Name) -> Result<Stream, Error> {
-        let found = name.find_fresh(&self.streams.fresh_view().await, |_| true)?;
-        found.ok_or_else(|| self.no_such_stream(name))
+    async fn described(&self, name: &Name) -> Result<Described, Error> {
+        let fresh = self.streams.fresh_view().await;
+        let found = name.find_fresh(&fresh, |_| true)?;
+        let stream = found.ok_or_else(|| self.no_such_stream(name))?;
+        Ok(Described { stream, stale: !fresh.is_confirmed })
     }
 
     /// The stream, to put and read records; `None` when it does not serve.

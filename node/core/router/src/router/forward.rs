@@ -236,7 +236,7 @@ impl Forward {
         left: Duration,
     ) -> Result<wire::ClusterStatusResponse, AttemptError> {
         let mut client = self.tristream(node)?;
-        let asked = client.cluster_status(bounded(wire::ClusterStatusRequest {}, left));
+        let asked = client.cluster_status(bounded(wire::ClusterStatusRequest::default(), left));
         repeatable(self.zone(node), asked, left).await
     }
 

@@ -43,6 +43,11 @@ impl Streams {
         view.home_or(&self.home.0, &self.home.1)
     }
 
+    /// Waits briefly for a quorum to confirm this node's view. Returns whether one has.
+    pub(in crate::rpc) async fn confirm(&self) -> Result<bool, Refusal> {
+        Ok(self.handles.unchecked()?.router.fresh_view().await.is_confirmed)
+    }
+
     /// The name in the metadata of a stream that the caller may create.
     pub(in crate::rpc) async fn new_name(
         &self,

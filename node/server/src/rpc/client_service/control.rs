@@ -25,6 +25,10 @@ impl ClientService {
         request: wire::CreateStreamRequest,
     ) -> Result<StreamName, wire::Refusal> {
         let (handles, name) = self.streams.new_name(grant, &request.name).await?;
+        // Without a quorum, a proposal would end with an unknown outcome. After this refusal the
+        // client can ask another node.
+        handles.router.confirmed_view().await.map_err(|e| status::of_router(&e))?;
+
         let stream = NewStream {
             name: name.clone(),
             shard_count: match request.shard_count {

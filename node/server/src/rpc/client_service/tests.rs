@@ -176,7 +176,7 @@ async fn before_the_node_has_joined_everything_is_unavailable() {
     let put = service.put(Request::new(wire::PutRequest::default())).await.expect("an answer");
     let refusal = put.into_inner().refusal.expect("refused");
     assert_eq!(refusal.kind(), Kind::Unavailable);
-    let status = service.cluster_status(Request::new(wire::ClusterStatusRequest {})).await;
+    let status = service.cluster_status(Request::new(wire::ClusterStatusRequest::default())).await;
     assert_eq!(status.expect_err("no router").code(), tonic::Code::Unavailable);
     let outlet = budget::outlet(&service.budget, None);
     let mut events = service.start_subscription(

@@ -119,6 +119,7 @@ impl Lag {
         force: bool,
     ) -> Result<Vec<String>, Error> {
         let _turn = self.changes.acquire().await;
+        self.parts.router.confirmed_view().await?;
         let groups = self.select(selector).await?;
         let is_one_table = groups.iter().all(|it| it.is_kcl() && it.name == groups[0].name);
         let group = if is_one_table { &groups[0] } else { only(&groups)? };

@@ -301,8 +301,7 @@ fn all_nodes_that_run_are_named_with_one_command_that_ends_them() {
     let running: Vec<_> = [0, 1, 2]
         .map(|at| {
             let directory = &layout.places[at].dir;
-            let node = Fake::start("node");
-            fs::write(directory.join(pid_file::NAME), node.id().to_string()).expect("written");
+            let node = Fake::node(directory);
             (RealDisk.lock(directory).expect("free"), node)
         })
         .into();
@@ -311,7 +310,7 @@ fn all_nodes_that_run_are_named_with_one_command_that_ends_them() {
     assert!(text.contains("az-a, az-b, az-c"), "{text}");
     assert!(text.contains(&format!("`kill {a} {b} {c}`")), "{text}");
     // The `up` comes first, because it may start its nodes again.
-    let up = Fake::start("up");
+    let up = Fake::up();
     fs::write(dir.path().join(pid_file::UP_NAME), up.id().to_string()).expect("written");
     let text = layout.check_free().expect_err("taken").to_string();
     assert!(text.contains(&format!("`kill {} {a} {b} {c}`", up.id())), "{text}");
