@@ -30,6 +30,11 @@ const FAILURES_MAX: u32 = 3;
 const THROTTLES_MAX: u32 = 240;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
+/// The end of a closed shard names other children than ListShards does.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct OtherChildren(String);
+
 fn text(object: &Value, name: &str) -> anyhow::Result<String> {
     object[name].as_str().map(str::to_owned).with_context(|| format!("the response has no {name}"))
 }
@@ -162,6 +167,11 @@ pub(crate) async fn read_all_keeping(
             continue;
         }
 
+        if records.as_ref().is_err_and(|error| error.is::<OtherChildren>()) {
+            // A list that has a shard as closed cannot be too old for its children, so it is wrong.
+            with(history, |history| history.push(Event::Map(map.clone())));
+        }
+
         let records = records.with_context(|| format!("{reader} cannot read {}", shard.shard))?;
         events.extend(records.into_iter().map(|record| Event::Read(reader, record)));
         events.push(Event::ReadAll(reader, shard.shard.clone()));
@@ -200,7 +210,8 @@ async fn read_shard(
         let Some(next) = page.next else {
             ensure!(!shard.open, "an open shard ends");
             let named: BTreeSet<&String> = page.children.keys().collect();
-            ensure!(named == children, "its end names {named:?}, and ListShards {children:?}");
+            let difference = || format!("its end names {named:?}, and ListShards {children:?}");
+            ensure!(named == children, OtherChildren(difference()));
             return Ok(records);
         };
         iterator = next;

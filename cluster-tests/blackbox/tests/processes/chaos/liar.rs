@@ -121,6 +121,10 @@ async fn relay(
     if may_lie {
         input = serde_json::from_slice(&body)?;
         swapped = state.lock().swap_in_call(&mut input);
+    }
+
+    // A retry at another node must have the same bytes, or it counts as a new call.
+    if swapped.is_some() {
         body = input.to_string().into();
         head.headers.remove(CONTENT_LENGTH);
     }

@@ -14,9 +14,9 @@ use super::liar::{Liar, Lie};
 use super::verdicts::has_all;
 
 const SURVIVE: &str = "acked_records_survive";
+const CLUSTER: &str = "--enable-faults --no-worker --endpoint-port 0";
 /// A round ends after a quarter of the retention, which is 25 s.
-const CLUSTER: [&str; 6] =
-    ["--enable-faults", "--no-worker", "--endpoint-port", "0", "--retention-override", "100s"];
+const CLUSTER_WITH_ROUNDS: &str = "--retention-override 100s";
 
 /// When the lie is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,20 +63,24 @@ lies! {
 }
 
 async fn is_always_found(lie: Lie, expected: Expected) -> anyhow::Result<()> {
-    let (cluster, liar) = Box::pin(start()).await?;
-    for occasion in
-        [Occasion::ShortRun, Occasion::AtRate, Occasion::EarlyRound, Occasion::LateRound]
-    {
-        let result = run_with_lie(&cluster, &liar, lie, occasion).await;
-        let checked = result.and_then(|result| check(&cluster, &result, &expected, occasion));
-        checked.with_context(|| format!("{lie:?}, {occasion:?}"))?;
+    for (flags, occasions) in [
+        ("", [Occasion::ShortRun, Occasion::AtRate]),
+        (CLUSTER_WITH_ROUNDS, [Occasion::EarlyRound, Occasion::LateRound]),
+    ] {
+        let (cluster, liar) = Box::pin(start(flags)).await?;
+        for occasion in occasions {
+            let result = run_with_lie(&cluster, &liar, lie, occasion).await;
+            let checked = result.and_then(|result| check(&cluster, &result, &expected, occasion));
+            checked.with_context(|| format!("{lie:?}, {occasion:?}"))?;
+        }
     }
     Ok(())
 }
 
-/// A cluster whose node az-b is behind a liar.
-async fn start() -> anyhow::Result<(Cluster, Liar)> {
-    let up_arguments = CLUSTER.map(str::to_owned).into();
+/// A cluster with these further flags, whose node az-b is behind a liar.
+async fn start(flags: &str) -> anyhow::Result<(Cluster, Liar)> {
+    let flags = CLUSTER.split(' ').chain(flags.split_whitespace());
+    let up_arguments = flags.map(str::to_owned).collect();
     let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
     cluster.stop().await?;
 
@@ -107,7 +111,7 @@ async fn run_with_lie(
     std::fs::write(cluster.data_dir().join("script.json"), script.to_string())?;
 
     liar.be_honest();
-    let rate = if occasion == Occasion::AtRate { " --rate 2000 --batch 20" } else { "" };
+    let rate = if occasion == Occasion::AtRate { " --rate 1000 --batch 20" } else { "" };
     let line = format!("chaos --scenario script.json --json --junit junit.xml{rate}");
     let mut chaos = Running::start(tristream(cluster, &line))?;
     chaos.until("delayed").await?;
