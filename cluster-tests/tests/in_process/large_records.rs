@@ -12,7 +12,7 @@ use tristream_base::memory::LIMIT_BYTES_MIN;
 use tristream_client::domain::{PartitionKey, Record, ShardId};
 use tristream_client::wire::tristream_client::TristreamClient;
 use tristream_client::wire::{SubscribeRequest, subscribe_request};
-use tristream_client::{Options, Start};
+use tristream_client::{Error, Options, Start};
 use tristream_cluster_tests::clusters::admin;
 use tristream_cluster_tests::clusters::in_process::load::put;
 use tristream_cluster_tests::clusters::in_process::reading::kinesis;
@@ -74,7 +74,8 @@ async fn read(cluster: &Cluster, seat: usize, count: usize) -> anyhow::Result<St
 async fn a_record_of_10_mib_comes_through_every_way_and_a_restart() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(Storage::Real).await?;
     cluster.create_stream(STREAM, 1).await?;
-    let client = cluster.client(&[0, 1, 2], Options::default())?;
+    let patient = Options { deadline: LIMIT, ..Options::default() };
+    let client = cluster.client(&[0, 1, 2], patient)?;
     let name = STREAM.parse()?;
     ensure!(put(&client, STREAM, KEY, film(0)).await.is_err(), "1 MiB is the default");
     let arn = format!("arn:aws:kinesis:us-east-1:000000000000:stream/{STREAM}");
@@ -89,13 +90,14 @@ async fn a_record_of_10_mib_comes_through_every_way_and_a_restart() -> anyhow::R
         let answer = ask(&cluster, seat, "PutRecord", body).await?;
         stored.push((answer["SequenceNumber"].as_str().context("no number")?.to_owned(), number));
     }
-    // By the native client, which may know the new size before its node does.
-    wait_until("the native client's record is taken", async || {
-        let taken = put(&client, STREAM, KEY, film(3)).await;
-        stored.extend(taken.as_ref().map(|number| (number.to_string(), 3)).ok());
-        taken.is_ok()
-    })
-    .await?;
+    // By the native client, which may know the new size before its node does. Only that refusal is
+    // repeated: after any other error, the record may have been stored.
+    let attempt = async || match put(&client, STREAM, KEY, film(3)).await {
+        Err(Error::Invalid(_)) => Ok(None),
+        outcome => Ok(Some(outcome)),
+    };
+    let number = admin::wait("the native client's put", LIMIT, attempt).await??;
+    stored.push((number.to_string(), 3));
     let producer = client.producer(&name).await?;
     let partition_key = PartitionKey::new(KEY).context("a key")?;
     let record = Record { partition_key, explicit_hash_key: None, origin: None, data: film(4) };
