@@ -4,6 +4,7 @@
 //! it names the node to ask, which is the shard's leader if known. Must not know how records are
 //! batched.
 
+mod clock;
 mod confirmed;
 mod control;
 mod group_admin;

@@ -4831,6 +4831,9 @@ pub struct ProbeResponse {
     /// The padding of the request.
     #[prost(bytes = "bytes", tag = "22")]
     pub padding: ::prost::bytes::Bytes,
+    /// The node's clock, in milliseconds since 1970. 0 from releases before 0.11.0.
+    #[prost(uint64, tag = "23")]
+    pub now_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Successor {

@@ -127,7 +127,6 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         .map(|root| Sink::Bucket(Bucket::Directory { root, prefix: String::new(), reserve_bytes }));
 
     let mut options = GroupOptions::default();
-    options.start = args.from.0;
     options.batch_window = args.batch_window.unwrap_or_default();
     options.batch_records_max = args.batch_size.into();
     options.batch_bytes_max = mapping::BATCH_BYTES_MAX;
@@ -135,11 +134,12 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
     let explain = |error| explain(error, &args.endpoints);
     resolve_and_say(&client, &args.stream).await.map_err(explain)?;
+    options.start = args.from.resolve(&client).await.map_err(explain)?;
     let member = client.group_with(&args.stream, &args.group, options).await.map_err(explain)?;
     screen::say(format!("tristream: joined the group {}; Ctrl-C leaves it", args.group));
 
     let lanes = (1, args.batch_size.into());
-    let handler = Handler { function: function.into(), source, rules, sink, lanes };
+    let handler = Handler { client, function: function.into(), source, rules, sink, lanes };
     let progress = Progress::new(&args.group);
     let outcome = runner::run(member, Arc::new(handler), &progress, signals.next()).await;
 

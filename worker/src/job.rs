@@ -168,7 +168,8 @@ impl Order {
         };
         let function = settings.functions.get(&mapping.function)?.clone();
         let lanes = (factor, mapping.batch_size);
-        Some(Handler { function, source, rules: mapping.rules, sink, lanes })
+        let client = client.clone();
+        Some(Handler { client, function, source, rules: mapping.rules, sink, lanes })
     }
 
     /// A bare name would also find the stream of another account, once the job's own is deleted.

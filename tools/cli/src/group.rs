@@ -16,10 +16,11 @@ use tristream_client::wire::{GroupLag, GroupSelector};
 use tristream_client::{Client, Error};
 use tristream_proto::domain::{ShardId, StreamName};
 
+use super::StartArg;
 use super::endpoints::{Endpoints, explain};
 use super::screen::{self, Colours};
 use super::stream::print;
-use super::tail::{StartArg, shard_id};
+use super::tail::shard_id;
 
 /// Deadline of a change, which may include the wait for a KCL worker to renew a lease.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -140,7 +141,8 @@ async fn execute(client: &Client, command: Command) -> anyhow::Result<()> {
             screen::say("no job is paused now: see `tristream group list`");
             Ok(())
         }
-        Command::Seek { group, to: StartArg(to), shard, json } => {
+        Command::Seek { group, to, shard, json } => {
+            let to = to.resolve(&client).await?;
             let moved = patiently(client.seek_group(&group.into(), shard, to)).await?;
             screen::say(format!("moved {}", show::several(moved.shards.len(), "checkpoint")));
             if moved.kind == "kcl" {

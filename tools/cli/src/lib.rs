@@ -32,6 +32,7 @@ pub mod secrets;
 mod secure;
 pub mod shell;
 mod staleness;
+mod start;
 mod status;
 pub mod stop_signals;
 pub mod storage_key;
@@ -49,10 +50,10 @@ use std::process::ExitCode;
 pub use bench::reported_cpu_seconds;
 pub use fault::{FaultToken, Halt, Siblings, end_halt, halt_of, own_halt};
 pub use fault::{are_faults_disabled, heal_command, record_removed};
+pub use start::StartArg;
 pub use stream::InitialStreams;
 pub use stream::{resolve_and_say, say_meant};
 pub use tail::CONFIRM_TIME;
-pub use tail::StartArg;
 pub use waiting::first_shortfall;
 
 /// The name of the binary. Its messages begin with it, to distinguish them from those of other

@@ -8,7 +8,6 @@ mod show;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
@@ -21,7 +20,7 @@ use tristream_proto::recording;
 
 use super::endpoints::{Endpoints, explain};
 use super::recording::Recording;
-use super::{screen, when};
+use super::{StartArg, screen};
 use show::{Output, Show};
 
 /// What `--help` adds to the flags.
@@ -89,34 +88,6 @@ pub struct Args {
     history: Option<PathBuf>,
 }
 
-/// The value of --from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StartArg(pub Start);
-
-impl FromStr for StartArg {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let number = |text: &str| text.parse::<SequenceNumber>().map_err(|e| e.to_string());
-        if let Some(at) = text.strip_prefix("at:") {
-            return Ok(StartArg(Start::At(number(at)?)));
-        }
-        if let Some(after) = text.strip_prefix("after:") {
-            return Ok(StartArg(Start::After(number(after)?)));
-        }
-        match text.to_ascii_lowercase().replace('_', "-").as_str() {
-            "trim-horizon" => Ok(StartArg(Start::TrimHorizon)),
-            "latest" => Ok(StartArg(Start::Latest)),
-            _ => match when::parse(text, when::now()) {
-                Some(time) => Ok(StartArg(Start::Timestamp(time))),
-                None => {
-                    Err("expected latest, trim-horizon, at:NUMBER, after:NUMBER or a time".into())
-                }
-            },
-        }
-    }
-}
-
 pub(super) fn shard_id(text: &str) -> Result<ShardId, String> {
     ShardId::parse_lenient(text).ok_or_else(|| "expected a shard such as 3".to_owned())
 }
@@ -128,7 +99,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 
     let explain = |error| explain(error, &args.endpoints);
-    if matches!(args.from, StartArg(Start::At(_) | Start::After(_))) && args.shard.len() != 1 {
+    if args.from.is_in_one_shard() && args.shard.len() != 1 {
         bail!("a sequence number belongs to one shard: specify the shard with --shard");
     }
 
@@ -209,7 +180,7 @@ impl History<'_> {
         let recording =
             Recording::open_if(args.history.as_ref(), "tail", &args.stream, &args.endpoints)
                 .await?;
-        let from_oldest = args.from == StartArg(Start::TrimHorizon);
+        let from_oldest = args.from == StartArg::Fixed(Start::TrimHorizon);
         let mut history = History { recording, client, stream: &args.stream, from_oldest };
         history.shards().await;
         if let Some(recording) = &mut history.recording {
@@ -262,9 +233,10 @@ fn end_message(shard: ShardId, end: &End) -> String {
 
 /// Opens the subscriptions that the arguments ask for.
 async fn open(client: &Client, args: &Args) -> Result<Consumer, Error> {
+    let start = args.from.resolve(client).await?;
     match args.shard.as_slice() {
-        [] => client.consumer(&args.stream, args.from.0).await,
-        shards => merged(client, &args.stream, shards, args.from.0).await,
+        [] => client.consumer(&args.stream, start).await,
+        shards => merged(client, &args.stream, shards, start).await,
     }
 }
 
@@ -533,21 +505,5 @@ mod tests {
             .to_vec();
         assert_eq!(news, [true, false, false, false, false, false]);
         assert!(warned.is_news(&stale(1, true)), "a new time begins");
-    }
-
-    #[test]
-    fn places_to_begin_are_read() {
-        let text = number(0, 7).to_string();
-        for (from, start) in [
-            ("latest".to_owned(), Start::Latest),
-            ("TRIM_HORIZON".to_owned(), Start::TrimHorizon),
-            ("1795255200".to_owned(), Start::Timestamp(Timestamp(1_795_255_200_000))),
-            (format!("at:{text}"), Start::At(number(0, 7))),
-            (format!("after:{text}"), Start::After(number(0, 7))),
-        ] {
-            assert_eq!(from.parse(), Ok(StartArg(start)), "{from}");
-        }
-        assert!("yesterday".parse::<StartArg>().is_err());
-        assert!("at:7".parse::<StartArg>().is_err());
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use chrono::{DateTime, SecondsFormat, Utc};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
+use tristream_client::{Client, Error};
 use tristream_proto::domain::Timestamp;
 
 /// The current time of this machine.
@@ -14,18 +15,56 @@ pub fn now() -> Timestamp {
     Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
 }
 
-/// Reads `2026-11-21T10:00:00Z` (also with a fraction, a blank for the T, or the date alone),
-/// milliseconds or seconds since 1970, or an age such as `90s`, `5m`, `2h`, `1d`. `None` when it is
-/// none of these.
-pub fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
-    let text = text.trim();
-    if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
-        let number: u64 = text.parse().ok()?;
-        // Eleven digits of seconds would be beyond the year 5138, of milliseconds before
-        // March 1973.
-        return Some(Timestamp(if text.len() <= 10 { number * 1000 } else { number }));
+/// The cluster's time. This machine's clock stands in while no node tells it.
+pub async fn cluster_now(client: &Client) -> Result<Timestamp, Error> {
+    Ok(client.cluster_time().await?.unwrap_or_else(now))
+}
+
+/// A point in time as it was typed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// A date, or a number since 1970.
+    At(Timestamp),
+    /// An age.
+    Ago(Duration),
+}
+
+impl Moment {
+    /// Reads `2026-11-21T10:00:00Z` (also with a fraction, a blank for the T, or the date alone),
+    /// milliseconds or seconds since 1970, or an age such as `90s`, `5m`, `2h`, `1d`. `None` when
+    /// it is none of these.
+    pub fn parse(text: &str) -> Option<Moment> {
+        let text = text.trim();
+        if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
+            let number: u64 = text.parse().ok()?;
+            // Eleven digits of seconds would be beyond the year 5138, of milliseconds before
+            // March 1973.
+            let millis = if text.len() <= 10 { number * 1000 } else { number };
+            return Some(Moment::At(Timestamp(millis)));
+        }
+        duration(text).map(Moment::Ago).or_else(|| civil(text).map(Moment::At))
     }
-    duration(text).map(|age| now.before(age)).or_else(|| civil(text))
+
+    /// The time, with an age counted from `now`.
+    pub fn seen_at(self, now: Timestamp) -> Timestamp {
+        match self {
+            Moment::At(time) => time,
+            Moment::Ago(age) => now.before(age),
+        }
+    }
+
+    /// The time, with an age counted from the cluster's time. Only an age needs a call.
+    pub async fn resolve(self, client: &Client) -> Result<Timestamp, Error> {
+        match self {
+            Moment::At(time) => Ok(time),
+            Moment::Ago(age) => Ok(cluster_now(client).await?.before(age)),
+        }
+    }
+}
+
+/// Reads a [`Moment`], and counts an age from `now`.
+pub fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
+    Moment::parse(text).map(|moment| moment.seen_at(now))
 }
 
 /// Reads a time span of whole seconds, such as `90s`, `5m`, `2h` or `1d`.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use tristream_cli::when;
+use tristream_cli::{StartArg, when};
 use tristream_client::{Client, Commit, Cursor, Position, Start};
 use tristream_proto::domain::limits::{BATCH_BYTES_TARGET, BATCH_RECORDS_MAX};
 use tristream_proto::domain::{HashKeyRange, Record, StoredRecord, StreamName, Timestamp};
@@ -37,8 +37,10 @@ pub(crate) async fn run(
     let mut patience = patience();
     let output = patience.describe(&client, into).await?;
     ensure!(output.name != source.stream.name, "--into must not be the stream that is read");
+    let from = args.from.unwrap_or(StartArg::Fixed(Start::Latest));
     let cursor = loop {
-        let claim = client.cursor(&args.stream, group, args.from.unwrap_or(Start::Latest)).await;
+        let Some(start) = patience.check(from.resolve(&client).await).await? else { continue };
+        let claim = client.cursor(&args.stream, group, start).await;
         if let Some(cursor) = patience.check(claim).await? {
             break cursor;
         }

@@ -35,13 +35,15 @@ use std::time::Duration;
 use tristream_boxed::boxed;
 use tristream_cli::endpoints::Endpoints;
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{screen, when};
-use tristream_client::Start;
-use tristream_proto::domain::{StreamName, Timestamp};
+use tristream_cli::when::Moment;
+use tristream_cli::{StartArg, screen, when};
+use tristream_proto::domain::StreamName;
 
 use crate::column::Column;
 use crate::duckdb::DuckDb;
 use crate::spool::WrongShard;
+
+const EXPECTED_TIME: &str = "expected a time such as 2026-11-21T10:00:00Z or 1h";
 
 /// What `--help` adds to the flags.
 const HELP: &str = "\
@@ -77,10 +79,10 @@ pub struct Args {
     /// `2026-11-21T10:00:00Z` or `1h` (an hour ago). With --window it applies only if the group is
     /// new, and the default is `latest`.
     #[arg(long, value_parser = start)]
-    from: Option<Start>,
+    from: Option<StartArg>,
     /// Leave out the records that arrived at or after this time.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "window")]
-    to: Option<Timestamp>,
+    to: Option<Moment>,
     /// If no majority responds, query what one node has instead of failing.
     #[arg(long, conflicts_with = "window")]
     allow_stale: bool,
@@ -143,17 +145,13 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn start(text: &str) -> Result<Start, String> {
-    match text.to_ascii_lowercase().replace('_', "-").as_str() {
-        "trim-horizon" => Ok(Start::TrimHorizon),
-        "latest" => Ok(Start::Latest),
-        _ => time(text).map(Start::Timestamp).map_err(|it| it + ", or trim-horizon or latest"),
-    }
+fn start(text: &str) -> Result<StartArg, String> {
+    let start = text.parse().ok().filter(|start: &StartArg| !start.is_in_one_shard());
+    start.ok_or_else(|| format!("{EXPECTED_TIME}, or trim-horizon or latest"))
 }
 
-fn time(text: &str) -> Result<Timestamp, String> {
-    let expected = "expected a time such as 2026-11-21T10:00:00Z or 1h";
-    when::parse(text, when::now()).ok_or_else(|| expected.to_owned())
+fn time(text: &str) -> Result<Moment, &'static str> {
+    Moment::parse(text).ok_or(EXPECTED_TIME)
 }
 
 /// Prints a notice, which may quote a record, to standard error.

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish};
-use tristream_cli::{screen, when};
-use tristream_client::Start;
-use tristream_proto::domain::{HashKeyRange, StoredRecord};
+use tristream_cli::endpoints::explain;
+use tristream_cli::{StartArg, screen, when};
+use tristream_client::{Client, Start};
+use tristream_proto::domain::{HashKeyRange, StoredRecord, Timestamp};
 
 use crate::columns::Columns;
 use crate::duckdb::DuckDb;
@@ -18,22 +19,22 @@ use crate::spool::{Spool, WrongShard};
 use crate::{Args, notice};
 
 pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
-    let from = args.from.unwrap_or(Start::TrimHorizon);
-    let end = args.to.unwrap_or_else(|| when::now().after(OVERRUN));
-    match from {
-        Start::Latest => bail!("--from latest needs --window: specify a time, such as --from 1h"),
-        Start::Timestamp(time) => ensure!(time < end, "--from must be before --to, or before now"),
-        _ => {}
-    }
+    ensure!(
+        args.from != Some(StartArg::Fixed(Start::Latest)),
+        "--from latest needs --window: specify a time, such as --from 1h"
+    );
 
+    let client = args.endpoints.client()?;
     let patience = Patience::new(&args.endpoints, false);
-    let mut source = Remote::open(args.endpoints.client()?, &args.stream, patience).await?;
+    let mut source = Remote::open(client.clone(), &args.stream, patience).await?;
     source.allows_stale = args.allow_stale;
+    let (from, to) = bounds(args, &client).await?;
+
     let mut shards = Shards::new(&source.stream.map, BTreeMap::new(), from);
     let wrong_shard = args.wrong_shard.unwrap_or(WrongShard::Skip);
     let mut spool = Spool::new(Columns::new(&args.query, &args.column), wrong_shard)?;
     let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    read_all(&mut source, &mut shards, Limit::Tip(args.to), &mut Progress(&mut spool, bar)).await?;
+    read_all(&mut source, &mut shards, Limit::Tip(to), &mut Progress(&mut spool, bar)).await?;
 
     let skipped = spool.skipped;
     ensure!(
@@ -51,6 +52,27 @@ pub(crate) async fn run(args: &Args, duckdb: DuckDb) -> anyhow::Result<()> {
     let outcome = print(args, &duckdb, &mut spool).await;
     spool.notices().into_iter().for_each(notice);
     outcome
+}
+
+/// Where the range begins and ends, by the cluster's time.
+async fn bounds(args: &Args, client: &Client) -> anyhow::Result<(Start, Option<Timestamp>)> {
+    let from = args.from.unwrap_or(StartArg::Fixed(Start::TrimHorizon));
+    if from == StartArg::Fixed(Start::TrimHorizon) && args.to.is_none() {
+        return Ok((Start::TrimHorizon, None));
+    }
+
+    let now = when::cluster_now(client).await.map_err(|error| explain(error, &args.endpoints))?;
+    let from = match from {
+        StartArg::Fixed(start) => start,
+        StartArg::Ago(age) => Start::Timestamp(now.before(age)),
+    };
+    let to = args.to.map(|to| to.seen_at(now));
+
+    if let Start::Timestamp(time) = from {
+        let end = to.unwrap_or_else(|| now.after(OVERRUN));
+        ensure!(time < end, "--from must be before --to, or before now");
+    }
+    Ok((from, to))
 }
 
 async fn print(args: &Args, duckdb: &DuckDb, spool: &mut Spool) -> anyhow::Result<()> {

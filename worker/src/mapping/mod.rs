@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
 use tristream_cli::when;
-use tristream_client::domain::{CallId, Origin, PartitionKey, Record, StreamName};
+use tristream_client::domain::{CallId, Origin, PartitionKey, Record, StreamName, Timestamp};
 use tristream_client::{Aggregate, Batch, Client, UserRecord};
 use tristream_jobs::mapping::Rules;
 use tristream_jobs::prefix::{utc, uuid};
@@ -32,6 +32,8 @@ pub(crate) const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The work of a mapping.
 pub(crate) struct Handler {
+    /// Tells the cluster's time.
+    pub(crate) client: Client,
     pub(crate) function: Arc<Function>,
     pub(crate) source: Source,
     pub(crate) rules: Rules,
@@ -85,6 +87,19 @@ impl Handler {
         counts
     }
 
+    /// The records that are too old, and the rest. Their times are those of the nodes, so the
+    /// cluster must confirm what this machine's clock says.
+    async fn without_old<'a>(&self, chunk: Chunk<'a>) -> (Chunk<'a>, Chunk<'a>) {
+        let (old, rest) = chunk.clone().without_old(&self.rules, when::now());
+        if old.records.is_empty() {
+            return (old, rest);
+        }
+
+        // While the time is unknown, no record is old.
+        let now = when::cluster_now(&self.client).await.unwrap_or(Timestamp(0));
+        chunk.without_old(&self.rules, now)
+    }
+
     async fn run_lane(
         &self,
         batch: &Batch,
@@ -102,7 +117,7 @@ impl Handler {
         let mut doubt = Doubt::default();
 
         while let Some(chunk) = chunks.pop() {
-            let (old, chunk) = chunk.without_old(&self.rules, when::now());
+            let (old, chunk) = self.without_old(chunk).await;
             if !old.records.is_empty() {
                 self.give_up(batch, &old, event::TOO_OLD, turn, &mut counts).await;
                 doubt = Doubt::default();

@@ -4,6 +4,7 @@
 //! test has a cluster and a directory of its own.
 
 mod advice;
+mod ages;
 mod aws_cli_seeds;
 mod bench;
 mod blocked_output;
@@ -26,11 +27,11 @@ mod histories;
 mod kill_all;
 mod lag;
 mod memory;
+mod node_processes;
 mod operations;
 mod orderly_stop;
 mod placement;
 #[cfg(target_os = "linux")]
-mod rebuilt_binary;
 mod repeated_calls;
 mod replaced_files;
 mod replacement;

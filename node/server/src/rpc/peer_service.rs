@@ -221,7 +221,8 @@ impl Peer for PeerService {
         let impairment =
             self.handles().map_or(Some("is still starting"), |it| it.router.impairment());
         let impairment = impairment.unwrap_or_default().to_owned();
-        Ok(Response::new(wire::ProbeResponse { impairment, padding, ..response }))
+        let now_ms = self.handles().map_or(0, |it| it.router.now().0);
+        Ok(Response::new(wire::ProbeResponse { impairment, padding, now_ms, ..response }))
     }
 
     async fn get_posture(

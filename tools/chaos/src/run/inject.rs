@@ -112,14 +112,13 @@ impl Run<'_> {
         }
 
         sleep_until(begins).await;
-        let at_ms = self.now_ms();
         let what = what.to_owned();
         let id = self.observed.notes.borrow().len().to_string();
         let zones: Vec<String> = parts.iter().map(|part| part.node.name.clone()).collect();
         let effect = fault.effect();
         let hurt = zones.clone();
         let begins = Note::FaultBegins { id: id.clone(), kind: effect, zones, what: what.clone() };
-        self.note(format!("begins: {what}"), begins);
+        let at_ms = self.note(format!("begins: {what}"), begins);
         self.say(&what);
 
         let is_everywhere = accepted.len() == self.cluster.nodes.len();
@@ -342,12 +341,14 @@ impl Run<'_> {
         Some(took_ms)
     }
 
-    fn note(&self, what: String, note: Note) {
+    /// Returns the time of the note, which every output then gives to its event.
+    fn note(&self, what: String, note: Note) -> u64 {
         with(&self.observed.history, |history| {
             let after = history.facts().len();
             let at = history.age();
             self.observed.notes.borrow_mut().push(FaultNote { after, at, what });
-            history.note(note);
-        });
+            history.note_at(at, note);
+            at.as_millis() as u64
+        })
     }
 }

@@ -11,7 +11,7 @@ use anyhow::{anyhow, bail};
 use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tristream_client::{Batch, Client, Commit, Error, Gap, GroupOptions, Start};
+use tristream_client::{Batch, Client, Commit, Error, Gap, GroupOptions};
 use tristream_proto::domain::Retry;
 
 use super::caught_up::Backlog;
@@ -26,7 +26,7 @@ use crate::stop_signals::StopSignals;
 const STOP_TIME: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Result<ExitCode> {
-    if matches!(args.from.0, Start::At(_) | Start::After(_)) {
+    if args.from.is_in_one_shard() {
         bail!("--group reads all shards, so --from must be latest, trim-horizon or a time");
     }
 
@@ -36,7 +36,7 @@ pub(super) async fn run(client: &Client, args: &Args, name: &str) -> anyhow::Res
     };
 
     let mut options = GroupOptions::default();
-    options.start = args.from.0;
+    options.start = args.from.resolve(client).await.map_err(explain)?;
     options.member_name = format!("tail-{}", std::process::id());
     let mut member = client.group_with(&args.stream, name, options).await.map_err(explain)?;
 

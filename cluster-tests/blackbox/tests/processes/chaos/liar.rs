@@ -13,8 +13,9 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// A false lag is told for this long, so that it meets the reader whose lag is judged.
 const FALSE_LAG_TIME: Duration = Duration::from_secs(2);
@@ -49,6 +50,10 @@ struct State {
     /// Whether the next record that is acknowledged becomes the victim.
     seeks_victim: bool,
     first_told: Option<Instant>,
+    /// How long the next put is held up.
+    put_delay: Duration,
+    /// Is told when the next request for the list of faults arrives, which gets no response.
+    drops_listing: Option<oneshot::Sender<()>>,
 }
 
 pub(super) struct Liar {
@@ -85,6 +90,17 @@ impl Liar {
         self.state.lock().lie = Some(lie);
     }
 
+    pub(super) fn delay_a_put(&self, delay: Duration) {
+        self.state.lock().put_delay = delay;
+    }
+
+    /// Returns when a request for the list of faults has arrived. It never gets a response.
+    pub(super) async fn drop_a_listing(&self) -> anyhow::Result<()> {
+        let (sender, arrived) = oneshot::channel();
+        self.state.lock().drops_listing = Some(sender);
+        Ok(arrived.await?)
+    }
+
     pub(super) fn has_told(&self) -> bool {
         self.state.lock().first_told.is_some()
     }
@@ -115,6 +131,18 @@ async fn relay(
     let target = head.headers.get("x-amz-target").and_then(|it| it.to_str().ok());
     let operation = target.and_then(|it| it.split_once('.')).unwrap_or_default().1.to_owned();
     let may_lie = matches!(&*operation, "PutRecords" | "GetRecords" | "ListShards");
+
+    if operation == "PutRecords" {
+        let delay = std::mem::take(&mut state.lock().put_delay);
+        sleep(delay).await;
+    }
+
+    let is_listing = head.uri.path() == "/admin/v1/faults";
+    let drops = state.lock().drops_listing.take_if(|_| is_listing);
+    if let Some(arrived) = drops {
+        let _ = arrived.send(());
+        return std::future::pending().await;
+    }
 
     let mut input = Value::Null;
     let mut swapped = None;

@@ -11,7 +11,7 @@ use tristream_blackbox::clusters::processes::{Cluster, Options};
 
 use super::command::{Running, tristream};
 use super::liar::{Liar, Lie};
-use super::verdicts::has_all;
+use super::verdicts::{has_all, mild};
 
 const SURVIVE: &str = "acked_records_survive";
 const CLUSTER: &str = "--enable-faults --no-worker --endpoint-port 0";
@@ -78,7 +78,7 @@ async fn is_always_found(lie: Lie, expected: Expected) -> anyhow::Result<()> {
 }
 
 /// A cluster with these further flags, whose node az-b is behind a liar.
-async fn start(flags: &str) -> anyhow::Result<(Cluster, Liar)> {
+pub(super) async fn start(flags: &str) -> anyhow::Result<(Cluster, Liar)> {
     let flags = CLUSTER.split(' ').chain(flags.split_whitespace());
     let up_arguments = flags.map(str::to_owned).collect();
     let mut cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
@@ -162,5 +162,28 @@ fn check(
     let (_, damage) = entry.split_once(r#""damage":"#).context("no damage")?;
     let count = if *promise == SURVIVE { *lost } else { failed };
     ensure!(damage.starts_with(&format!("\"{count} ")), "{damage:.80} instead of {count}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run lies"]
+async fn a_cluster_that_is_slow_without_faults_breaks_no_promise_about_time() -> anyhow::Result<()>
+{
+    const SLOW: Duration = Duration::from_secs(4);
+
+    let (cluster, liar) = Box::pin(start("")).await?;
+    std::fs::write(cluster.data_dir().join("script.json"), mild(6_000).to_string())?;
+    let line = "chaos --scenario script.json --recover-within 3s";
+
+    for (is_starved, verdict) in [(true, "OVERLOADED: a put took"), (false, "FAILED")] {
+        liar.delay_a_put(if is_starved { SLOW } else { Duration::ZERO });
+        let mut chaos = Running::start(tristream(&cluster, line))?;
+        chaos.until("delayed").await?;
+        liar.delay_a_put(SLOW);
+
+        let out = chaos.finish(if is_starved { 3 } else { 1 }).await?;
+        has_all(&out, &[verdict])?;
+        ensure!(out.contains("BROKEN") != is_starved, "{out}");
+    }
     Ok(())
 }

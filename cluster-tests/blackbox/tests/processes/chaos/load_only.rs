@@ -3,11 +3,12 @@
 use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
-use tokio::time::{Duration, sleep};
+use tokio::time::{Duration, Instant, sleep};
 use tristream_blackbox::clusters::processes::{Cluster, ZONES};
 
 use super::command::{Running, has_only_the_users_stream, run, start, tristream};
 use super::endpoint::Endpoint;
+use super::lies;
 use super::verdicts::has_all;
 
 async fn under_load(cluster: &Cluster, flags: &str) -> anyhow::Result<Running> {
@@ -103,4 +104,34 @@ async fn a_slow_period_and_a_dead_endpoint_get_rows_and_the_cluster_no_blame() -
     ensure!(row("endpoint")?["wait_ms"].as_u64() > Some(15_000), "{out}");
     ensure!(row("endpoint")?["failed_calls"].as_u64() > Some(0), "{out}");
     has_all(&result["costs"].to_string(), &["slow period", "the endpoint"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_node_that_falls_silent_within_a_probe_gets_its_row_on_time() -> anyhow::Result<()> {
+    let (cluster, liar) = Box::pin(lies::start("")).await?;
+    let mut chaos = Running::start(tristream(&cluster, "chaos --load-only --json"))?;
+    let line = chaos.until("cause your faults now").await?;
+    let told = Instant::now();
+    let told_seconds: f64 = line.split_whitespace().next().context("no time")?.parse()?;
+
+    // The health check of that probe gets its response first.
+    sleep(Duration::from_secs(3)).await;
+    liar.drop_a_listing().await?;
+    sleep(Duration::from_millis(100)).await;
+    cluster.pause("az-b")?;
+    let paused_seconds = told_seconds + told.elapsed().as_secs_f64();
+
+    chaos.until("az-b: the node does not respond").await?;
+    cluster.resume("az-b")?;
+    chaos.until("az-b is back").await?;
+    chaos.signal(Signal::INT)?;
+
+    let out = chaos.finish(0).await?;
+    let result: Value = serde_json::from_str(&out)?;
+    let rows = result["foreign_faults"].as_array().context("no rows")?;
+    let row = rows.iter().rfind(|it| it["node"] == "az-b").context(out.clone())?;
+    let late_seconds = row["at_ms"].as_f64().context("no time")? / 1e3 - paused_seconds;
+    ensure!(late_seconds < 1.0, "the row begins {late_seconds:.1} s late: {out}");
+    Ok(())
 }

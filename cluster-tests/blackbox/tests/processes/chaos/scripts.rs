@@ -85,6 +85,25 @@ async fn splits_at_the_same_time_each_take_a_shard_of_their_own() -> anyhow::Res
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_fault_has_the_same_time_in_the_recording_and_the_result() -> anyhow::Result<()> {
+    let cluster = start_with_endpoint("", mild(500)).await?;
+    let line = "chaos --scenario script.json --history run.jsonl --json";
+    let result: Value = serde_json::from_str(&run(&cluster, line, 0).await?[0])?;
+
+    // The page counts from the first line of the recording.
+    let recording = std::fs::read_to_string(cluster.data_dir().join("run.jsonl"))?;
+    let lines: Vec<Value> = recording.lines().flat_map(serde_json::from_str).collect();
+    let first_ms = lines.iter().filter_map(|line| line["at_ms"].as_u64()).min();
+    let fault = lines.iter().find(|line| line["note"] == "fault_begins");
+    let fault_ms = fault.and_then(|line| Some(line["at_ms"].as_u64()? - first_ms?));
+
+    let event = &result["events"][0];
+    ensure!(fault_ms.is_some() && event["at_ms"].as_u64() == fault_ms, "{fault_ms:?}: {event}");
+    Ok(())
+}
+
 const WATCH_PAIR: &str = "chaos --faults-only --watch pair --scenario script.json --allow-reshard";
 
 /// Makes `pair`, with two shards, the only stream. The target `leader` leads its second shard: of

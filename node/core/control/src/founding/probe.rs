@@ -121,6 +121,7 @@ impl ProbeResponder {
             is_duplicate: false,
             padding: Default::default(),
             impairment: String::new(),
+            now_ms: 0,
             holds_data: holds_data && founding.is_none(),
             is_restored: founding.is_some_and(|f| f.is_restored),
             name: self.address.as_ref().map(|it| it.name.clone()).unwrap_or_default(),
