@@ -142,7 +142,7 @@ async fn execute(client: &Client, command: Command) -> anyhow::Result<()> {
             Ok(())
         }
         Command::Seek { group, to, shard, json } => {
-            let to = to.resolve(&client).await?;
+            let to = to.resolve(client).await?;
             let moved = patiently(client.seek_group(&group.into(), shard, to)).await?;
             screen::say(format!("moved {}", show::several(moved.shards.len(), "checkpoint")));
             if moved.kind == "kcl" {
