@@ -64,6 +64,8 @@ def put_all(numbers: list[int]) -> None:
         failed = put(numbers)
     while failed:
         failed = put(failed)
+    if MISTAKE == "silent-copies" and numbers[0] == 1:
+        kinesis.put_record(StreamName=STREAM, PartitionKey="1", Data="1")
 
 
 def batches(size: int) -> Iterator[list[int]]:

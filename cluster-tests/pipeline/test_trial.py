@@ -89,7 +89,7 @@ def test_each_mistake_is_found_and_a_correct_program_passes(tmp_path):
         variant, seed = case
         mistake = variant.split("/")[0]
         flags = ["--seed", seed, *programs(APPLICANT, variant)]
-        if mistake in ("none", "repeat_after_restart"):
+        if mistake in ("none", "repeat_after_restart", "processed_twice"):
             flags.append("--exactly-once")
         if mistake == "not_reached":
             flags.append("--patience=30s")
@@ -101,7 +101,7 @@ def test_each_mistake_is_found_and_a_correct_program_passes(tmp_path):
 
         if mistake == "none":
             assert status == 0, (seed, result)
-            assert set(statuses(result).values()) == {"tested"}, (seed, result)
+            assert {statuses(result)[name] for name in MISTAKES} == {"tested"}, (seed, result)
         else:
             assert (status, mistake in found(result)) == (1, True), (variant, seed, result)
 
@@ -147,6 +147,19 @@ def test_a_repeat_after_a_restart_is_allowed_by_default(own):
     assert (status, statuses(result)["repeat_after_restart"]) == (0, "allowed"), result
 
 
+def test_a_consumer_may_return_to_its_checkpoint_after_an_error(own):
+    status, result = trial(own, *programs(APPLICANT, "processed_twice"))
+    assert (status, statuses(result)["processed_twice"]) == (0, "allowed"), result
+
+
+def test_copies_that_the_lines_do_not_show_are_explained_by_the_calls(own):
+    status, result = trial(own, f"--producer={APPLICANT} producer silent-copies")
+    rulings = {case["promise"]: case["ruling"] for case in result["promises"]}
+    assert (status, rulings["nothing_stored_twice"]) == (0, "held"), result
+    assert result["foreign"] > 0
+    assert "--all-puts" not in json.dumps(result)
+
+
 def test_several_consumers_that_do_not_share_the_work_are_judged_apart(own):
     consumer = f'mkdir -p "$TRISTREAM_BY"; TRISTREAM_STATE=$TRISTREAM_BY {APPLICANT} consumer'
     flags = [f"--producer={APPLICANT} producer", f"--consumer={consumer}", "--consumers=2"]
@@ -182,9 +195,10 @@ def test_a_program_that_ends_or_writes_nonsense_does_not_pass(own):
     for flags, expected, words in [
         ([producer, "--consumer=echo no database >&2; exit 7"], 1, "no database"),
         ([producer, "--consumer=sleep 100", "--patience=3s"], 1, "--patience"),
-        (["--producer=sleep 100", "--patience=1s"], 1, "no `ok`"),
+        (["--producer=sleep 100", "--patience=1s"], 1, "stored no new record"),
         ([f"--producer={OK_WITHOUT_SHARD}; sleep 100"], 2, "ErrorCode"),
-        (["--producer=true"], 3, "must run until it is stopped"),
+        ([producer, "--consumer=true"], 3, "must run until it is stopped"),
+        (["--producer=true"], 3, "without a put"),
         (['--producer=echo nonsense >> "$TRISTREAM_HISTORY"; sleep 100'], 2, "producer.jsonl:1"),
     ]:
         status, result = trial(own, *flags)

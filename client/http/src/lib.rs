@@ -220,10 +220,14 @@ impl Connection {
         limits.in_time(self.response(head, body)).await
     }
 
-    async fn response(&mut self, head: Builder, body: Bytes) -> anyhow::Result<Response<Incoming>> {
-        let request = Request::from_parts(addressed(head, &self.address)?, Full::new(body));
+    /// Sends another client's request as it is. That client limits the wait.
+    pub async fn forward(&mut self, request: Request<Bytes>) -> anyhow::Result<Response<Incoming>> {
         self.sender.ready().await?;
-        Ok(self.sender.send_request(request).await?)
+        Ok(self.sender.send_request(request.map(Full::new)).await?)
+    }
+
+    async fn response(&mut self, head: Builder, body: Bytes) -> anyhow::Result<Response<Incoming>> {
+        self.forward(Request::from_parts(addressed(head, &self.address)?, body)).await
     }
 }
 

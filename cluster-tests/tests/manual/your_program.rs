@@ -13,7 +13,7 @@ use super::running::{run, script_of};
 
 /// Returns the output and the report.
 async fn trial(level: &str, edit: fn(String) -> String) -> anyhow::Result<(String, String)> {
-    let page = pages().into_iter().find(|page| page.path.ends_with("your-program.md"));
+    let page = pages().into_iter().find(|page| page.path.ends_with("reference/lines.md"));
     let script = page.and_then(|page| script_of(&page, is_script)).context("no block to run")?;
     let port = ports::free(1, None)?;
     let flags =

@@ -6,3 +6,4 @@ FROM python:3.15-slim
 RUN pip install --no-cache-dir boto3
 COPY orders.py /app/
 COPY --from=tristream /usr/local/bin/tristream /usr/local/bin/
+USER 1000

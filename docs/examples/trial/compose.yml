@@ -7,6 +7,8 @@ services:
       args: { TRISTREAM_IMAGE: "${TRISTREAM_IMAGE:-tristream:latest}" }
     profiles: [tools]
     init: true
+    # The trial reads the secrets and writes the reports as root. Your programs run as the user of --user.
+    user: root
     networks: [cluster]
     working_dir: /reports
     environment:
@@ -20,5 +22,6 @@ services:
     entrypoint:
       - tristream
       - trial
+      - --user=1000
       - --producer=python3 /app/orders.py producer
       - --consumer=python3 /app/orders.py consumer

@@ -21,7 +21,7 @@ pub struct Fault {
     /// The stream whose calls or records it affects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stream: Option<StreamName>,
-    /// The only shard whose iterators expire.
+    /// The only shard whose iterators expire, or whose pages are empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_index: Option<ShardId>,
     /// How long it lasts; by default a minute.
@@ -144,7 +144,7 @@ impl Fault {
             "fault" | "for_ms" => true,
             "after_ms" => self.fault.notice().is_some(),
             "stream" => self.fault.needs_stream(),
-            "shard_index" => self.fault == Kind::ExpiredIterator,
+            "shard_index" => matches!(self.fault, Kind::ExpiredIterator | Kind::EmptyPage),
             "az" | "direction" => spec.scope == Scope::Links,
             _ => spec.parameters.iter().any(|parameter| parameter.member == member),
         }
@@ -188,6 +188,8 @@ impl Fault {
         let delay_ms = self.delay_ms.unwrap_or_default();
         let longest_ms = self.longest_delay_ms();
         let calls = |which: &str, fate: &str| format!("{percent} % of {which} to {stream} {fate}");
+        let only = self.shard_index.map(|shard| format!(" for {shard}"));
+        let reads = format!("GetRecords calls{}", only.unwrap_or_default());
 
         match self.fault {
             Kind::Partition => format!("no message {way} {zones}"),
@@ -211,11 +213,7 @@ impl Fault {
             Kind::Throttle => calls("calls", "are throttled"),
             Kind::InternalError => calls("calls", "fail with an internal error"),
             Kind::Unavailable => calls("calls", "find the service unavailable"),
-            Kind::ExpiredIterator => {
-                let only = self.shard_index.map(|shard| format!(" for {shard}"));
-                let which = format!("GetRecords calls{}", only.unwrap_or_default());
-                calls(&which, "find their iterator expired")
-            }
+            Kind::ExpiredIterator => calls(&reads, "find their iterator expired"),
             Kind::PartialPut => calls("PutRecords calls", "fail in part"),
             Kind::LostResponse => calls("puts", "are stored, but get no response"),
             Kind::ArchiveOutage => "the archive is unreachable".to_owned(),
@@ -241,6 +239,11 @@ impl Fault {
                 format!("the clock runs {} ppm {pace}", ppm.unsigned_abs())
             }
             Kind::SlowResponse => calls("calls", &format!("take {delay_ms} ms longer")),
+            Kind::FailedRecords => calls("PutRecords calls", "fail in part with InternalFailure"),
+            Kind::EmptyPage => calls(&reads, "get an empty page"),
+            Kind::RecordsAtEnd => calls(&reads, "get a shard's end with its last records"),
+            Kind::PagedShards => calls("ListShards calls", "get only one shard"),
+            Kind::DoublePut => calls("puts", "are stored twice"),
         }
     }
 }

@@ -44,6 +44,11 @@ pub enum Kind {
     ClockJump,
     ClockDrift,
     SlowResponse,
+    FailedRecords,
+    EmptyPage,
+    RecordsAtEnd,
+    PagedShards,
+    DoublePut,
 }
 
 /// What a fault acts on.
@@ -102,6 +107,11 @@ impl Kind {
         Kind::PartialPut,
         Kind::LostResponse,
         Kind::SlowResponse,
+        Kind::FailedRecords,
+        Kind::EmptyPage,
+        Kind::RecordsAtEnd,
+        Kind::PagedShards,
+        Kind::DoublePut,
     ];
 
     /// Its name in the fault API and in metrics.
@@ -122,6 +132,11 @@ impl Kind {
     /// Whether it takes the writes that are not synced.
     pub fn cuts_power(self) -> bool {
         matches!(self, Kind::PowerLoss | Kind::TornWrite)
+    }
+
+    /// Whether it gives a response that a cluster promises never to give, although AWS may.
+    pub fn imitates_aws(self) -> bool {
+        matches!(self, Kind::EmptyPage | Kind::RecordsAtEnd | Kind::PagedShards | Kind::DoublePut)
     }
 
     /// Whether it names a stream.
@@ -366,6 +381,43 @@ impl Kind {
                 scope: Scope::Calls,
                 effect: Effect::Other,
                 parameters: &[DELAY, SHARE_OF_CALLS],
+            },
+            Kind::FailedRecords => Spec {
+                name: "failed_records",
+                summary: "Fail every second record of PutRecords calls with InternalFailure",
+                scope: Scope::Calls,
+                effect: Effect::Other,
+                parameters: &[SHARE_OF_CALLS],
+            },
+            Kind::EmptyPage => Spec {
+                name: "empty_page",
+                summary: "Give GetRecords calls no records although some follow, as AWS may",
+                scope: Scope::Calls,
+                effect: Effect::Other,
+                parameters: &[SHARE_OF_CALLS],
+            },
+            Kind::RecordsAtEnd => Spec {
+                name: "records_at_end",
+                summary: "End a closed shard in the same GetRecords response as its last records, \
+                          as AWS does",
+                scope: Scope::Calls,
+                effect: Effect::Other,
+                parameters: &[SHARE_OF_CALLS],
+            },
+            Kind::PagedShards => Spec {
+                name: "paged_shards",
+                summary: "List one shard in each response of ListShards. AWS also uses several \
+                          pages for a large stream",
+                scope: Scope::Calls,
+                effect: Effect::Other,
+                parameters: &[SHARE_OF_CALLS],
+            },
+            Kind::DoublePut => Spec {
+                name: "double_put",
+                summary: "Store the records of puts twice, as AWS does when an SDK retries",
+                scope: Scope::Calls,
+                effect: Effect::Other,
+                parameters: &[SHARE_OF_CALLS],
             },
         }
     }

@@ -208,6 +208,11 @@ impl Cluster {
         zones(&self.nodes).into_iter().flat_map(|zone| zone.iter().take(count)).collect()
     }
 
+    /// Where an application calls: the endpoint, or else a node.
+    pub(crate) fn entrance(&self) -> &Port {
+        self.endpoint.as_ref().unwrap_or(&self.nodes[0].port)
+    }
+
     pub(crate) fn peers(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.peer.clone()).collect()
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::value_parser;
 use tristream_cli::endpoints::Endpoints;
 use tristream_cli::stop_signals::StopSignals;
@@ -212,6 +212,12 @@ async fn test(arguments: &Arguments, suite: Option<&Suite<'_>>) -> anyhow::Resul
         None if arguments.faults.is_empty() => (Plan::Random, 1.0),
         None => (Plan::Chosen(arguments.faults.clone()), 1.0),
     };
+    if let Some(kind) = plan.named_kinds().into_iter().find(|kind| kind.imitates_aws()) {
+        bail!(
+            "{UNCHANGED}: the fault {kind} imitates AWS, and would break the cluster's promises \
+             (use it with `tristream fault` or `tristream trial`)"
+        );
+    }
     let minutes = arguments.minutes.unwrap_or(usual);
     let asked = arguments.load.asked().or(script.as_ref().map(|it| it.load).unwrap_or_default());
     let shape = Shape::of(asked, plan.needs_large_records()).context(UNCHANGED)?;

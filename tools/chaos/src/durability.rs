@@ -6,7 +6,6 @@
 
 mod chart;
 mod measure;
-mod temporary;
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -19,7 +18,7 @@ use tristream_cli::screen;
 use tristream_cli::stop_signals::StopSignals;
 use tristream_client::domain::Durability;
 
-use temporary::Temporary;
+use crate::temporary::Temporary;
 
 const HELP: &str = "\
 For each level and delay, the command starts a temporary cluster on free ports, times single puts,
@@ -115,7 +114,8 @@ async fn measure_all(arguments: &Arguments, rows: &mut Vec<Row>) -> anyhow::Resu
         for &level in levels {
             let name = format!("{level}, zones {delay_ms} ms apart");
             screen::say(format!("[{}/{count}] {name}", rows.len() + 1));
-            let mut cluster = Temporary::start(dir, level, delay_ms)?;
+            let flags = [format!("--durability={level}"), format!("--zone-delay-ms={delay_ms}")];
+            let mut cluster = Temporary::start(dir, &flags).context("see --dir")?;
             let peers = cluster.peers.clone();
             let row = tokio::select! {
                 biased;

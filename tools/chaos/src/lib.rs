@@ -11,6 +11,7 @@
 //! | part | modules |
 //! |---|---|
 //! | times, progress, and calls to the nodes | `span`, `progress`, `port`, `cluster`, `setup` |
+//! | processes that must not outlive this one | `guard`, `temporary` |
 //! | which fault comes when, and what is expected | `plan` |
 //! | producers and readers; the clients of iterators, tables and consumer groups | `load`, `workloads` |
 //! | injecting faults, and observing their effects | `run` |
@@ -24,6 +25,7 @@ mod cluster;
 mod command;
 mod durability;
 mod experiment;
+mod guard;
 pub mod load;
 mod output;
 mod plan;
@@ -34,6 +36,7 @@ pub mod report;
 mod run;
 mod setup;
 mod span;
+mod temporary;
 mod trial;
 mod verdict;
 pub mod verify;
@@ -67,6 +70,9 @@ pub enum Command {
     Report(report::Arguments),
     /// Measure the latency and the losses of each durability level, on temporary clusters.
     Durability(durability::Arguments),
+    /// Run a command for a trial.
+    #[command(hide = true)]
+    Guard(guard::Arguments),
 }
 
 impl Command {
@@ -80,6 +86,7 @@ impl Command {
                 Command::Verify(arguments) => verify::run(&arguments),
                 Command::Report(arguments) => report::run(&arguments).map(code),
                 Command::Durability(arguments) => Box::pin(durability::run(&arguments)).await,
+                Command::Guard(arguments) => guard::run(&arguments),
             };
             ended.unwrap_or_else(|error| {
                 screen::say(format!("{NAME}: {error:#}"));

@@ -1,136 +1,71 @@
-//! `tristream trial`: runs a user's producer and consumer, provokes their mistakes, and judges what
-//! they have recorded (docs/guides/your-program.md).
+//! `tristream trial`: runs a user's producer and consumer, provokes their mistakes, and judges
+//! their calls and their output (docs/guides/your-program.md).
 //!
 //! Invariants: no process of the programs outlives the command. A stream is deleted only if this
 //! trial has created it.
 //!
 //! | part | file |
 //! |---|---|
+//! | the flags; the user of the programs | `trial/arguments.rs`; `trial/user.rs` |
 //! | the directory of a trial, and the programs' variables | `trial/setting.rs` |
-//! | one program, with all of its processes | `trial/program.rs` |
-//! | follows the programs' files; counts their progress | `trial/journal.rs`; `trial/tally.rs` |
+//! | one program, with all of its processes; its standard output | `trial/program.rs`; `trial/terminal.rs` |
+//! | the trial's own producer; the command of `--output` | `trial/own_producer.rs`; `trial/output_command.rs` |
+//! | the endpoints that see the calls; what they have seen | `trial/witness.rs`; `trial/notebook.rs`, `trial/put_lines.rs` |
+//! | follows the programs; counts their progress | `trial/journal.rs`; `trial/tally.rs` |
 //! | the faults of calls | `trial/call_faults.rs` |
-//! | waits for the programs, pauses and kills them | `trial/stage.rs` |
-//! | the situations that expose mistakes | `trial/provocations.rs`, `trial/parents.rs` |
+//! | sets the programs up; waits for them | `trial/cast.rs`; `trial/stage.rs` |
+//! | the situations that expose mistakes | `trial/provocations.rs`, `trial/failed_puts.rs`, `trial/interruptions.rs`, `trial/parents.rs` |
 //! | reads the stream back, and gives the verdict | `trial/ruling.rs` |
 
+mod arguments;
 mod call_faults;
+mod cast;
+mod failed_puts;
+mod interruptions;
 mod journal;
+mod notebook;
+mod output_command;
+mod own_producer;
 mod parents;
 mod program;
 mod provocations;
+mod put_lines;
 mod ruling;
 mod setting;
 mod stage;
 mod tally;
+mod terminal;
+mod user;
+mod witness;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::value_parser;
 use tristream_checker::history::{Shared, with};
-use tristream_checker::recording::trial::{Kind, Terms};
-use tristream_cli::endpoints::Endpoints;
 use tristream_cli::stop_signals::StopSignals;
-use tristream_cli::{FaultToken, screen, when};
-use tristream_client::domain::StreamName;
+use tristream_cli::{endpoints, screen};
 use tristream_client::recording::{self, Note};
+use tristream_client::{Error, Options};
 
+pub(crate) use self::arguments::Arguments;
 use self::ruling::Ruling;
 use self::setting::Setting;
 use self::stage::{Stage, Stop};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, eventually};
 use crate::output::junit::Suite;
 use crate::output::print_error_as_json;
 use crate::plan::schedule::Plan;
+use crate::port::Port;
 use crate::recording::fault_log;
 use crate::run::outcome::Outcome;
 use crate::run::{Run, leaders};
 use crate::setup::{self, INTERRUPTED, UNCHANGED, hand_over};
-
-const HELP: &str = "\
-Each COMMAND is run by sh, until the trial stops it. It finds the stream in TRISTREAM_STREAM and the
-endpoint in AWS_ENDPOINT_URL, and appends the lines of docs/guides/your-program.md to the file in
-TRISTREAM_HISTORY. The cluster must run with faults enabled, and one of its nodes is killed for 3 s.
-
-The exit status is 0 if nothing was found, 1 after a mistake, a broken promise or the failure of a
-program, 2 if the trial could not begin or a line is bad, 3 if it could not be completed, and 130 if
-it was interrupted.
-
-Examples:
-  tristream trial --producer 'python3 orders.py producer' --consumer 'python3 orders.py consumer'
-  tristream trial --producer ./put --consumer ./work --consumers 2 --exactly-once
-  tristream trial --stream orders --history producer.jsonl --history consumer.jsonl";
+use crate::temporary::Temporary;
 
 /// Two, so that a merge may come before a split.
 const SHARDS: u32 = 2;
-
-/// Arguments of `tristream trial`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = HELP)]
-pub struct Arguments {
-    /// The program that puts records.
-    #[arg(long, value_name = "COMMAND", required_unless_present = "stream")]
-    producer: Option<String>,
-    /// The program that processes them. Without one, only the producer is tested.
-    #[arg(long, value_name = "COMMAND", requires = "producer")]
-    consumer: Option<String>,
-    /// Run the consumer so many times at once, up to 16.
-    #[arg(long, value_name = "N", default_value_t = 1, requires = "consumer")]
-    #[arg(value_parser = value_parser!(u8).range(1..=16))]
-    consumers: u8,
-    /// Test the programs that already use this stream, without killing them. It is split once and
-    /// merged once.
-    #[arg(long, value_name = "NAME", conflicts_with = "producer", requires = "history")]
-    stream: Option<StreamName>,
-    /// With --stream, a file to which those programs write their lines. Repeat the flag for each.
-    #[arg(long, value_name = "FILE", requires = "stream")]
-    history: Vec<PathBuf>,
-    /// Demand that no record is processed twice, even after a restart or an unknown outcome.
-    #[arg(long)]
-    exactly_once: bool,
-    /// Accept these mistakes, such as processed_twice.
-    #[arg(long, value_name = "MISTAKE", value_delimiter = ',')]
-    allow: Vec<Kind>,
-    /// Fail if a program makes no progress for this long.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = when::span)]
-    patience: Duration,
-    /// Determines the order of the provocations. By default a random one, which is printed.
-    #[arg(long)]
-    seed: Option<u64>,
-    /// The endpoint that the programs use. By default that of `tristream up`, or else a node.
-    #[arg(long, env = "TRISTREAM_URL", value_name = "URL")]
-    url: Option<String>,
-    /// Write JUnit XML to this file, with a test case for each mistake and promise.
-    #[arg(long, value_name = "FILE")]
-    junit: Option<PathBuf>,
-    /// Print the result, or the error, as one JSON object.
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    token: FaultToken,
-    #[command(flatten)]
-    endpoints: Endpoints,
-}
-
-impl Arguments {
-    fn terms(&self) -> Terms {
-        Terms {
-            all_processed: self.consumer.is_some() || self.stream.is_some(),
-            is_at_least_once: !self.exactly_once,
-            allowed: self.allow.clone(),
-            ..Terms::default()
-        }
-    }
-
-    /// A report is made to be shared, and the user's commands may hold secrets.
-    fn command(&self, seed: u64) -> String {
-        let contract = if self.exactly_once { " --exactly-once" } else { "" };
-        format!("tristream trial --seed {seed}{contract} …")
-    }
-}
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let ended = test_with_junit(arguments).await;
@@ -151,29 +86,54 @@ async fn test_with_junit(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 }
 
 async fn test(arguments: &Arguments, suite: Option<&Suite<'_>>) -> anyhow::Result<ExitCode> {
+    arguments.check().context(UNCHANGED)?;
     let mut signals = StopSignals::listen()?;
-    screen::say("checking that the cluster is healthy and accepts faults");
+    if !arguments.up {
+        screen::say("checking that the cluster is healthy and accepts faults");
+        return test_on(connect(arguments), arguments, suite, &mut signals).await;
+    }
+
+    screen::say("starting a temporary cluster");
+    let flags = Vec::from_iter(arguments.region.iter().map(|region| format!("--region={region}")));
+    let mut temporary = Temporary::start(&std::env::temp_dir(), &flags)?;
+    let status = test_on(connect_to(&mut temporary), arguments, suite, &mut signals).await;
+    temporary.stop().await;
+    status
+}
+
+async fn test_on(
+    cluster: impl Future<Output = anyhow::Result<Cluster>>,
+    arguments: &Arguments,
+    suite: Option<&Suite<'_>>,
+    signals: &mut StopSignals,
+) -> anyhow::Result<ExitCode> {
     let cluster = tokio::select! {
-        cluster = connect(arguments) => cluster.context(UNCHANGED)?,
+        cluster = Box::pin(cluster) => cluster.context(UNCHANGED)?,
         () = signals.next() => return Ok(INTERRUPTED.into()),
     };
 
     let seed = arguments.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let name = format!("trial-{seed}-{:08x}", rand::random::<u32>());
     let stream = arguments.stream.clone().map_or_else(|| name.parse(), Ok)?;
-    let setting = Setting::new(&name, stream).context(UNCHANGED)?;
+    let setting = Setting::new(&name, stream, arguments.user.clone()).context(UNCHANGED)?;
     let stream = &setting.stream;
 
-    let is_own = arguments.stream.is_none();
+    let is_own = match cluster.client.describe_stream(stream).await {
+        Err(Error::StreamNotFound(_)) if arguments.history.is_empty() => true,
+        found => {
+            found.map(|_| false).with_context(|| format!("cannot test the stream {stream}"))?
+        }
+    };
     if is_own {
         let created = cluster.client.create_stream(stream, Some(SHARDS)).await;
         created.with_context(|| format!("cannot create the stream {stream}"))?;
     }
     screen::say(format!("stream {stream}, seed {seed}, files in {}", setting.dir.display()));
 
-    let ruling = Box::pin(rule(arguments, &cluster, &setting, seed, &mut signals)).await;
+    let ruling = Box::pin(rule(arguments, &cluster, &setting, seed, signals)).await;
     let is_evidence = matches!(&ruling, Ok(Some(ruling)) if ruling.blames_cluster());
-    if is_own && (is_evidence || cluster.client.delete_stream(stream).await.is_err()) {
+    let must_delete = is_own && !arguments.up;
+    if must_delete && (is_evidence || cluster.client.delete_stream(stream).await.is_err()) {
         screen::say(format!("the stream remains: see `tristream stream delete {stream}`"));
     }
 
@@ -187,18 +147,29 @@ async fn test(arguments: &Arguments, suite: Option<&Suite<'_>>) -> anyhow::Resul
 }
 
 async fn connect(arguments: &Arguments) -> anyhow::Result<Cluster> {
-    let Arguments { endpoints, token, url, stream, history, .. } = arguments;
+    let Arguments { endpoints, token, url, history, .. } = arguments;
     let mut cluster = setup::connect(endpoints, token, true).await?;
     setup::find_endpoint(url.as_deref(), endpoints, &mut cluster).await?;
 
-    if let Some(stream) = stream {
-        let described = cluster.client.describe_stream(stream).await;
-        described.with_context(|| format!("cannot test the stream {stream}"))?;
-    }
     for path in history {
         path.metadata().with_context(|| format!("cannot read {}", path.display()))?;
     }
     Ok(cluster)
+}
+
+async fn connect_to(temporary: &mut Temporary) -> anyhow::Result<Cluster> {
+    let client = endpoints::connect(&temporary.peers, Options::default(), None)?;
+    let endpoint = Port::from(&temporary.endpoint);
+    let connected = eventually(async || {
+        let mut cluster = Cluster::connect(client.clone(), None).await?;
+        cluster.use_endpoint(endpoint.clone()).await?;
+        Ok(cluster)
+    });
+
+    tokio::select! {
+        cluster = Box::pin(connected) => cluster,
+        error = temporary.failure() => Err(error),
+    }
 }
 
 /// Returns `None` if a signal has ended the trial.
@@ -224,17 +195,7 @@ async fn rule(
     with(&run.observed.history, |history| history.note(Note::Run(head)));
 
     cluster.wait_active(stream).await?;
-    let mut stage = Stage::new(&run, stream, arguments.patience);
-    let variables = setting.variables(cluster).await?;
-    for path in &arguments.history {
-        stage.follow(path, setting)?;
-    }
-    if let Some(command) = &arguments.producer {
-        stage.add_producer(command, setting, &variables)?;
-    }
-    if let Some(command) = &arguments.consumer {
-        stage.add_consumers(command, arguments.consumers, setting, &variables)?;
-    }
+    let mut stage = Box::pin(cast::stage(&run, arguments, setting)).await?;
 
     let tested = async {
         let stop = provoke(&run, &mut stage, setting).await?;
@@ -246,7 +207,7 @@ async fn rule(
     };
 
     stage.faults.heal().await;
-    stage.stop_all().await;
+    stage.stop_all().await?;
     ruling
 }
 
@@ -265,6 +226,11 @@ async fn provoke(
             provoked = Box::pin(stage.provoke_all()) => provoked.err(),
             Err(error) = Box::pin(aim) => Some(error.into()),
         };
+
+        // Without the fault, a consumer might yet find the records that it has missed.
+        if matches!(stop, Some(Stop::Unread(_))) {
+            stop = stage.stop_consumers().await.err().map(Stop::from).or(stop.take());
+        }
         stage.faults.heal().await;
         Outcome::default()
     };

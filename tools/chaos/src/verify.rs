@@ -28,7 +28,7 @@ A recording is made with `tristream put STREAM ... --history FILE` and read back
 `tristream tail STREAM --from trim-horizon --no-follow --history FILE`; one file may hold both, \
 and several runs. The order of events within a file is reliable; clocks of different files are \
 compared only to tell whether a reader began after an acknowledgement, and to order the work of a \
-group. Your own program can write a recording too: see docs/guides/your-program.md. The exit status \
+group. Your own program can write a recording too: see docs/reference/lines.md. The exit status \
 is 0 if nothing is wrong, 1 after a broken promise or a mistake of the application, 2 if the files \
 are not recordings of one stream, and 3 if a program stopped before it had finished or a \
 recording is cut off.";

@@ -56,6 +56,8 @@ pub struct Recording {
     pub torn: usize,
     /// The name of the stream.
     pub stream: String,
+    /// Set by `tristream trial`, which has witnessed the programs.
+    pub testimony: Option<trial::testimony::Testimony>,
 }
 
 /// One run of one program.

@@ -174,7 +174,7 @@ fn has_metric(exported: &str, name: &str) -> bool {
 }
 
 async fn check_json_keys(cluster: &Cluster, directory: &Path) -> anyhow::Result<()> {
-    let guide = page("guides/your-program.md")?;
+    let guide = page("reference/lines.md")?;
     let recording = Vec::from_iter(guide.lines().filter(|line| line.starts_with(r#"{"at_ms""#)));
     fs::write(directory.join("trial.jsonl"), recording.join("\n") + "\n")?;
 

@@ -139,7 +139,7 @@ impl Subscriber<'_> {
 
 /// Takes the first message of an event stream from the buffer, once it is complete, and returns its
 /// payload.
-fn next_payload(buffer: &mut BytesMut) -> anyhow::Result<Option<BytesMut>> {
+pub(crate) fn next_payload(buffer: &mut BytesMut) -> anyhow::Result<Option<BytesMut>> {
     let Some(mut prelude) = buffer.get(..PRELUDE_BYTES) else { return Ok(None) };
     let length = prelude.get_u32() as usize;
     let headers = prelude.get_u32() as usize;

@@ -9,25 +9,27 @@ use serde_json::json;
 use tristream_checker::history::with;
 use tristream_client::domain::{ShardId, StreamName};
 use tristream_client::recording::Note;
-use tristream_faults::{Fault, Kind};
+use tristream_faults::{Fault, Kind, LAST_MAX};
 
 use crate::cluster::{Node, eventually};
 use crate::run::Run;
 
-/// Longer than any provocation keeps one.
-const LIFE: Duration = Duration::from_secs(90);
+/// Longer than a provocation keeps one, unless it waits for a consumer that is stuck.
+const LIFE: Duration = Duration::from_secs(150);
 
 pub(super) struct CallFaults<'a> {
     run: &'a Run<'a>,
     stream: &'a StreamName,
     count: usize,
+    /// That of the active fault in the report.
+    note_id: String,
     /// The ID of the active fault at each node.
     active: Vec<(&'a Node, u64)>,
 }
 
 impl<'a> CallFaults<'a> {
     pub(super) fn new(run: &'a Run<'a>, stream: &'a StreamName) -> CallFaults<'a> {
-        CallFaults { run, stream, count: 0, active: Vec::new() }
+        CallFaults { run, stream, count: 0, note_id: String::new(), active: Vec::new() }
     }
 
     /// It takes the place of the active one.
@@ -35,24 +37,43 @@ impl<'a> CallFaults<'a> {
         self.replace(Fault { share: Some(share), ..Fault::new(kind) }).await
     }
 
-    /// Keeps GetRecords from reading this shard. An SDK does not retry that error, so the consumer
-    /// is free to turn to other shards.
-    pub(super) async fn block(&mut self, shard: ShardId) -> anyhow::Result<()> {
-        self.replace(Fault { shard_index: Some(shard), ..Fault::new(Kind::ExpiredIterator) }).await
+    /// The same for all calls, and for as long as nodes allow.
+    pub(super) async fn inject_for_longest(&mut self, kind: Kind) -> anyhow::Result<()> {
+        self.replace(Fault { for_ms: Some(LAST_MAX.as_millis() as u64), ..Fault::new(kind) }).await
     }
 
-    async fn replace(&mut self, mut fault: Fault) -> anyhow::Result<()> {
-        self.heal().await;
+    /// Keeps GetRecords from reading this shard. An SDK retries neither an expired iterator nor an
+    /// empty page, so the consumer is free to turn to other shards.
+    pub(super) async fn block(&mut self, kind: Kind, shard: ShardId) -> anyhow::Result<()> {
+        self.replace(Fault { shard_index: Some(shard), ..Fault::new(kind) }).await
+    }
+
+    /// The active fault ends only after the new one has begun, so that no call slips through.
+    async fn replace(&mut self, fault: Fault) -> anyhow::Result<()> {
+        let earlier = std::mem::take(&mut self.active);
+        let earlier_id = std::mem::take(&mut self.note_id);
+        let begun = self.begin(fault).await;
+        self.end(earlier, earlier_id).await;
+        begun
+    }
+
+    async fn begin(&mut self, mut fault: Fault) -> anyhow::Result<()> {
         fault.stream = Some(self.stream.clone());
-        fault.for_ms = Some(LIFE.as_millis() as u64);
+        fault.for_ms.get_or_insert(LIFE.as_millis() as u64);
 
         let kind = fault.fault;
         let cluster = self.run.cluster;
         let what = fault.words();
         self.count += 1;
+        self.note_id = format!("{kind}#{}", self.count);
         self.run.say(&what);
         let zones = cluster.nodes.iter().map(|node| node.name.clone()).collect();
-        self.note(Note::FaultBegins { id: self.note_id(), kind: kind.spec().effect, zones, what });
+        self.note(Note::FaultBegins {
+            id: self.note_id.clone(),
+            kind: kind.spec().effect,
+            zones,
+            what,
+        });
 
         for node in &cluster.nodes {
             let id = eventually(async || {
@@ -78,20 +99,20 @@ impl<'a> CallFaults<'a> {
     }
 
     pub(super) async fn heal(&mut self) {
-        if self.active.is_empty() {
+        let active = std::mem::take(&mut self.active);
+        self.end(active, self.note_id.clone()).await;
+    }
+
+    async fn end(&self, active: Vec<(&Node, u64)>, note_id: String) {
+        if active.is_empty() {
             return;
         }
 
-        for (node, id) in &self.active {
+        for (node, id) in active {
             // A node that does not respond has lost the fault with its process, or lets it expire.
-            let _ = self.run.cluster.heal(node, *id).await;
+            let _ = self.run.cluster.heal(node, id).await;
         }
-        self.active.clear();
-        self.note(Note::FaultEnds { id: self.note_id() });
-    }
-
-    fn note_id(&self) -> String {
-        format!("calls-{}", self.count)
+        self.note(Note::FaultEnds { id: note_id });
     }
 
     fn note(&self, note: Note) {

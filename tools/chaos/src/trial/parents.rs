@@ -2,7 +2,8 @@
 //!
 //! The children get records while one parent has a backlog that the consumer cannot read. Only
 //! the merge restarts the consumer, which makes it list the shards. After the split it must find
-//! the children by itself.
+//! the children by itself. A consumer without lines then gets empty pages of the parent, and its
+//! last records together with its end.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use anyhow::Context;
 use tokio::time::Instant;
 use tristream_checker::history::Name;
 use tristream_client::domain::ShardId;
+use tristream_faults::Kind;
 
-use super::program::Program;
 use super::provocations::{HITS_PAUSE, SOME};
 use super::stage::{Stage, Stop};
 use super::tally::Tally;
@@ -49,19 +50,25 @@ impl Stage<'_> {
 
         let mut children = cluster.open_shards(self.stream).await?;
         children.retain(|shard| !open.contains(shard));
-        self.producer.iter().for_each(Program::pause);
-        self.faults.block(parent).await?;
-        self.consumers.iter().for_each(Program::resume);
-        self.tempt(&children).await?;
+        self.producer.set_paused(true);
+        self.faults.block(Kind::ExpiredIterator, parent).await?;
+        self.set_consumers_paused(false);
+        let mut polls = self.tempt(&children, BLOCK).await?;
 
         if action == Action::Merge && !self.consumers.is_empty() {
             for place in 0..self.consumers.len() {
-                self.restart_consumer(place)?;
+                self.kill_and_start(place).await?;
             }
-            self.tempt(&children).await?;
+            polls = self.tempt(&children, BLOCK).await?;
         }
 
-        self.faults.heal().await;
+        if polls && self.imitates_aws() {
+            self.faults.block(Kind::EmptyPage, parent).await?;
+            self.tempt(&children, BLOCK / 3).await?;
+            self.faults.inject(Kind::RecordsAtEnd, 1.0).await?;
+        } else {
+            self.faults.heal().await;
+        }
         self.catch_up().await
     }
 
@@ -69,13 +76,13 @@ impl Stage<'_> {
     /// be blamed for skipping the records that it was about to process.
     pub(super) async fn wait_for_parents(&mut self) -> Result<(), Stop> {
         while let left @ 1.. = self.tally().overtaken() {
-            self.producer.iter().for_each(Program::pause);
+            self.producer.set_paused(true);
             let has_advanced = self.within(RETURN_MAX, |tally| tally.overtaken() != left).await?;
             if !has_advanced {
                 break;
             }
         }
-        self.producer.iter().for_each(Program::resume);
+        self.producer.set_paused(false);
         Ok(())
     }
 
@@ -91,8 +98,8 @@ impl Stage<'_> {
     }
 
     /// Gives the consumers the time to turn to the children. A subscriber, which no fault blocks,
-    /// gets there through the parent.
-    async fn tempt(&mut self, children: &[ShardId]) -> Result<(), Stop> {
+    /// gets there through the parent. Returns whether they are still asking for the parent.
+    async fn tempt(&mut self, children: &[ShardId], time: Duration) -> Result<bool, Stop> {
         self.run.progress.begin("keeping the consumer from a parent shard");
         let children = Vec::from_iter(children.iter().map(name));
         let has_turned = |tally: &Tally| children.iter().any(|child| tally.has_processed(*child));
@@ -101,10 +108,11 @@ impl Stage<'_> {
         let end = Instant::now() + START_MAX;
         while self.faults.hits().await == hits && Instant::now() < end {
             if self.within(HITS_PAUSE, has_turned).await? {
-                return Ok(());
+                return Ok(false);
             }
         }
-        self.within(BLOCK, has_turned).await.map(drop)
+        let has_turned = self.within(time, has_turned).await?;
+        Ok(!has_turned && self.faults.hits().await > hits)
     }
 }
 

@@ -1,82 +1,97 @@
 //! One program of the user: a command with all the processes that it starts.
 //!
-//! Invariant: its process group ends when it is dropped, or when this process dies.
+//! Invariant: they all end when it is dropped, or when this process dies.
 
 use std::fs::File;
-use std::os::unix::process::CommandExt;
+use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
-use anyhow::Context;
-use rustix::process::{Pid, Signal, kill_process_group};
+use anyhow::{Context, ensure};
+use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
+use tristream_checker::recording::trial::testimony::End;
 use tristream_cli::screen;
 
-use super::setting::{Setting, Variables};
+use super::notebook::{Notebook, PRODUCER};
+use super::setting::{Launcher, Setting};
+use super::terminal::Terminal;
+use crate::guard::{Order, SIGNALED};
 
-/// Runs `$1`. A guard in the same group kills them all when standard input ends, whose other end
-/// only the trial holds.
-const GUARDED: &str = "exec 3<&0; ( (trap '' HUP TERM; read -r _ <&3; kill -KILL 0) & ); \
-                       exec sh -c \"$1\" </dev/null 3<&-";
-/// They would take precedence over the trial's key and endpoint, or spoil its signatures.
-const WITHHELD: [&str; 5] = [
-    "AWS_PROFILE",
-    "AWS_SESSION_TOKEN",
-    "AWS_SECURITY_TOKEN",
-    "AWS_ENDPOINT_URL_DYNAMODB",
-    "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS",
-];
 /// The time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(3);
-const POLL_PAUSE: Duration = Duration::from_millis(20);
+/// Processes that have not ended so long after SIGKILL are beyond the trial's reach.
+const KILL_MAX: Duration = Duration::from_secs(20);
+const POLL_PAUSE: Duration = Duration::from_millis(5);
 const LAST_LINES: usize = 8;
 
 pub(super) struct Program {
     pub(super) name: String,
+    /// Its number in the notebook.
+    number: usize,
+    notebook: Notebook,
     command: String,
-    variables: Variables,
+    launcher: Launcher,
     /// Its standard output and standard error.
     log: PathBuf,
     /// `None` while it does not run.
-    child: Option<Child>,
+    guard: Option<Child>,
+    terminal: Option<Terminal>,
+    pub(super) is_paused: bool,
 }
 
 impl Program {
     /// It does not run yet.
     pub(super) fn new(
-        name: String,
+        number: usize,
         command: &str,
+        mut launcher: Launcher,
         setting: &Setting,
-        shared: &Variables,
+        notebook: Notebook,
     ) -> anyhow::Result<Program> {
-        let mut variables = shared.clone();
-        variables.push(("TRISTREAM_BY", name.clone().into()));
-        variables.push(("TRISTREAM_HISTORY", std::path::absolute(setting.history(&name))?.into()));
+        let name = notebook.lock().name_of(number).to_string();
+        launcher.set("TRISTREAM_BY", &name);
+        launcher.set("TRISTREAM_HISTORY", std::path::absolute(setting.history(&name))?);
 
-        let log = setting.dir.join(format!("{name}.log"));
-        Ok(Program { name, command: command.to_owned(), variables, log, child: None })
+        Ok(Program {
+            log: setting.dir.join(format!("{name}.log")),
+            name,
+            number,
+            notebook,
+            command: command.to_owned(),
+            launcher,
+            guard: None,
+            terminal: None,
+            is_paused: false,
+        })
     }
 
     pub(super) fn start(&mut self) -> anyhow::Result<()> {
         let log = File::options().append(true).create(true).open(&self.log);
         let log = log.with_context(|| format!("cannot write {}", self.log.display()))?;
 
-        let mut command = Command::new("sh");
-        command.args(["-c", GUARDED, "sh", &self.command]).process_group(0);
-        command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
-        for name in WITHHELD {
-            command.env_remove(name);
+        let mut output = log.try_clone()?;
+        if self.number != PRODUCER {
+            let notebook = self.notebook.clone();
+            let terminal = Terminal::open(output, move |line| notebook.lock().add_printed(line));
+            let terminal = terminal.context("cannot open a terminal for the consumer's output")?;
+            output = terminal.device()?;
+            self.terminal = Some(terminal);
         }
-        command.envs(self.variables.iter().cloned());
 
-        self.child = Some(command.spawn().with_context(|| format!("cannot run {}", self.name))?);
+        self.notebook.lock().begin_run(self.number);
+        let guard = self.launcher.command(&self.command)?.stdout(output).stderr(log).spawn();
+        self.guard = Some(guard.with_context(|| format!("cannot run {}", self.name))?);
+        self.is_paused = false;
         Ok(())
     }
 
-    /// How it has ended by itself, if it has.
+    /// How it has ended by itself, if it has. That is told once.
     pub(super) fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.as_mut()?.try_wait().ok()?
+        let status = self.guard.as_mut()?.try_wait().ok()??;
+        self.finish(if status.success() { End::Exited } else { End::Failed });
+        Some(status)
     }
 
     /// The end of its output, indented.
@@ -90,45 +105,78 @@ impl Program {
         format!("{}:{}", self.log.display(), String::from_iter(last))
     }
 
-    pub(super) fn pause(&self) {
-        self.signal(Signal::STOP);
+    pub(super) fn set_paused(&mut self, is_paused: bool) {
+        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
+            self.order(if is_paused { Order::Pause } else { Order::Resume });
+        }
     }
 
-    pub(super) fn resume(&self) {
-        self.signal(Signal::CONT);
+    /// While its output is held, it is blocked at its next line.
+    pub(super) fn hold_output(&self, is_held: bool) {
+        if let Some(terminal) = &self.terminal {
+            terminal.set_held(is_held);
+        }
     }
 
-    /// Lets it shut down, and kills what is left.
-    pub(super) async fn stop(&mut self) {
-        self.signal(Signal::TERM);
-        self.resume();
+    /// Sends SIGTERM, and kills what is left after a while.
+    pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
+        if self.guard.is_none() {
+            return Ok(());
+        }
 
-        let end = Instant::now() + GRACE;
-        while self.child.is_some() && self.exit_status().is_none() && Instant::now() < end {
+        // The signal must arrive while it is still in the middle of its work.
+        self.order(Order::Terminate);
+        sleep(10 * POLL_PAUSE).await;
+        self.hold_output(false);
+
+        let Some(status) = self.wait(GRACE).await else { return self.kill().await };
+        let by_signal = [Signal::TERM, Signal::INT].map(|signal| SIGNALED + signal.as_raw());
+        self.finish(match status.code() {
+            Some(0) => End::ShutDown,
+            Some(code) if !by_signal.contains(&code) => End::Failed,
+            _ => End::Terminated,
+        });
+        Ok(())
+    }
+
+    /// Returns when every process has ended.
+    pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
+        let Some(guard) = &mut self.guard else { return Ok(()) };
+        guard.stdin = None;
+
+        let has_ended = self.wait(KILL_MAX).await.is_some();
+        ensure!(
+            has_ended,
+            "a process of {} survives SIGKILL, as one of another user does",
+            self.name
+        );
+        self.finish(End::Killed);
+        Ok(())
+    }
+
+    async fn wait(&mut self, limit: Duration) -> Option<ExitStatus> {
+        let end = Instant::now() + limit;
+        loop {
+            let status = self.guard.as_mut()?.try_wait().ok()?;
+            if status.is_some() || Instant::now() >= end {
+                return status;
+            }
             sleep(POLL_PAUSE).await;
         }
-        self.kill();
     }
 
-    pub(super) fn kill(&mut self) {
-        self.signal(Signal::KILL);
-        if let Some(mut child) = self.child.take() {
-            // An error means that it has already been waited for.
-            let _ = child.wait();
+    fn finish(&mut self, end: End) {
+        self.guard = None;
+        if let Some(terminal) = self.terminal.take() {
+            terminal.close();
         }
+        self.notebook.lock().end_run(self.number, end);
     }
 
-    /// The guard keeps the group alive, so its ID cannot have gone to another.
-    fn signal(&self, signal: Signal) {
-        if let Some(child) = &self.child {
-            // An error means that the program has killed its whole group.
-            let _ = kill_process_group(Pid::from_child(child), signal);
+    fn order(&mut self, order: Order) {
+        if let Some(orders) = self.guard.as_mut().and_then(|guard| guard.stdin.as_mut()) {
+            // An error means that the program has ended, which `exit_status` tells.
+            let _ = orders.write_all(&[order as u8]);
         }
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

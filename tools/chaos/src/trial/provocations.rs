@@ -1,7 +1,7 @@
 //! The situations in which applications make their mistakes, each brought about on purpose.
 //!
-//! Each waits for the programs' lines. Its limit applies where a correct program may never write
-//! the line, as with an SDK that retries forever. The checker decides what was tested.
+//! Each waits for the programs' progress. Its limit applies where a correct program may never show
+//! any, as with an SDK that retries forever. The checker decides what was tested.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use tokio::time::Instant;
+use tristream_checker::recording::trial::testimony;
 use tristream_cli::when;
 use tristream_faults::script::{Event, Target};
 use tristream_faults::{Fault, Kind};
 
 use super::program::Program;
-use super::stage::{Stage, Stop};
-use super::tally::Tally;
+use super::stage::{Producer, Stage, Stop};
 use crate::plan::fault::Action;
 
 /// The records that meet a fault.
@@ -23,36 +23,41 @@ pub(super) const SOME: u64 = 30;
 /// A consumer is held back until so many records wait, but not until it loses a KCL lease.
 const BACKLOG: u64 = 60;
 const HOLD_MAX: Duration = Duration::from_millis(2_500);
-/// An SDK gives up on a call within this time.
-const RETRIES_MAX: Duration = Duration::from_secs(30);
 /// A consumer that has not called GetRecords for this long does not poll.
 const POLL_MAX: Duration = Duration::from_secs(10);
 pub(super) const HITS_PAUSE: Duration = Duration::from_millis(50);
 const FAILOVER: Duration = Duration::from_secs(3);
-/// A consumer is killed after so many records of a backlog.
-const BEFORE_KILL: u64 = 5;
-/// A producer that has gone on for so many records has given up the earlier ones.
-const GIVEN_UP_AFTER: u64 = 150;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Provocation {
-    PartialFailures,
+    /// A fault of puts, which hits each call in part.
+    Partial(Kind),
     Throttling,
     LostResponses,
+    DoublePuts,
     ExpiredIterators,
+    EmptyPages,
     Split,
     Merge,
     Failover,
-    Kill,
+    /// A kill has one moment only, so there are several.
+    Kill(usize),
+    Shutdown,
+    LostLease,
+    PagedShards,
 }
 
-/// All of them, in the order of this seed. A kill has one moment only, so there are several.
+/// All of them, in the order of this seed.
 fn order(seed: u64) -> Vec<Provocation> {
     use Provocation::*;
 
-    let mut all = vec![PartialFailures, Throttling, LostResponses, ExpiredIterators, Failover];
-    all.extend([Split, Merge, Kill, Kill, Kill]);
+    let mut all = vec![Partial(Kind::PartialPut), Partial(Kind::FailedRecords), Throttling];
+    all.extend([LostResponses, DoublePuts, ExpiredIterators, EmptyPages, Failover, Split, Merge]);
+    all.extend([Kill(0), Kill(1), Kill(2), Shutdown, LostLease]);
     all.shuffle(&mut SmallRng::seed_from_u64(seed));
+
+    // A consumer that makes this mistake gets no further.
+    all.push(PagedShards);
     all
 }
 
@@ -62,23 +67,17 @@ impl Stage<'_> {
         self.begin().await?;
 
         for provocation in order(self.run.seed) {
-            self.run.progress.begin("waiting for the producer");
-            match provocation {
-                Provocation::PartialFailures => self.put_through(Kind::PartialPut, 1.0).await?,
-                Provocation::Throttling => {
-                    // An SDK's retries let concurrent calls overtake each other.
-                    self.put_through(Kind::Throttle, 0.25).await?;
-                    self.fail_a_put(Kind::Throttle).await?;
-                }
-                Provocation::LostResponses => self.fail_a_put(Kind::LostResponse).await?,
-                Provocation::ExpiredIterators => self.expire_iterators().await?,
-                Provocation::Split => Box::pin(self.reshard(Action::Split)).await?,
-                Provocation::Merge => Box::pin(self.reshard(Action::Merge)).await?,
-                Provocation::Failover => Box::pin(self.fail_over()).await?,
-                Provocation::Kill => self.kill_consumer().await?,
+            if !self.calls_for(provocation) {
+                continue;
             }
 
+            self.run.progress.begin("waiting for the producer");
+            let begun = Instant::now();
+            Box::pin(self.provoke(provocation)).await?;
             self.faults.heal().await;
+            self.notebook.lock().is_doubling = false;
+
+            self.wait_for_resends(begun.elapsed()).await?;
             self.produce(SOME / 3).await?;
             self.catch_up().await?;
         }
@@ -86,52 +85,97 @@ impl Stage<'_> {
         self.calm_down().await
     }
 
+    /// Whether these programs can make a mistake that it exposes, in a way that shows.
+    fn calls_for(&self, provocation: Provocation) -> bool {
+        let producer = self.kind_of_producer();
+        match provocation {
+            Provocation::Partial(_) | Provocation::LostResponses => {
+                producer != testimony::Producer::Trial
+            }
+            // No line of the producer would explain the copies.
+            Provocation::DoublePuts => {
+                self.has_output() && producer != testimony::Producer::WithLines
+            }
+            Provocation::ExpiredIterators => self.has_consumer(),
+            Provocation::EmptyPages | Provocation::PagedShards => self.imitates_aws(),
+            Provocation::Kill(_) | Provocation::Shutdown => !self.consumers.is_empty(),
+            Provocation::LostLease => self.shares_leases(),
+            Provocation::Throttling
+            | Provocation::Split
+            | Provocation::Merge
+            | Provocation::Failover => true,
+        }
+    }
+
+    /// Whether the consumer gets the responses that only AWS gives. It takes its calls to tell what
+    /// it has made of them.
+    pub(super) fn imitates_aws(&self) -> bool {
+        self.has_output() && self.notebook.lock().pages > 0
+    }
+
+    async fn provoke(&mut self, provocation: Provocation) -> Result<(), Stop> {
+        match provocation {
+            Provocation::Partial(kind) => self.put_through(kind, 1.0).await,
+            Provocation::Throttling => self.throttle().await,
+            Provocation::LostResponses => self.lose_responses().await,
+            Provocation::DoublePuts => {
+                self.notebook.lock().is_doubling = true;
+                self.put_through(Kind::DoublePut, 1.0).await
+            }
+            Provocation::ExpiredIterators => {
+                let has_hit = self.read_through(Kind::ExpiredIterator).await?;
+                self.interventions.expired_ms = has_hit.then(|| when::now().0);
+                Ok(())
+            }
+            Provocation::EmptyPages => self.read_through(Kind::EmptyPage).await.map(drop),
+            Provocation::Split => Box::pin(self.reshard(Action::Split)).await,
+            Provocation::Merge => Box::pin(self.reshard(Action::Merge)).await,
+            Provocation::Failover => Box::pin(self.fail_over()).await,
+            Provocation::Kill(turn) => self.kill_at_work(turn).await,
+            Provocation::Shutdown => self.shut_down_at_work().await,
+            Provocation::LostLease => self.outlive_lease().await,
+            Provocation::PagedShards => self.page_shards().await,
+        }
+    }
+
     async fn begin(&mut self) -> Result<(), Stop> {
         self.run.say("waiting for the first records");
         self.run.progress.begin("waiting for the producer's first records");
-        self.producer.iter_mut().try_for_each(Program::start)?;
+        if let Producer::Program(producer) = &mut self.producer {
+            producer.start()?;
+        }
         self.produce(SOME).await?;
         self.journal.check()?;
+
+        let without_id = self.notebook.lock().testimony.puts.first_without_id();
+        if let Some(record) = without_id.filter(|_| self.arguments.id.is_some()) {
+            return Err(Stop::Inconclusive(format!("--id finds no ID in the {record:?}")));
+        }
 
         self.consumers.iter_mut().try_for_each(Program::start)?;
         self.catch_up().await?;
         Ok(self.journal.check()?)
     }
 
-    async fn put_through(&mut self, kind: Kind, share: f64) -> Result<(), Stop> {
+    pub(super) async fn put_through(&mut self, kind: Kind, share: f64) -> Result<(), Stop> {
         self.faults.inject(kind, share).await?;
         self.produce(SOME).await
     }
 
-    /// Fails all attempts, until the SDK gives up and the program must decide.
-    async fn fail_a_put(&mut self, kind: Kind) -> Result<(), Stop> {
-        self.faults.inject(kind, 1.0).await?;
-        self.look()?;
-
-        let before = self.tally().failures;
-        self.within(RETRIES_MAX, |tally| tally.failures > before).await.map(drop)
-    }
-
-    /// Records arrive while the consumer needs a new iterator.
-    async fn expire_iterators(&mut self) -> Result<(), Stop> {
-        if !self.has_consumer() {
-            return Ok(());
-        }
-        self.faults.inject(Kind::ExpiredIterator, 1.0).await?;
-        self.produce(SOME).await?;
-        self.producer.iter().for_each(Program::pause);
+    /// Records arrive while GetRecords meets this fault. Returns whether any call has.
+    async fn read_through(&mut self, kind: Kind) -> Result<bool, Stop> {
+        self.put_through(kind, 1.0).await?;
+        self.producer.set_paused(true);
 
         self.run.progress.begin("waiting for the consumer's next GetRecords");
         let before = self.faults.hits().await;
         let end = Instant::now() + POLL_MAX;
         let mut hits = before;
         while hits == before && Instant::now() < end {
-            self.within(HITS_PAUSE, |_| false).await?;
+            self.wait(HITS_PAUSE).await?;
             hits = self.faults.hits().await;
         }
-
-        self.interventions.expired_ms = (hits > 0).then(|| when::now().0);
-        Ok(())
+        Ok(hits > 0)
     }
 
     async fn fail_over(&mut self) -> Result<(), Stop> {
@@ -142,28 +186,24 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Kills a consumer in the middle of a backlog, at once if its checkpoint is ahead of its work.
-    async fn kill_consumer(&mut self) -> Result<(), Stop> {
-        if self.consumers.is_empty() {
-            return Ok(());
+    /// The consumers start again, and must find all shards in a list of several pages.
+    async fn page_shards(&mut self) -> Result<(), Stop> {
+        self.faults.inject_for_longest(Kind::PagedShards).await?;
+        self.stop_consumers().await?;
+        for place in 0..self.consumers.len() {
+            self.start_again(place, "restart", "restarted")?;
         }
-        self.hold_consumers().await?;
-        self.consumers.iter().for_each(Program::resume);
 
-        let goal = self.tally().processed + BEFORE_KILL;
-        let is_due = |tally: &Tally| tally.processed >= goal || tally.is_saved_ahead;
-        self.within(RETRIES_MAX, is_due).await?;
-
-        let worker = self.tally().last_worker.saturating_sub(1);
-        Ok(self.restart_consumer(worker)?)
+        self.produce(SOME).await?;
+        self.catch_up().await
     }
 
     /// Lets a backlog grow. The caller resumes the consumers, and heals the fault.
     pub(super) async fn hold_consumers(&mut self) -> Result<(), Stop> {
-        if self.producer.is_none() {
+        if self.consumers.is_empty() && self.has_consumer() {
             self.faults.inject(Kind::ExpiredIterator, 1.0).await?;
         }
-        self.consumers.iter().for_each(Program::pause);
+        self.set_consumers_paused(true);
         self.put_up_to(BACKLOG).await
     }
 
@@ -173,26 +213,6 @@ impl Stage<'_> {
         let goal = self.tally().sent + count;
         self.produce(1).await?;
         self.within(HOLD_MAX, |tally| tally.acked >= goal).await.map(drop)
-    }
-
-    /// Gives the producer the time to resend what has failed.
-    async fn calm_down(&mut self) -> Result<(), Stop> {
-        self.run.say("the provocations are over");
-        self.run.progress.begin("waiting for the producer to resend its records");
-        let calm_ms = when::now().0;
-        self.look()?;
-
-        let last = self.tally().sent;
-        while !self.tally().is_acked_through(last) && self.tally().acked < last + GIVEN_UP_AFTER {
-            self.produce(1).await?;
-        }
-        if !self.tally().is_acked_through(last) {
-            // A fast producer may go on while a record waits for its next attempt.
-            self.within(RETRIES_MAX / 6, |tally| tally.is_acked_through(last)).await?;
-        }
-
-        self.interventions.calm_ms = calm_ms;
-        Ok(())
     }
 }
 

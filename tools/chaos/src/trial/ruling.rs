@@ -13,7 +13,8 @@ use anyhow::Context;
 use serde_json::json;
 use tokio::time::Instant;
 use tristream_checker::history::{Shared, with};
-use tristream_checker::recording::trial::{Status, Terms, Trial};
+use tristream_checker::recording::trial::testimony::Producer;
+use tristream_checker::recording::trial::{Kind, Mistake, Status, Terms, Trial};
 use tristream_checker::recording::{self, Judgement, Recording, Settings};
 use tristream_checker::report::Proof;
 use tristream_cli::{screen, when};
@@ -28,12 +29,55 @@ use crate::verify::INCONCLUSIVE;
 
 /// Between two looks at what the consumers have left.
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
+/// A consumer that has gone past some records gets this long to come back to them.
+const LATECOMERS_MAX: Duration = Duration::from_secs(15);
 
 pub(super) struct Ruling {
     seed: u64,
     judged: Judgement,
     proof: Proof,
     stop: Option<Stop>,
+}
+
+/// The recordings that the trial has written.
+struct Files {
+    /// The puts that it has witnessed.
+    puts: PathBuf,
+    /// The faults, and what the stream holds.
+    beside: [PathBuf; 2],
+}
+
+impl Files {
+    /// A producer's own lines take the place of the witnessed puts.
+    fn read(&self, stage: &Stage<'_>) -> anyhow::Result<Recording> {
+        let mut paths = stage.journal.paths();
+        if stage.kind_of_producer() != Producer::WithLines {
+            paths.push(self.puts.clone());
+        }
+        paths.extend(self.beside.clone());
+
+        let mut recording = Recording::read(&paths)?;
+        recording.testimony = Some(stage.testimony());
+        Ok(recording)
+    }
+
+    /// A producer may make puts that its lines do not show. The promises that then have no ruling
+    /// get the one that the witnessed puts give.
+    fn complete_by_witness(&self, judged: &mut Judgement) -> anyhow::Result<()> {
+        if judged.foreign == 0 {
+            return Ok(());
+        }
+
+        let paths = Vec::from_iter([&self.puts].into_iter().chain(&self.beside).cloned());
+        let witnessed = recording::judge(&paths, &Settings::default())?;
+        for (case, other) in judged.promises.iter_mut().zip(witnessed.promises) {
+            let is_open = case.ruling == recording::Ruling::NotApplicable;
+            if is_open && other.ruling == recording::Ruling::Held {
+                *case = other;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Ruling {
@@ -44,28 +88,47 @@ impl Ruling {
         terms: Terms,
         mut stop: Option<Stop>,
     ) -> anyhow::Result<Ruling> {
-        if let Some(producer) = &mut stage.producer {
-            producer.stop().await;
-        }
+        stage.producer.stop().await?;
         stage.journal.catch_up()?;
         stage.journal.ignores_puts = true;
 
         let stored = setting.history("stored");
         Box::pin(read_back(stage, &stored)).await?;
-        let mut files = stage.journal.paths();
-        files.extend([setting.faults(), stored]);
+        let files = Files { puts: setting.puts(), beside: [setting.faults(), stored] };
 
         let mut terms = Terms { interventions: Some(stage.interventions), ..terms };
-        if stop.is_none() {
+        let is_complete = stop.is_none();
+        if is_complete {
             stop = finish(stage, &files, &terms).await.err();
         }
-        stage.stop_all().await;
+
+        stage.stop_consumers().await?;
+        stage.witness.close().await;
+        stage.journal.catch_up()?;
+        let mut is_output_known = true;
+        if let Some(command) = &mut stage.output_command
+            && let Err(error) = command.finish().await
+        {
+            is_output_known = false;
+            stop = stop.filter(|stop| !matches!(stop, Stop::Unread(_))).or(Some(error.into()));
+        }
 
         // A consumer is not to blame for the records that it had no time to reach.
         terms.all_processed &= stop.as_ref().is_none_or(|stop| matches!(stop, Stop::Unread(_)));
-        let mut recording = Recording::read(&files)?;
-        let judged = recording.judge(&Settings::default());
+        let mut recording = files.read(stage)?;
+        if let Some(testimony) = recording.testimony.as_mut().filter(|_| !is_output_known) {
+            testimony.output = None;
+        }
+
+        let mut judged = recording.judge(&Settings::default());
+        if stage.kind_of_producer() == Producer::WithLines {
+            files.complete_by_witness(&mut judged)?;
+        }
         let proof = Proof::demanding(&recording, &judged, &terms);
+
+        // A consumer may keep its last results until it is stopped.
+        let has_reached_all = proof.application.as_ref().is_some_and(|it| it.unreached == 0);
+        stop.take_if(|stop| is_complete && has_reached_all && matches!(stop, Stop::Unread(_)));
         Ok(Ruling { seed: stage.run.seed, judged, proof, stop })
     }
 
@@ -122,7 +185,8 @@ impl Ruling {
         let trial = self.proof.application.as_ref().unwrap_or(&none);
         let why = self.stop.as_ref().map(Stop::why);
 
-        if self.blames_cluster() || !trial.mistakes.is_empty() {
+        let is_unknowable = |mistake: &Mistake| mistake.name == Kind::GapAtKill.name();
+        if self.blames_cluster() || !trial.mistakes.iter().all(is_unknowable) {
             let early = why.map(|why| format!("\nThe trial ended early: {why}"));
             let verdict = screen::harmless(&self.proof.verdict);
             return (Outcome::Failed, format!("FAILED: {verdict}{}", early.unwrap_or_default()));
@@ -134,6 +198,9 @@ impl Ruling {
                 (Outcome::Failed, format!("FAILED: {why}"))
             }
             Some(Stop::Inconclusive(why)) => (Outcome::Error, format!("INCONCLUSIVE: {why}")),
+            None if !trial.mistakes.is_empty() => {
+                (Outcome::Error, format!("INCONCLUSIVE: {}", self.proof.verdict))
+            }
             None => {
                 let verdict = format!(
                     "PASSED: no mistake was found. Of {}, {} were tested, {} allowed, and {} not \
@@ -158,7 +225,7 @@ async fn read_back(stage: &Stage<'_>, path: &Path) -> anyhow::Result<()> {
 
     let begun_ms = when::now().0;
     let history = Shared::default();
-    let port = run.cluster.endpoint.as_ref().unwrap_or(&run.cluster.nodes[0].port);
+    let port = run.cluster.entrance();
     let read = eventually(async || reading::read_all(port, stream, "trial", &history).await);
     read.await.context("cannot read the stream back")?;
 
@@ -171,26 +238,32 @@ async fn read_back(stage: &Stage<'_>, path: &Path) -> anyhow::Result<()> {
 }
 
 /// Waits until the consumers have reached every stored record.
-async fn finish(stage: &mut Stage<'_>, files: &[PathBuf], terms: &Terms) -> Result<(), Stop> {
+async fn finish(stage: &mut Stage<'_>, files: &Files, terms: &Terms) -> Result<(), Stop> {
     stage.run.progress.begin("waiting for the consumer to finish");
+    let patience = stage.arguments.patience;
     let mut least = usize::MAX;
     let mut progressed = Instant::now();
 
     loop {
-        let mut recording = Recording::read(files)?;
+        let mut recording = files.read(stage)?;
         let judged = recording.judge(&Settings::default());
-        let unreached = Trial::of(&recording, &judged, terms).map_or(0, |trial| trial.unreached);
-        if unreached == 0 {
-            return Ok(());
-        }
+        let Trial { unreached, missing, .. } =
+            Trial::of(&recording, &judged, terms).unwrap_or_default();
 
-        if unreached < least {
-            least = unreached;
+        let left = unreached.max(missing);
+        if left < least {
+            least = left;
             progressed = Instant::now();
         }
-        if progressed.elapsed() >= stage.patience {
+
+        let latecomers =
+            if terms.output_is_unordered { patience } else { LATECOMERS_MAX.min(patience) };
+        if left == 0 || unreached == 0 && progressed.elapsed() >= latecomers {
+            return Ok(());
+        }
+        if progressed.elapsed() >= patience {
             return Err(stage.consumer_stalled(unreached));
         }
-        stage.within(LOOK_PAUSE, |_| false).await?;
+        stage.wait(LOOK_PAUSE).await?;
     }
 }

@@ -1,29 +1,37 @@
 //! The programs of a trial, and the waits for their progress.
 //!
-//! Invariant: every wait ends if a program does, or after the user's patience without progress.
+//! Invariant: every wait ends if a program fails, or after the user's patience without progress.
 
-use std::path::Path;
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 use tristream_checker::history::with;
 use tristream_checker::recording::trial::Interventions;
+use tristream_checker::recording::trial::testimony::{self, Output, Testimony};
+use tristream_cli::screen;
 use tristream_client::domain::StreamName;
 use tristream_client::recording::{FaultKind, Note};
 
+use super::arguments::Arguments;
 use super::call_faults::CallFaults;
 use super::journal::Journal;
+use super::notebook::{Notebook, PRODUCER};
+use super::output_command::OutputCommand;
+use super::own_producer::OwnProducer;
 use super::program::Program;
-use super::setting::{Setting, Variables};
 use super::tally::Tally;
+use super::witness::Witness;
 use crate::run::Run;
 
 /// It is short, so that a kill comes during the work on the next record.
 const POLL_PAUSE: Duration = Duration::from_millis(3);
 /// A consumer that is silent for this long may be waiting for new records. It gets so many.
 const SILENCE: Duration = Duration::from_secs(1);
-const TRICKLE: u64 = 5;
+pub(super) const TRICKLE: u64 = 5;
+/// A consumer that has had records for this long, and has shown none, does not show their IDs.
+const FIRST_ID_MAX: Duration = Duration::from_secs(90);
 
 /// Why a trial has ended early.
 #[derive(Debug)]
@@ -49,91 +57,132 @@ impl From<anyhow::Error> for Stop {
     }
 }
 
+pub(super) enum Producer {
+    Own(OwnProducer),
+    Program(Box<Program>),
+    Elsewhere,
+}
+
+impl Producer {
+    pub(super) fn set_paused(&mut self, is_paused: bool) {
+        match self {
+            Producer::Own(own) => own.set_running(!is_paused),
+            Producer::Program(program) => program.set_paused(is_paused),
+            Producer::Elsewhere => {}
+        }
+    }
+
+    pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
+        match self {
+            Producer::Own(own) => own.stop().await,
+            Producer::Program(program) => program.stop().await?,
+            Producer::Elsewhere => {}
+        }
+        Ok(())
+    }
+}
+
 pub(super) struct Stage<'a> {
     pub(super) run: &'a Run<'a>,
+    pub(super) arguments: &'a Arguments,
     pub(super) stream: &'a StreamName,
-    pub(super) patience: Duration,
+    pub(super) notebook: Notebook,
+    pub(super) witness: Witness,
     pub(super) journal: Journal,
     pub(super) faults: CallFaults<'a>,
-    /// `None` if the programs run elsewhere.
-    pub(super) producer: Option<Program>,
-    /// Their files follow that of the producer.
+    pub(super) producer: Producer,
+    /// Their numbers follow that of the producer. It is empty if they run elsewhere.
     pub(super) consumers: Vec<Program>,
+    pub(super) output_command: Option<OutputCommand>,
     pub(super) interventions: Interventions,
 }
 
-impl<'a> Stage<'a> {
-    pub(super) fn new(run: &'a Run<'a>, stream: &'a StreamName, patience: Duration) -> Stage<'a> {
-        Stage {
-            run,
-            stream,
-            patience,
-            journal: Journal::default(),
-            faults: CallFaults::new(run, stream),
-            producer: None,
-            consumers: Vec::new(),
-            // Until the trial has calmed down, any call may be interrupted.
-            interventions: Interventions { calm_ms: 0, expired_ms: None },
-        }
-    }
-
-    /// Adds the file of a program that runs elsewhere.
-    pub(super) fn follow(&mut self, path: &Path, setting: &Setting) -> anyhow::Result<()> {
-        let number = self.journal.paths().len() + 1;
-        self.journal.copy(path, setting.history(&format!("history-{number}")))
-    }
-
-    pub(super) fn add_producer(
-        &mut self,
-        command: &str,
-        setting: &Setting,
-        variables: &Variables,
-    ) -> anyhow::Result<()> {
-        let producer = Program::new("producer".to_owned(), command, setting, variables)?;
-        self.journal.create(setting.history(&producer.name))?;
-        self.producer = Some(producer);
-        Ok(())
-    }
-
-    pub(super) fn add_consumers(
-        &mut self,
-        command: &str,
-        count: u8,
-        setting: &Setting,
-        variables: &Variables,
-    ) -> anyhow::Result<()> {
-        for number in 1..=count {
-            let consumer = Program::new(format!("consumer-{number}"), command, setting, variables)?;
-            self.journal.create(setting.history(&consumer.name))?;
-            self.consumers.push(consumer);
-        }
-        Ok(())
-    }
-
+impl Stage<'_> {
     pub(super) fn has_consumer(&self) -> bool {
-        self.producer.is_none() || !self.consumers.is_empty()
+        self.arguments.has_consumer()
+    }
+
+    /// Whether a consumer is judged by its output, and not by lines.
+    pub(super) fn has_output(&self) -> bool {
+        let may_print = self.arguments.consumer.is_some() && !self.journal.has_work_lines;
+        self.output_command.is_some() || may_print
+    }
+
+    pub(super) fn kind_of_producer(&self) -> testimony::Producer {
+        let is_unseen = !self.arguments.history.is_empty() && self.arguments.listen.is_none();
+        match self.producer {
+            Producer::Own(_) => testimony::Producer::Trial,
+            _ if self.journal.has_put_lines || is_unseen => testimony::Producer::WithLines,
+            _ => testimony::Producer::Witnessed,
+        }
+    }
+
+    /// All that is witnessed so far.
+    pub(super) fn testimony(&self) -> Testimony {
+        let notes = self.notebook.lock();
+        let is_report = self.arguments.output.is_none();
+        let kills = if is_report { notes.kills.clone() } else { Vec::new() };
+        let output = self.has_output().then(|| Output { lines: notes.output.clone(), kills });
+        Testimony { producer: self.kind_of_producer(), output, ..notes.testimony.clone() }
     }
 
     pub(super) fn tally(&self) -> &Tally {
         &self.journal.tally
     }
 
-    /// Reads the new lines, and fails if a program has ended.
+    /// Counts what is new, and fails if a program has.
     pub(super) fn look(&mut self) -> Result<(), Stop> {
         self.journal.catch_up()?;
 
-        for program in self.producer.iter_mut().chain(&mut self.consumers) {
-            let Some(status) = program.exit_status() else { continue };
-            program.kill();
+        if let Producer::Program(producer) = &mut self.producer
+            && !producer.is_paused
+            && let Some(status) = producer.exit_status()
+        {
+            self.run_producer_again(status)?;
+        }
 
-            let name = &program.name;
-            return Err(if status.success() {
-                Stop::Inconclusive(format!("{name} has exited, but must run until it is stopped"))
-            } else {
-                Stop::Failed(format!("{name} has failed ({status}). {}", program.last_words()))
-            });
+        for place in 0..self.consumers.len() {
+            let Some(status) = self.consumers[place].exit_status() else { continue };
+            let consumer = &self.consumers[place];
+            if !status.success() {
+                return Err(self.failure_of(consumer, status));
+            }
+            let why = format!("{} has exited, but must run until it is stopped", consumer.name);
+            return Err(Stop::Inconclusive(why));
         }
         Ok(())
+    }
+
+    /// A producer may finish its work, and one without lines may give up with an error.
+    fn run_producer_again(&mut self, status: ExitStatus) -> Result<(), Stop> {
+        self.journal.catch_up()?;
+        let Producer::Program(producer) = &self.producer else { return Ok(()) };
+
+        let notes = self.notebook.lock();
+        let run = notes.run_of(PRODUCER);
+        let has_met_failure = notes.testimony.runs[run].has_met_failure;
+        let has_put = notes.testimony.puts.has_any_of(run) || self.journal.has_put_lines;
+        drop(notes);
+
+        let may_give_up = has_met_failure && !self.journal.has_put_lines;
+        if !status.success() && !may_give_up {
+            return Err(self.failure_of(producer, status));
+        }
+        if !has_put && !has_met_failure {
+            let why = format!("the producer has exited without a put to the stream{}", self.hint());
+            return Err(Stop::Inconclusive(why));
+        }
+
+        self.journal.tally.forget_unacked();
+        if let Producer::Program(producer) = &mut self.producer {
+            producer.start()?;
+        }
+        Ok(())
+    }
+
+    fn failure_of(&self, program: &Program, status: ExitStatus) -> Stop {
+        let words = program.last_words();
+        Stop::Failed(format!("{} has failed ({status}){}. {words}", program.name, self.hint()))
     }
 
     /// Returns whether the condition was met within the limit.
@@ -155,19 +204,36 @@ impl<'a> Stage<'a> {
         }
     }
 
+    pub(super) async fn wait(&mut self, time: Duration) -> Result<(), Stop> {
+        self.within(time, |_| false).await.map(drop)
+    }
+
     /// Lets the producer run until it has sent so many new records, and one is acknowledged that is
     /// no older than the last of them.
     pub(super) async fn produce(&mut self, count: u64) -> Result<(), Stop> {
         self.look()?;
-        self.producer.iter().for_each(Program::resume);
+        self.producer.set_paused(false);
 
         let goal = self.tally().sent + count;
         while self.tally().acked < goal {
             let before = self.tally().acked;
-            if !self.within(self.patience, |tally| tally.acked > before).await? {
-                let why = self.stalled("the producer has recorded no `ok` for a new record");
-                return Err(Stop::Failed(why));
+            if self.within(self.arguments.patience, |tally| tally.acked > before).await? {
+                continue;
             }
+
+            return Err(match self.kind_of_producer() {
+                testimony::Producer::Trial => {
+                    Stop::Inconclusive(self.stalled("no put has succeeded"))
+                }
+                testimony::Producer::WithLines => {
+                    Stop::Failed(self.stalled("the producer has recorded no `ok` for a new record"))
+                }
+                testimony::Producer::Witnessed => {
+                    Stop::Failed(self.stalled(
+                        "the producer has stored no new record through the trial's endpoint",
+                    ))
+                }
+            });
         }
         Ok(())
     }
@@ -184,11 +250,12 @@ impl<'a> Stage<'a> {
         let goal = self.tally().acked;
         let mut least = usize::MAX;
         let mut progressed = Instant::now();
+        let mut delivered = None;
         loop {
-            self.producer.iter().for_each(Program::pause);
+            self.producer.set_paused(true);
             let before = self.tally().processed;
             if self.within(SILENCE, |tally| tally.backlog(goal) == 0).await? {
-                self.producer.iter().for_each(Program::resume);
+                self.producer.set_paused(false);
                 return Ok(());
             }
 
@@ -197,7 +264,15 @@ impl<'a> Stage<'a> {
                 least = backlog;
                 progressed = Instant::now();
             }
-            if progressed.elapsed() >= self.patience {
+
+            let is_stalled = progressed.elapsed() >= self.arguments.patience;
+            if self.shows_no_ids() {
+                let since = *delivered.get_or_insert_with(Instant::now);
+                if is_stalled || since.elapsed() >= FIRST_ID_MAX {
+                    return Err(self.without_ids());
+                }
+            }
+            if is_stalled {
                 return Err(self.consumer_stalled(backlog));
             }
             if self.tally().processed == before {
@@ -206,31 +281,66 @@ impl<'a> Stage<'a> {
         }
     }
 
+    /// Whether a consumer is known to have got records, and its output has none of them.
+    fn shows_no_ids(&self) -> bool {
+        let cannot_list = self.output_command.as_ref().is_some_and(|it| it.failure().is_some());
+        let is_blind = self.notebook.lock().pages > 0 || cannot_list;
+        self.has_output() && self.tally().processed == 0 && is_blind
+    }
+
+    fn without_ids(&self) -> Stop {
+        let advice = match self.kind_of_producer() {
+            testimony::Producer::Trial => "--output and --template",
+            _ => "--output and --id",
+        };
+        let hint = self.hint();
+        Stop::Inconclusive(format!(
+            "the consumer's output has no ID of a record (see {advice}){hint}"
+        ))
+    }
+
     pub(super) fn consumer_stalled(&self, backlog: usize) -> Stop {
         Stop::Unread(self.stalled(&format!("no consumer has reached any of {backlog} records")))
     }
 
     fn stalled(&self, what: &str) -> String {
-        format!("{what} in {} s (see --patience)", self.patience.as_secs())
+        let seconds = self.arguments.patience.as_secs();
+        format!("{what} in {seconds} s (see --patience){}", self.hint())
     }
 
-    /// Kills the consumer at this place with SIGKILL, and starts it again.
-    pub(super) fn restart_consumer(&mut self, place: usize) -> anyhow::Result<()> {
-        let consumer = &mut self.consumers[place];
-        consumer.kill();
+    /// What may be wrong with the flags, as a further clause.
+    fn hint(&self) -> String {
+        if let Some(failure) = self.output_command.as_ref().and_then(OutputCommand::failure) {
+            return format!("; {failure}");
+        }
+        let misdirected = self.notebook.lock().misdirected.clone();
+        let hint = misdirected.map(|call| format!("; {call} (see --stream and --region)"));
+        screen::harmless(&hint.unwrap_or_default()).to_string()
+    }
 
-        let what = format!("{} killed and restarted", consumer.name);
+    /// Says what is done to a program, and shows it in the report under this name.
+    pub(super) fn announce(&self, name: &str, what: String) {
         self.run.say(&what);
         with(&self.run.observed.history, |history| {
-            let id = consumer.name.clone();
+            let id = format!("{name}#{}", history.asides().len());
             let zones = Vec::new();
             history.note(Note::FaultBegins { id: id.clone(), kind: FaultKind::Other, zones, what });
             history.note(Note::FaultEnds { id });
         });
-        consumer.start()
     }
 
-    pub(super) async fn stop_all(&mut self) {
-        join_all(self.producer.iter_mut().chain(&mut self.consumers).map(Program::stop)).await;
+    pub(super) fn set_consumers_paused(&mut self, is_paused: bool) {
+        for consumer in &mut self.consumers {
+            consumer.set_paused(is_paused);
+        }
+    }
+
+    pub(super) async fn stop_consumers(&mut self) -> anyhow::Result<()> {
+        try_join_all(self.consumers.iter_mut().map(Program::stop)).await.map(drop)
+    }
+
+    pub(super) async fn stop_all(&mut self) -> anyhow::Result<()> {
+        let producer = self.producer.stop().await;
+        self.stop_consumers().await.and(producer)
     }
 }

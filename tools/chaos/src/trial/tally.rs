@@ -1,4 +1,4 @@
-//! How far the programs have come, by their lines so far. Pure.
+//! How far the programs have come, by their lines or by what is witnessed. Pure.
 //!
 //! Must not judge: it only tells the trial when to go on.
 
@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tristream_checker::history::{Name, Position, SequenceNumber};
 use tristream_checker::recording::Says;
+use tristream_checker::recording::trial::testimony::News;
 
 /// The producer and the number of a record.
 type Id = (Name, u64);
@@ -17,9 +18,10 @@ pub(super) struct Tally {
     pub(super) sent: u64,
     /// The highest rank that is acknowledged.
     pub(super) acked: u64,
-    pub(super) failures: u64,
+    /// The most calls that any record was in, since the trial has last reset it.
+    pub(super) most_calls: u64,
     pub(super) processed: u64,
-    /// The file of the consumer that has worked last.
+    /// The number of the consumer that has written the last line.
     pub(super) last_worker: usize,
     /// Whether its last line is a checkpoint beyond the work.
     pub(super) is_saved_ahead: bool,
@@ -37,30 +39,51 @@ pub(super) struct Tally {
 struct Call {
     rank: u64,
     key: String,
-    is_resent: bool,
+    /// How often it was sent.
+    calls: u64,
 }
 
 impl Tally {
-    /// Counts a line that the program `by` has written into this file.
+    /// Counts a step of a program without lines.
+    pub(super) fn add_news(&mut self, news: News) {
+        let by = Name::of("witness");
+        match news {
+            News::Sent { record, key } => self.invoke((by, record), key),
+            News::Acked { record, at, is_awaited } => {
+                self.acknowledge((by, record), at, is_awaited)
+            }
+            News::Processed(at) => self.process(at),
+        }
+    }
+
+    /// Counts a line that the program `by` has written into the file with this number.
     pub(super) fn add(&mut self, by: Name, says: Says, file: usize) {
         match says {
             Says::Invoke(call) => self.invoke((by, call.record), call.key.unwrap_or_default()),
-            Says::Ok { record, position } => self.acknowledge((by, record), position),
-            Says::Refused { .. } | Says::Unknown { .. } => self.failures += 1,
+            Says::Ok { record, position } => self.acknowledge((by, record), position, true),
             Says::Processed(at) => {
-                self.processed += 1;
                 self.last_worker = file;
-                self.is_saved_ahead = false;
-                let last = self.last_processed.entry(at.shard).or_insert(at);
-                *last = at.max(*last);
-                self.pass(at);
+                self.process(at);
             }
             Says::Checkpoint(at) => {
                 self.last_worker = file;
                 self.is_saved_ahead = self.last_processed.get(&at.shard) < Some(&at);
             }
-            Says::Start { .. } | Says::Again { .. } | Says::Observed { .. } | Says::Other(_) => {}
+            _ => {}
         }
+    }
+
+    fn process(&mut self, at: Position) {
+        self.processed += 1;
+        self.is_saved_ahead = false;
+        let last = self.last_processed.entry(at.shard).or_insert(at);
+        *last = at.max(*last);
+        self.pass(at);
+    }
+
+    /// The producer has ended, and its next run may use the same numbers.
+    pub(super) fn forget_unacked(&mut self) {
+        self.unacked.clear();
     }
 
     /// How many records up to this rank wait for a consumer.
@@ -84,20 +107,21 @@ impl Tally {
 
     fn invoke(&mut self, id: Id, key: String) {
         if let Some(call) = self.unacked.get_mut(&id) {
-            call.is_resent = true;
+            call.calls += 1;
+            self.most_calls = self.most_calls.max(call.calls);
         } else {
             self.sent += 1;
-            self.unacked.insert(id, Call { rank: self.sent, key, is_resent: false });
+            self.unacked.insert(id, Call { rank: self.sent, key, calls: 1 });
         }
     }
 
-    fn acknowledge(&mut self, id: Id, at: Position) {
+    fn acknowledge(&mut self, id: Id, at: Position, is_awaited: bool) {
         let Some(call) = self.unacked.remove(&id) else { return };
         self.acked = self.acked.max(call.rank);
         self.active_shards.insert(at.shard, call.rank);
 
         // A consumer may rightly skip the copy of a resent record.
-        if call.is_resent {
+        if call.calls > 1 || !is_awaited {
             return;
         }
         self.waiting_by_key.entry(call.key.clone()).or_default().insert(at);

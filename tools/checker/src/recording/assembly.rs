@@ -45,6 +45,7 @@ impl Assembly {
             unexplained: matching::Unexplained::default(),
             torn: 0,
             stream: String::new(),
+            testimony: None,
         };
         Assembly { recording, ids: Map::default(), streams: BTreeSet::new(), creations: Vec::new() }
     }

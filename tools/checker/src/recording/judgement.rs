@@ -177,13 +177,27 @@ fn why_not(
     if needs_lists && let Some(shard) = unlisted(&recording.history) {
         return Some((Excuse::All, format!("no list of shards that has {shard} was recorded")));
     }
+
+    // The KPL gives all aggregates one key, and chooses their shards by explicit hash keys.
+    let history = &recording.history;
+    let chooses_shards = || history.ids().any(|id| history.intent(id).hash.is_some());
+    if verdict.promise == "order_per_key" && recording.testimony.is_some() && chooses_shards() {
+        return Some((Excuse::All, "explicit hash keys have chosen the shards".to_owned()));
+    }
+
+    // A trial has no such flag.
+    let advice = |claim| match recording.testimony {
+        Some(_) => String::new(),
+        None => format!("; --all-puts says that {claim}"),
+    };
     let why = match verdict.promise {
         "no_phantom_records" if open && *foreign > 0 => format!(
-            "{foreign} places have records that are in no recording; --all-puts says that there are none"
+            "{foreign} places have records that are in no recording{}",
+            advice("there are none")
         ),
         "nothing_stored_twice" if open && *doubtful > 0 => format!(
-            "{doubtful} places hold a copy that somebody else may have put; \
-             --all-puts says that nobody did"
+            "{doubtful} places hold a copy that somebody else may have put{}",
+            advice("nobody did")
         ),
         _ if verdict.checked > 0 => return None,
         "acked_records_survive" => "nothing was both acked and then read: record a \

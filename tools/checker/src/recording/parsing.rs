@@ -39,7 +39,7 @@ pub(super) struct Entry {
 }
 
 /// What a line says. The events have the names that programs write.
-#[allow(missing_docs, reason = "docs/guides/your-program.md describes the events and fields")]
+#[allow(missing_docs, reason = "docs/reference/lines.md describes the events and fields")]
 pub enum Says {
     Invoke(Invoke),
     Again {
@@ -75,7 +75,7 @@ pub enum Says {
 }
 
 /// The first call of a record.
-#[allow(missing_docs, reason = "docs/guides/your-program.md describes the fields")]
+#[allow(missing_docs, reason = "docs/reference/lines.md describes the fields")]
 pub struct Invoke {
     pub record: u64,
     pub key: Option<String>,

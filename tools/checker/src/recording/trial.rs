@@ -2,15 +2,25 @@
 //!
 //! Invariants: the application is never blamed for a record that the cluster has lost, doubled or
 //! misplaced. It is blamed for a gap only if an independent reader has found the record.
+//!
+//! | part | file |
+//! |---|---|
+//! | what the lines say; their gaps | `trial/facts.rs`; `trial/gaps.rs` |
+//! | the calls and the output of programs without lines; their verdict | `trial/testimony.rs`; `trial/witnessed.rs` |
+//! | the call that explains a mistake | `trial/causes.rs` |
+//! | the names of mistakes; which of them were tested | `trial/mistakes.rs`; `trial/coverage.rs` |
 
+mod causes;
 mod coverage;
 mod facts;
 mod gaps;
 mod mistakes;
 mod rows;
 mod terms;
+pub mod testimony;
 #[cfg(test)]
 mod tests;
+mod witnessed;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -19,21 +29,26 @@ use serde::Serialize;
 use super::{Judgement, Recording};
 use crate::history::Fact;
 pub use coverage::{Coverage, Status};
-use facts::{Consumer, Facts, Record};
+use facts::{Consumer, Facts, Record, Step};
 pub use mistakes::{Kind, Mistake};
 pub(crate) use rows::{CELLS_MAX, Rows};
 pub use terms::{Interventions, Terms};
+use testimony::{Producer, Testimony};
+use witnessed::Evidence;
 
 /// The verdict on an application.
 #[derive(Debug, Default, Serialize)]
 pub struct Trial {
     /// Records that were compared with an earlier one of their producer and key.
     pub ordered: usize,
-    /// Lines that say `processed`.
+    /// Lines that say `processed`, or else the IDs in the output.
     pub processed: usize,
     /// Records beyond the point at which a consumer stopped.
     pub unreached: usize,
-    /// Their shards.
+    /// Records that are not in the output, including those.
+    #[serde(skip)]
+    pub missing: usize,
+    /// The shards of the unreached records.
     pub unreached_shards: BTreeSet<String>,
     /// Acknowledged records that no independent reader has reached.
     pub unconfirmed: usize,
@@ -53,14 +68,36 @@ pub struct Trial {
 
 /// One occurrence of a mistake.
 struct Instance {
-    /// The record, and the one that has overtaken it or else the same again.
-    records: Option<[usize; 2]>,
-    consumer: usize,
     what: String,
+    subject: Option<Subject>,
+    /// Set if its cause is known, and has a remedy of its own.
+    remedy: Option<&'static str>,
+}
+
+/// A record, and the one that has overtaken it or else the same again.
+#[derive(Clone, Copy)]
+enum Subject {
+    Recorded { records: [usize; 2], consumer: usize },
+    Witnessed([usize; 2]),
+}
+
+impl Instance {
+    fn new(what: String) -> Instance {
+        Instance { what, subject: None, remedy: None }
+    }
+
+    fn of_recorded(self, records: [usize; 2], consumer: usize) -> Instance {
+        Instance { subject: Some(Subject::Recorded { records, consumer }), ..self }
+    }
+
+    fn of_witnessed(self, records: [usize; 2]) -> Instance {
+        Instance { subject: Some(Subject::Witnessed(records)), ..self }
+    }
 }
 
 struct Court<'a> {
     facts: &'a Facts<'a>,
+    testimony: Option<&'a Testimony>,
     terms: &'a Terms,
     trial: Trial,
     /// The count and the first instance of each kind.
@@ -73,16 +110,20 @@ impl Trial {
     pub fn of(recording: &Recording, judgement: &Judgement, terms: &Terms) -> Option<Trial> {
         let has_application = recording.recorders.values().any(|it| it.application.is_some());
         let has_work = || recording.history.facts().any(is_work);
-        if !terms.all_processed && !has_application && !has_work() {
+        let testimony = recording.testimony.as_ref();
+        if !terms.all_processed && testimony.is_none() && !has_application && !has_work() {
             return None;
         }
 
         let mut facts = Facts::of(recording, judgement);
-        if terms.all_processed && facts.consumers.is_empty() {
+        let output = testimony.and_then(|it| it.output.as_ref());
+        if output.is_some() {
+            facts.consumers.clear();
+        } else if terms.all_processed && facts.consumers.is_empty() {
             facts.consumers.push(Consumer { group: "the application", ..Consumer::default() });
         }
 
-        let mut court = Court::new(&facts, terms);
+        let mut court = Court::new(&facts, testimony, terms);
         court.puts();
         court.failures();
         for (number, consumer) in facts.consumers.iter().enumerate() {
@@ -90,53 +131,82 @@ impl Trial {
             court.gaps(number, consumer);
         }
         court.unfinished();
-        Some(court.verdict())
+
+        let evidence = testimony.map(|testimony| Evidence::of(&facts, testimony));
+        if let Some(evidence) = &evidence {
+            court.hear(evidence);
+        }
+        Some(court.verdict(evidence.as_ref()))
     }
 }
 
 impl<'a> Court<'a> {
-    fn new(facts: &'a Facts<'a>, terms: &'a Terms) -> Court<'a> {
+    fn new(facts: &'a Facts<'a>, testimony: Option<&'a Testimony>, terms: &'a Terms) -> Court<'a> {
         let unconfirmed = facts.stored.len() - facts.read_back.len();
         let trial = Trial { unconfirmed, ..Trial::default() };
-        Court { facts, terms, trial, found: BTreeMap::new(), allowed: BTreeMap::new() }
+        Court { facts, testimony, terms, trial, found: BTreeMap::new(), allowed: BTreeMap::new() }
     }
 
-    fn verdict(self) -> Trial {
-        let Court { facts, terms, mut trial, found, allowed } = self;
+    /// Judges what no lines cover.
+    fn hear(&mut self, evidence: &Evidence<'_>) {
+        let testimony = evidence.testimony;
+        if testimony.producer == Producer::Witnessed {
+            self.witnessed_producer(evidence);
+        }
+        if let Some(output) = &testimony.output {
+            self.witnessed_consumer(evidence, output);
+        }
+        self.checkpoints(testimony);
+
+        // A position that is always saved too early is no mistake of the shutdown.
+        if let Some((always, _)) = self.found.get(&Kind::CheckpointBeforeWork) {
+            let at_shutdown = self.found.get(&Kind::SavedFetched).map_or(0, |(count, _)| *count);
+            let total = always + at_shutdown;
+            self.found.remove(&Kind::SavedFetched);
+            self.found.entry(Kind::CheckpointBeforeWork).and_modify(|(count, _)| *count = total);
+        }
+    }
+
+    fn verdict(self, evidence: Option<&Evidence<'_>>) -> Trial {
+        let Court { facts, terms, mut trial, found, allowed, .. } = self;
+        let picture = |title, subject| match subject {
+            Subject::Recorded { records, consumer } => {
+                Some(Rows::of(facts, title, records, consumer))
+            }
+            Subject::Witnessed(records) => Some(evidence?.rows(title, records)),
+        };
+
         let lost = facts.records.iter().position(|record| record.is_lost);
         trial.pictures.extend(lost.map(|it| Rows::of(facts, "Lost by the cluster", [it; 2], 0)));
 
-        for (kind, (count, Instance { records, consumer, what })) in found {
-            let mistake = kind.describe(count, what);
-            trial.pictures.extend(records.map(|it| Rows::of(facts, mistake.title, it, consumer)));
+        for (kind, (count, first)) in found {
+            let mistake = kind.describe(count, &first);
+            trial
+                .pictures
+                .extend(first.subject.and_then(|subject| picture(mistake.title, subject)));
             trial.mistakes.push(mistake);
         }
         for (kind, (count, first)) in allowed {
-            trial.allowed.push(kind.describe(count, first.what));
-        }
-        if trial.pictures.is_empty() && !facts.records.is_empty() {
-            trial.pictures.push(Rows::of(facts, "The first records", [0; 2], 0));
+            trial.allowed.push(kind.describe(count, &first));
         }
 
-        trial.coverage = coverage::of(facts, terms, &trial);
+        if trial.pictures.is_empty() && !facts.records.is_empty() {
+            let is_witnessed = evidence.is_some_and(Evidence::has_output_of_records);
+            let recorded = Subject::Recorded { records: [0; 2], consumer: 0 };
+            let subject = if is_witnessed { Subject::Witnessed([0; 2]) } else { recorded };
+            trial.pictures.extend(picture("The first records", subject));
+        }
+
+        trial.coverage = coverage::of(facts, evidence, terms, &trial);
         trial
     }
 
-    fn note(&mut self, kind: Kind, records: Option<[usize; 2]>, consumer: usize, what: String) {
-        let record = records.map(|[id, _]| &self.facts.records[id]);
-        let is_resent_in_doubt = |record: &Record<'_>| {
-            record.acked.is_none_or(|acked| record.sent.iter().all(|sent| *sent < acked))
-        };
-        let is_usual = match kind {
-            Kind::RepeatAfterRestart => true,
-            Kind::ResentStored => record.is_some_and(is_resent_in_doubt),
-            _ => false,
-        };
-
-        let Terms { is_at_least_once, allowed, .. } = self.terms;
-        let is_allowed = is_usual && *is_at_least_once || allowed.contains(&kind);
+    /// A mistake that `is_usual` is allowed without being named.
+    fn note(&mut self, kind: Kind, is_usual: bool, instance: Instance) {
+        let allowed = &self.terms.allowed;
+        let is_allowed = is_usual || allowed.contains(&kind) || allowed.contains(&kind.general());
         let counts = if is_allowed { &mut self.allowed } else { &mut self.found };
-        counts.entry(kind).or_insert((0, Instance { records, consumer, what })).0 += 1;
+        counts.entry(kind).or_insert((0, instance)).0 += 1;
     }
 
     /// The first copies of a producer's records of one key must be stored in the order of their
@@ -161,7 +231,7 @@ impl<'a> Court<'a> {
                 let by = &record.by;
                 let ahead = ahead.number;
                 let what = format!("{record} from {by} is stored after record {ahead}");
-                self.note(kind, Some([id, top.1]), 0, what);
+                self.note(kind, false, Instance::new(what).of_recorded([id, top.1], 0));
             }
         }
     }
@@ -189,7 +259,7 @@ impl<'a> Court<'a> {
                 && last.get(&record.by).is_some_and(|last| id < **last)
             {
                 let what = format!("{record} from {} failed, and was given up", record.by);
-                self.note(Kind::DroppedFailed, Some([id; 2]), 0, what);
+                self.note(Kind::DroppedFailed, false, Instance::new(what).of_recorded([id; 2], 0));
             }
         }
     }
@@ -205,7 +275,7 @@ impl<'a> Court<'a> {
             let did = format!("{}: {} processed", facts.line(step), step.by);
             let Some(&id) = facts.stored.get(step.at) else {
                 if facts.should_be_read_back(step) {
-                    self.note(Kind::NotStored, None, number, format!("{did} {}", step.at));
+                    self.note(Kind::NotStored, false, Instance::new(format!("{did} {}", step.at)));
                 }
                 continue;
             };
@@ -219,7 +289,10 @@ impl<'a> Court<'a> {
                     (true, false) => Kind::RepeatAfterRestart,
                     (true, true) => Kind::ProcessedTwice,
                 };
-                self.note(kind, Some([id; 2]), number, format!("{did} {record} again"));
+                let is_usual =
+                    self.terms.is_at_least_once && self.is_usual_repeat(kind, record, step);
+                let instance = Instance::new(format!("{did} {record} again"));
+                self.note(kind, is_usual, instance.of_recorded([id; 2], number));
                 continue;
             }
 
@@ -228,10 +301,26 @@ impl<'a> Court<'a> {
                 let is_parent = step.at.shard != top.0.shard;
                 let kind = if is_parent { Kind::ChildBeforeParent } else { Kind::OutOfOrder };
                 let what = format!("{did} {record} after record {}", facts.records[top.1].number);
-                self.note(kind, Some([id, top.1]), number, what);
+
+                let testimony = self.testimony.filter(|_| is_parent);
+                let cause = testimony.and_then(|it| it.why_overtaken(*step.at, top.0.shard));
+                let kind = cause.as_ref().and_then(|cause| cause.kind).unwrap_or(kind);
+                let instance = Instance::new(what).of_recorded([id, top.1], number);
+                self.note(kind, false, instance.because_of(cause));
             } else {
                 *top = (step.at, id);
             }
+        }
+    }
+
+    /// Whether at-least-once delivery explains that a record is processed again.
+    fn is_usual_repeat(&self, kind: Kind, record: &Record<'_>, step: &Step<'_>) -> bool {
+        match kind {
+            Kind::RepeatAfterRestart => true,
+            Kind::ResentStored => {
+                record.acked.is_none_or(|acked| record.sent.iter().all(|sent| *sent < acked))
+            }
+            _ => self.testimony.is_some_and(|it| it.reads.deliveries(*step.at).count() > 1),
         }
     }
 

@@ -180,7 +180,8 @@ fn faults(run: &Timeline<'_>) -> Vec<Fault> {
                 let zones = zones.clone();
                 let what = what.clone();
                 let foreign = id.starts_with(FOREIGN);
-                let label = format!("{}{}", label(kind), if foreign { " (foreign)" } else { "" });
+                let label =
+                    format!("{}{}", label(kind, id), if foreign { " (foreign)" } else { "" });
                 let id = id.clone();
                 let ended = false;
                 let earlier_ms = 0;
@@ -239,7 +240,8 @@ fn join_silences(faults: &mut Vec<Fault>) {
     }
 }
 
-fn label(kind: FaultKind) -> &'static str {
+/// A provocation of a trial has its name in its ID, before a `#`.
+fn label(kind: FaultKind, id: &str) -> &str {
     match kind {
         FaultKind::Down => "down",
         FaultKind::Paused => "paused",
@@ -250,6 +252,6 @@ fn label(kind: FaultKind) -> &'static str {
         FaultKind::SlowDisk => "slow disk",
         FaultKind::BadDisk => "bad disk",
         FaultKind::Clock => "clock",
-        _ => "fault",
+        _ => id.split_once('#').map_or("fault", |(name, _)| name),
     }
 }

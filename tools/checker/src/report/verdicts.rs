@@ -132,7 +132,7 @@ pub(super) fn accused(promises: &[Promise]) -> Accused {
 pub(super) fn blame(trial: &Trial, promises: &[Promise], of_cluster: &str) -> String {
     let [certain, undecided] = [false, true].map(|undecided| {
         let chosen = trial.mistakes.iter().filter(|it| it.undecided == undecided);
-        listed(&Vec::from_iter(chosen.map(|it| it.title.to_lowercase())))
+        listed(&Vec::from_iter(chosen.map(|it| it.title[..1].to_lowercase() + &it.title[1..])))
     });
     let is_read_back = promises.iter().any(|it| it.promise == SURVIVE && it.ruling == Ruling::Held);
     match (promises.iter().any(Promise::is_broken), !certain.is_empty()) {

@@ -58,6 +58,16 @@ fn expected(kind: Kind) -> anyhow::Result<Expected> {
         }
         Kind::LostResponse => Expected { put: retried("ConnectionClosedError"), ..unaffected },
         Kind::SlowResponse => Expected { put: CHANGED, read: CHANGED, ..unaffected },
+        Kind::FailedRecords => {
+            Expected { put: CHANGED, refused: &["1", "3"], stored: &["0", "2"], ..unaffected }
+        }
+        Kind::EmptyPage => Expected { read: CHANGED, ..unaffected },
+        Kind::DoublePut => {
+            let stored = &["0", "1", "2", "3", "0", "1", "2", "3"];
+            Expected { put: CHANGED, stored, ..unaffected }
+        }
+        // These need a closed shard, and have a test of their own.
+        Kind::RecordsAtEnd | Kind::PagedShards => unaffected,
         _ => bail!("this fault of calls has no test"),
     })
 }
@@ -92,7 +102,8 @@ async fn check(cluster: &Cluster, boto3: &mut Boto3, kind: Kind) -> anyhow::Resu
 
     let begun = Instant::now();
     let response = call(cluster, boto3, "put_records", &put, expected.put).await?;
-    let is_refused = |(at, _): &(usize, &str)| response["Records"][at]["ErrorCode"] == THROTTLED;
+    let code = if kind == Kind::FailedRecords { "InternalFailure" } else { THROTTLED };
+    let is_refused = |(at, _): &(usize, &str)| response["Records"][at]["ErrorCode"] == code;
     let refused = KEYS.into_iter().enumerate().filter(is_refused).map(|(_, key)| key);
     ensure!(Vec::from_iter(refused) == expected.refused, "other records are refused: {response}");
     ensure!(!is_slow || begun.elapsed() >= DELAY, "the response was not delayed");

@@ -73,3 +73,46 @@ async fn calls(cluster: &Cluster) -> anyhow::Result<()> {
     ensure!(refused.to_string().contains("there is no stream typo"), "{refused}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn faults_give_the_responses_of_aws() -> anyhow::Result<()> {
+    let cluster = start(&["--enable-faults", "--no-worker", "--stream=s:1"]).await?;
+    let address = cluster.kinesis("az-b")?;
+    let call = async |operation, body: &Value| {
+        raw_http::kinesis(&address, operation, body, LIMIT).await?.json()
+    };
+    let only = async |fault: &str| {
+        run(&cluster, "fault heal").await?;
+        run(&cluster, &format!("fault {fault} --stream s --for 10m")).await
+    };
+    let count = |list: &Value| list.as_array().map_or(0, Vec::len);
+
+    only("double-put").await?;
+    call("PutRecord", &json!({"StreamName": "s", "PartitionKey": "k", "Data": ""})).await?;
+    only("failed-records").await?;
+    let records = ["0", "1"].map(|key| json!({"PartitionKey": key, "Data": ""}));
+    let put = call("PutRecords", &json!({"StreamName": "s", "Records": records})).await?;
+    ensure!(put["Records"][1]["ErrorCode"] == "InternalFailure", "{put}");
+    run(&cluster, "stream split s 0").await?;
+
+    only("paged-shards").await?;
+    let first = call("ListShards", &json!({"StreamName": "s"})).await?;
+    let second = call("ListShards", &json!({"NextToken": first["NextToken"]})).await?;
+    ensure!(count(&first["Shards"]) == 1, "{first}");
+    ensure!(second["Shards"][0]["ShardId"] == "shardId-000000000001", "{second}");
+
+    only("empty-page").await?;
+    let from = json!({"StreamName": "s", "ShardId": "0", "ShardIteratorType": "TRIM_HORIZON"});
+    let empty = call("GetRecords", &call("GetShardIterator", &from).await?).await?;
+    ensure!(count(&empty["Records"]) == 0, "{empty}");
+    ensure!(empty["MillisBehindLatest"].as_u64() > Some(0), "{empty}");
+
+    only("records-at-end").await?;
+    let last = call("GetRecords", &json!({"ShardIterator": empty["NextShardIterator"]})).await?;
+    ensure!(count(&last["Records"]) == 3, "{last}");
+    ensure!(count(&last["ChildShards"]) == 2 && last["NextShardIterator"].is_null(), "{last}");
+
+    let refused = run(&cluster, "chaos --faults double-put").await.expect_err("it breaks promises");
+    ensure!(refused.to_string().contains("imitates AWS"), "{refused}");
+    Ok(())
+}

@@ -7,7 +7,9 @@
 //! reader is at least that far behind.
 
 use tokio::time::Instant;
+use tristream_base::faults::CallFault;
 use tristream_base::planted;
+use tristream_faults::Kind;
 use tristream_proto::domain::limits::{GET_RECORDS_BYTES_MAX, GET_RECORDS_COUNT_MAX};
 use tristream_proto::domain::{IteratorError, Shard, ShardIterator, StoredRecord, Timestamp};
 use tristream_router as router;
@@ -16,7 +18,7 @@ use tristream_state::shard::Page;
 use super::address::Address;
 use super::record_lists::Records;
 use super::validate::{Checks, Text};
-use super::{Api, Error, Members, Name, Reply, Stream, Value, shapes};
+use super::{Api, Error, Members, Name, Reply, Stream, Value, injected, shapes};
 
 const ITERATOR: Text = Text::new(1, 512);
 
@@ -54,19 +56,29 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
     let count_max = limit.map_or(GET_RECORDS_COUNT_MAX, |limit| limit as usize);
     let begun = Instant::now();
     let read = api.streams.read_counted(shard, iterator.position, count_max, GET_RECORDS_BYTES_MAX);
-    let (page, stale) = match read.await {
+    let (mut page, stale) = match read.await {
         Ok(read) => read,
         Err(error) => {
             api.count_failed_read(shard, &error);
             return Err(read_error(api, name, shard, error));
         }
     };
+    if !page.records.is_empty()
+        && let Some(fault) = injected::meet(&stream, Kind::EmptyPage, Some(shard.id))
+    {
+        fault.count_hit();
+        page = Page {
+            next: iterator.position,
+            newest_arrival: page.newest_arrival,
+            ..Page::default()
+        };
+    }
     let behind = millis_behind(&page, stale, api.clock.now());
     api.count_read(shard, begun, &page, behind);
 
     // Some consumers drop or repeat the records of a response that ends the shard, so only a
     // response without records ends it.
-    let may_end_shard = page.at_end && page.records.is_empty();
+    let may_end_shard = page.at_end && (page.records.is_empty() || ends_as_aws(&stream, shard));
     let children = if may_end_shard { children(&stream, shard) } else { vec![] };
     let (next, children) = if children.is_empty() {
         // The token is new even if the position is the same, because the old one expires.
@@ -81,6 +93,12 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
         .with("MillisBehindLatest", behind)
         .with_some("ChildShards", children);
     Ok(Reply { stale, ..output.into() })
+}
+
+/// Whether a fault lets a page with records end its shard.
+fn ends_as_aws(stream: &Stream, shard: &Shard) -> bool {
+    let fault = injected::meet(stream, Kind::RecordsAtEnd, None).filter(|_| !shard.is_open());
+    fault.inspect(CallFault::count_hit).is_some()
 }
 
 /// Translates the reason why a shard could not be read.

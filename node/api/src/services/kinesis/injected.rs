@@ -1,5 +1,5 @@
-//! The injected faults that an application sees: errors, a PutRecords that fails in part, and slow
-//! or lost responses.
+//! The injected faults that an application sees: errors, a PutRecords that fails in part, slow or
+//! lost responses, and the responses that only AWS gives.
 //!
 //! Invariants: only calls that are permitted meet a fault; a call or record that gets an injected
 //! error was not carried out by that attempt, and a throttled record by no attempt; a fault counts
@@ -11,10 +11,11 @@ use futures::future::BoxFuture;
 use tristream_base::faults::{CallFault, Faults};
 use tristream_faults::Kind;
 use tristream_proto::domain::{HashKey, Record, ShardId, Timestamp};
+use tristream_router as router;
 
 use super::access::Named;
 use super::attempt::{Attempt, Outcomes, is_put};
-use super::{Api, Error, Operation, Reply, Stream};
+use super::{Api, Call, Error, Operation, Reply, Stream};
 use crate::services::Request;
 
 const REASON: &str = "This error was injected: see `tristream fault list`.";
@@ -143,15 +144,52 @@ impl<'a> Injected<'a> {
     }
 }
 
-/// The fault that makes a PutRecords fail in part. The call's ID decides, so that its attempts
-/// agree.
-pub(super) fn partial_put(stream: &Stream, records: &[Record]) -> Option<CallFault> {
+/// The fault of this kind that the running call meets, if any. Its caller counts the hit.
+pub(super) fn meet(stream: &Stream, kind: Kind, shard: Option<ShardId>) -> Option<CallFault> {
+    FAULTS.try_with(|faults| stream.name.choose_fault(faults, kind, shard, None)).ok().flatten()
+}
+
+/// The fault that makes a PutRecords fail in part, with its kind. The call's ID decides, so that
+/// its attempts agree.
+pub(super) fn partial_put(stream: &Stream, records: &[Record]) -> Option<(Kind, CallFault)> {
     let choose = |faults: &Faults| {
         let draw = HashKey::spread(records.get(1)?.origin?).0 as u32;
         let draw = f64::from(draw) / (f64::from(u32::MAX) + 1.0);
-        stream.name.choose_fault(faults, Kind::PartialPut, None, Some(draw))
+        [Kind::PartialPut, Kind::FailedRecords].into_iter().find_map(|kind| {
+            Some((kind, stream.name.choose_fault(faults, kind, None, Some(draw))?))
+        })
     };
     FAULTS.try_with(choose).ok().flatten()
+}
+
+/// Gives the records that [`put_half`] has throttled an internal failure instead.
+pub(super) fn fail_throttled(outcomes: &mut Outcomes) {
+    for outcome in outcomes.iter_mut().skip(1).step_by(2) {
+        if matches!(outcome, Err(router::Error::Throttled(_))) {
+            *outcome = Err(router::Error::Unknown(REASON.to_owned()));
+        }
+    }
+}
+
+/// Stores the records that were stored once more, as a call of their own.
+pub(super) async fn put_copies(
+    api: &Api,
+    stream: &Stream,
+    mut records: Vec<Record>,
+    outcomes: &Outcomes,
+    fault: CallFault,
+) {
+    let mut outcomes = outcomes.iter();
+    records.retain(|_| outcomes.next().is_some_and(Result::is_ok));
+    if records.is_empty() {
+        return;
+    }
+
+    Call::default().mark(api, "PutRecords", stream.incarnation, &mut records).await;
+    let copies = api.streams.put(stream, records, api.put_deadline).await;
+    if copies.iter().any(Result::is_ok) {
+        fault.count_hit();
+    }
 }
 
 /// Throttles every second record, and puts the others.

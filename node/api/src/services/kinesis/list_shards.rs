@@ -8,12 +8,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tristream_faults::Kind;
 use tristream_proto::domain::{Incarnation, Shard, ShardId, ShardMap, Timestamp};
 use tristream_state::metadata::StreamStatus;
 
 use super::address::Address;
 use super::validate::{Checks, NAME, NEXT_TOKEN};
-use super::{Api, Described, Error, Members, Name, Reply, Stream, Value, page_token, shapes};
+use super::{
+    Api, Described, Error, Members, Name, Reply, Stream, Value, injected, page_token, shapes,
+};
 
 const OPERATION: &str = "ListShards";
 /// Shards in one answer, also when more are asked for.
@@ -230,7 +233,7 @@ fn shards_at(map: &ShardMap, time: Timestamp) -> BTreeSet<ShardId> {
 pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
     let input = Input::take(input)?;
     input.check()?;
-    let count = input.limit.map_or(SHARDS_MAX, |limit| (limit as usize).min(SHARDS_MAX));
+    let mut count = input.limit.map_or(SHARDS_MAX, |limit| (limit as usize).min(SHARDS_MAX));
     let (place, Described { mut stream, mut stale }) = input.place(api).await?;
     let serves = |it: &Stream| matches!(it.status, StreamStatus::Active | StreamStatus::Updating);
     if !serves(&stream) {
@@ -244,6 +247,13 @@ pub(super) async fn run(api: &Api, input: Members) -> Result<Reply, Error> {
     }
     let mut wanted = place.filter.choose(&stream.map);
     wanted.retain(|shard| place.after.as_ref().is_none_or(|after| shard.id.to_string() > *after));
+    if count.min(wanted.len()) > 1
+        && let Some(fault) = injected::meet(&stream, Kind::PagedShards, None)
+    {
+        fault.count_hit();
+        count = 1;
+    }
+
     let (page, rest) = wanted.split_at(count.min(wanted.len()));
     let shards: Vec<Value> = page.iter().map(|shard| shapes::shard(shard).into()).collect();
     let token = match page.last() {

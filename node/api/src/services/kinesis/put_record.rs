@@ -2,13 +2,14 @@
 
 use tokio::time::Instant;
 use tristream_aws::sequence_number::AwsSequenceNumber;
+use tristream_faults::Kind;
 use tristream_proto::domain::{Record, ShardId, Timestamp};
 use tristream_router as router;
 
 use super::address::Address;
 use super::put::{self, RecordInput};
 use super::validate::{Checks, SEQUENCE_NUMBER};
-use super::{Api, Attempt, Error, Members, Reply, Stream, encryption};
+use super::{Api, Attempt, Error, Members, Reply, Stream, encryption, injected};
 
 const NO_ORDER: &str = "SequenceNumberForOrdering cannot be used with a stream whose RecordDistributionStrategy is AUTO.";
 
@@ -57,7 +58,13 @@ pub(super) async fn store(
     let mut records = vec![record];
     attempt.mark(api, "PutRecord", stream, &mut records).await;
     let shard = stream.map.owner(records[0].hash_key()).id;
+
+    let doubled = injected::meet(stream, Kind::DoublePut, None).map(|it| (it, records.clone()));
     let mut outcomes = attempt.put(api, stream, records).await;
+    if let Some((fault, records)) = doubled {
+        Box::pin(injected::put_copies(api, stream, records, &outcomes, fault)).await;
+    }
+
     api.count_put(stream, begun, matches!(outcomes[..], [Ok(_)]).then_some(bytes));
     let number = outcomes
         .pop()

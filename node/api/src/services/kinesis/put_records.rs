@@ -5,6 +5,7 @@
 //! failure that their retry would cure fails the call as a whole.
 
 use tokio::time::Instant;
+use tristream_faults::Kind;
 use tristream_proto::domain::limits::PUT_RECORDS_COUNT_MAX;
 use tristream_proto::domain::{Record, SequenceNumber};
 use tristream_router as router;
@@ -67,15 +68,27 @@ pub(super) async fn store(
     let sent = records.clone();
     let begun = Instant::now();
     let is_throttled = attempt.throttle.is_some();
-    let outcomes = if !is_throttled && let Some(fault) = injected::partial_put(stream, &records) {
-        Box::pin(injected::put_half(api, stream, records, attempt, fault)).await
-    } else {
-        attempt.put(api, stream, records).await
+    let partial = if is_throttled { None } else { injected::partial_put(stream, &records) };
+    let fails_records = matches!(partial, Some((Kind::FailedRecords, _)));
+    let mut outcomes = match partial {
+        Some((_, fault)) => {
+            Box::pin(injected::put_half(api, stream, records, attempt, fault)).await
+        }
+        None => attempt.put(api, stream, records).await,
     };
+    if let Some(fault) = injected::meet(stream, Kind::DoublePut, None) {
+        Box::pin(injected::put_copies(api, stream, sent.clone(), &outcomes, fault)).await;
+    }
+
+    let outage = outage(&outcomes, attempt.others.will_repeat);
+    if fails_records {
+        injected::fail_throttled(&mut outcomes);
+    }
     api.count_batch(stream, begun, &sent, &outcomes);
-    if let Some(error) = outage(&outcomes, attempt.others.will_repeat) {
+    if let Some(error) = outage {
         return Err(error);
     }
+
     let told = |(record, outcome): (&Record, Result<SequenceNumber, router::Error>)| {
         let owner = || stream.map.owner(record.hash_key()).id;
         outcome.map_err(|error| put::refusal(api, stream, owner(), error))

@@ -8,6 +8,8 @@ use serde::Serialize;
 
 use super::facts::{Consumer, Facts, Record, Step};
 use super::mistakes::Kind;
+use super::testimony::Producer;
+use super::witnessed::Evidence;
 use super::{Terms, Trial};
 use crate::history::Name;
 
@@ -36,15 +38,24 @@ pub enum Status {
     NotTested,
 }
 
-struct Situation {
+pub(super) struct Situation {
     arose: bool,
     reason: &'static str,
 }
 
-pub(super) fn of(facts: &Facts<'_>, terms: &Terms, trial: &Trial) -> Vec<Coverage> {
-    let coverage = Kind::DECIDED.map(|kind| {
+pub(super) fn either(arose: bool, yes: &'static str, no: &'static str) -> Situation {
+    Situation { arose, reason: if arose { yes } else { no } }
+}
+
+pub(super) fn of(
+    facts: &Facts<'_>,
+    evidence: Option<&Evidence<'_>>,
+    terms: &Terms,
+    trial: &Trial,
+) -> Vec<Coverage> {
+    let coverage = Kind::DECIDED.into_iter().filter_map(|kind| {
         let name = kind.name();
-        let Situation { arose, reason } = situation(kind, facts, terms, trial);
+        let Situation { arose, reason } = situation(kind, facts, evidence, terms, trial)?;
         let status = if trial.mistakes.iter().any(|mistake| mistake.name == name) {
             Status::Found
         } else if trial.allowed.iter().any(|mistake| mistake.name == name) {
@@ -56,18 +67,58 @@ pub(super) fn of(facts: &Facts<'_>, terms: &Terms, trial: &Trial) -> Vec<Coverag
         };
 
         let is_made = matches!(status, Status::Found | Status::Allowed);
-        Coverage { name, status, reason: if is_made { "the recordings show it" } else { reason } }
+        let reason = if is_made { "the recordings show it" } else { reason };
+        Some(Coverage { name, status, reason })
     });
-    coverage.into()
+    coverage.collect()
 }
 
-fn situation(kind: Kind, facts: &Facts<'_>, terms: &Terms, trial: &Trial) -> Situation {
-    let either = |arose, yes, no| Situation { arose, reason: if arose { yes } else { no } };
+/// `None` if this kind of program cannot show the mistake.
+fn situation(
+    kind: Kind,
+    facts: &Facts<'_>,
+    evidence: Option<&Evidence<'_>>,
+    terms: &Terms,
+    trial: &Trial,
+) -> Option<Situation> {
+    let has_gap_at_kill = trial.mistakes.iter().any(|it| it.name == Kind::GapAtKill.name());
+    if has_gap_at_kill && kind.general() == Kind::CheckpointBeforeWork {
+        return Some(either(false, "", "only --output can tell whether a kill has lost records"));
+    }
+
+    let Some(evidence) = evidence else { return in_lines(kind, facts, terms, trial) };
+    let testimony = evidence.testimony;
+    if kind.is_of_producer() {
+        return match testimony.producer {
+            Producer::Witnessed => Some(evidence.producer_situation(kind)),
+            Producer::WithLines => in_lines(kind, facts, terms, trial),
+            Producer::Trial => None,
+        };
+    }
+
+    let has_calls = !testimony.reads.calls().is_empty();
+    match evidence.call_situation(kind) {
+        Some(situation) if has_calls || testimony.output.is_some() => Some(situation),
+        _ if testimony.output.is_some() => Some(evidence.output_situation(kind, terms)),
+        _ => in_lines(kind, facts, terms, trial),
+    }
+}
+
+fn in_lines(kind: Kind, facts: &Facts<'_>, terms: &Terms, trial: &Trial) -> Option<Situation> {
     let any_consumer = |test: &dyn Fn(&Work<'_>) -> bool| {
         facts.consumers.iter().any(|consumer| test(&Work::of(facts, consumer)))
     };
 
-    match kind {
+    Some(match kind {
+        Kind::ResentOnlyThrottled
+        | Kind::GaveUp
+        | Kind::SavedFetched
+        | Kind::EmptyPageAsEnd
+        | Kind::IgnoredLastPage
+        | Kind::IgnoredNextToken
+        | Kind::NotIdempotent
+        | Kind::StaleCheckpoint
+        | Kind::GapAtKill => return None,
         Kind::ConcurrentPuts => either(
             failed_before_others(facts).next().is_some(),
             "a put failed, and more records of its key followed",
@@ -126,7 +177,7 @@ fn situation(kind: Kind, facts: &Facts<'_>, terms: &Terms, trial: &Trial) -> Sit
                 "no iterator is known to have expired",
             )
         }
-    }
+    })
 }
 
 /// The records of applications that failed once, and are not the last of their key.

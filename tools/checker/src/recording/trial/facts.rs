@@ -4,6 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use bytes::Bytes;
+
+use super::testimony::{Content, Copy};
 use crate::history::{Fact, Map, Name, Position, Seen, Set, Sighting};
 use crate::promises::lineage::Lineage;
 use crate::recording::{Judgement, Recording};
@@ -227,6 +230,21 @@ impl<'a> Facts<'a> {
     pub(super) fn precedes(&self, one: &Position, other: &Position) -> bool {
         let is_unlisted = self.lineage.get(other.shard).is_none();
         one < other && (is_unlisted || self.lineage.descends(other.shard, one.shard))
+    }
+
+    /// The same for two user records, which may be in one aggregate.
+    pub(super) fn copy_precedes(&self, one: &Copy, other: &Copy) -> bool {
+        if one.at == other.at { one.entry < other.entry } else { self.precedes(&one.at, &other.at) }
+    }
+
+    /// What an independent reader has found in the stream, parents before children.
+    pub(super) fn contents(&self) -> impl Iterator<Item = (Position, Content)> {
+        let history = &self.recording.history;
+        let sightings = history.reads().map(|(_, seen)| (*history.position(seen), history[seen]));
+        BTreeMap::from_iter(sightings).into_iter().map(|(at, Sighting { key, data, .. })| {
+            let data = Bytes::copy_from_slice(&history[data]);
+            (at, Content { key: history[key].to_owned(), hash: None, data })
+        })
     }
 
     /// Whether a shard is `ancestor`, or came from it.

@@ -1,10 +1,10 @@
 //! Finds the stored records that a consumer has not processed, and why.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::Court;
 use super::facts::{Consumer, Facts, Step};
 use super::mistakes::Kind;
+use super::{Court, Instance};
 use crate::history::{Name, Position};
 
 /// How far a consumer has come.
@@ -52,8 +52,13 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The last processed record of each shard at the moment when a run was killed.
-type Frontier<'a> = HashMap<Name, &'a Position>;
+/// The end of a run in a trial, which may have come between some work and its lines.
+struct Kill<'a> {
+    /// In each shard, the last record that was processed by then, or that the kill has covered.
+    frontier: HashMap<Name, &'a Position>,
+    /// How many records it has covered.
+    covered: usize,
+}
 
 impl Court<'_> {
     /// A consumer must have processed one copy of each record that it has passed.
@@ -62,9 +67,10 @@ impl Court<'_> {
         let mut reach = Reach::of(facts, consumer);
         let mut kills = Vec::new();
         if self.terms.interventions.is_some() {
-            kills.extend(consumer.ended_runs().iter().map(|last| frontier(consumer, last)));
+            kills.extend(consumer.ended_runs().iter().map(|last| Kill::after(consumer, last)));
         }
 
+        let done = BTreeSet::from_iter(consumer.processed.iter().map(|step| *step.at));
         let mut seen = HashSet::new();
         let mut last_of_shard = HashMap::new();
         for (at, id) in facts.in_order().filter(|(_, id)| seen.insert(*id)) {
@@ -84,20 +90,35 @@ impl Court<'_> {
                 }
             }
 
+            let testimony = self.testimony;
+            let is_withheld = testimony.is_some_and(|it| it.reads.has_withheld(*at));
+            let cause = testimony.and_then(|it| it.why_missing(*at, &done));
+
+            // The calls cannot tell an early checkpoint from lines that a kill has prevented.
+            let shown = cause.as_ref().and_then(|cause| cause.kind);
+            let shown = shown.filter(|kind| kind.general() != Kind::CheckpointBeforeWork);
+
             let mut what = format!("{} never processed {record} in {}", consumer.group, at.shard);
             let kind = if !facts.read_back.contains(at) {
                 Kind::UnexplainedGap
             } else if let Some(checkpoint) = reach.checkpoint_over(at) {
                 what = format!("{}: {what}, which this checkpoint covers", facts.line(checkpoint));
                 Kind::CheckpointBeforeWork
+            } else if let Some(kind) = shown {
+                kind
             } else if !is_passed {
                 Kind::Unreached
-            } else if excuse(&mut kills, previous, at) {
-                continue;
+            } else if !is_withheld && let Some(covered) = cover(&mut kills, previous, at) {
+                // Any program may have been killed between the work on one record and its line.
+                if covered == 1 {
+                    continue;
+                }
+                Kind::GapAtKill
             } else {
                 Kind::Skipped
             };
-            self.note(kind, Some([id; 2]), number, what);
+            let instance = Instance::new(what).of_recorded([id; 2], number);
+            self.note(kind, false, instance.because_of(cause));
         }
     }
 }
@@ -151,22 +172,31 @@ impl<'a> Reach<'a> {
     }
 }
 
-fn frontier<'a>(consumer: &Consumer<'a>, last: &Step<'a>) -> Frontier<'a> {
-    let mut frontier = Frontier::new();
-    for step in consumer.processed.iter().take_while(|step| step.event <= last.event) {
-        raise(frontier.entry(step.at.shard).or_insert(step.at), step.at);
+impl<'a> Kill<'a> {
+    fn after(consumer: &Consumer<'a>, last: &Step<'a>) -> Kill<'a> {
+        let mut frontier = HashMap::new();
+        for step in consumer.processed.iter().take_while(|step| step.event <= last.event) {
+            raise(frontier.entry(step.at.shard).or_insert(step.at), step.at);
+        }
+        Kill { frontier, covered: 0 }
     }
-    frontier
 }
 
-/// A kill may come between the work on a record and its line. So each kill excuses one record,
-/// which must be the next of its shard.
-fn excuse(kills: &mut Vec<Frontier<'_>>, previous: Option<&Position>, at: &Position) -> bool {
-    let was_next = |frontier: &Frontier<'_>| {
-        let last = frontier.get(&at.shard).copied();
+/// A kill covers the records that come next in a shard, up to the first one with a line. Returns
+/// how many the kill has then covered.
+fn cover<'a>(
+    kills: &mut [Kill<'a>],
+    previous: Option<&Position>,
+    at: &'a Position,
+) -> Option<usize> {
+    let was_next = |kill: &&mut Kill<'_>| {
+        let last = kill.frontier.get(&at.shard).copied();
         previous <= last && last < Some(at)
     };
-    kills.iter().position(was_next).map(|kill| kills.remove(kill)).is_some()
+    let kill = kills.iter_mut().filter(was_next).min_by_key(|kill| kill.covered)?;
+    kill.frontier.insert(at.shard, at);
+    kill.covered += 1;
+    Some(kill.covered)
 }
 
 /// Children have higher IDs than their parents, so this also follows a key through its shards.

@@ -5,6 +5,8 @@ use std::str::FromStr;
 use anyhow::Context;
 use serde::Serialize;
 
+use super::Instance;
+
 /// All occurrences of one mistake.
 #[derive(Debug, Serialize)]
 pub struct Mistake {
@@ -12,7 +14,7 @@ pub struct Mistake {
     pub name: &'static str,
     /// The same in words.
     pub title: &'static str,
-    /// Whether the cluster may have caused it instead.
+    /// Whether it may be no mistake of the application.
     pub undecided: bool,
     /// How many records it has affected.
     pub count: u64,
@@ -30,13 +32,22 @@ pub enum Kind {
     ResentFailed,
     ResentStored,
     DroppedFailed,
+    ResentOnlyThrottled,
+    GaveUp,
     ChildBeforeParent,
     OutOfOrder,
     CheckpointBeforeWork,
+    SavedFetched,
     Skipped,
     Unreached,
+    EmptyPageAsEnd,
+    IgnoredLastPage,
+    IgnoredNextToken,
     RepeatAfterRestart,
     ProcessedTwice,
+    NotIdempotent,
+    StaleCheckpoint,
+    GapAtKill,
     UnexplainedGap,
     NotStored,
 }
@@ -51,28 +62,54 @@ impl FromStr for Kind {
 }
 
 impl Kind {
-    /// Those that the cluster cannot have caused.
-    pub const DECIDED: [Kind; 11] = [
+    /// Those that only the application can have caused.
+    pub const DECIDED: [Kind; 19] = [
         Kind::ConcurrentPuts,
         Kind::ResentFailed,
         Kind::ResentStored,
         Kind::DroppedFailed,
+        Kind::ResentOnlyThrottled,
+        Kind::GaveUp,
         Kind::ChildBeforeParent,
         Kind::OutOfOrder,
         Kind::CheckpointBeforeWork,
+        Kind::SavedFetched,
         Kind::Skipped,
         Kind::Unreached,
+        Kind::EmptyPageAsEnd,
+        Kind::IgnoredLastPage,
+        Kind::IgnoredNextToken,
         Kind::RepeatAfterRestart,
         Kind::ProcessedTwice,
+        Kind::NotIdempotent,
+        Kind::StaleCheckpoint,
     ];
+
+    /// Whether the producer alone makes it.
+    pub(super) fn is_of_producer(self) -> bool {
+        use Kind::*;
+
+        matches!(self, ConcurrentPuts | ResentFailed | DroppedFailed | ResentOnlyThrottled | GaveUp)
+    }
+
+    /// The mistake of which this one is a special case. To allow that one allows both.
+    pub(super) fn general(self) -> Kind {
+        match self {
+            Kind::ResentOnlyThrottled | Kind::GaveUp => Kind::DroppedFailed,
+            Kind::SavedFetched | Kind::GapAtKill => Kind::CheckpointBeforeWork,
+            other => other,
+        }
+    }
 
     /// Its name in the manual.
     pub fn name(self) -> &'static str {
         self.words().0
     }
 
-    pub(super) fn describe(self, count: u64, first: String) -> Mistake {
-        let (name, title, remedy) = self.words();
+    pub(super) fn describe(self, count: u64, first: &Instance) -> Mistake {
+        let (name, title, usual_remedy) = self.words();
+        let remedy = first.remedy.unwrap_or(usual_remedy);
+        let first = first.what.clone();
         let undecided = !Kind::DECIDED.contains(&self);
         Mistake { name, title, undecided, count, first, remedy }
     }
@@ -121,7 +158,7 @@ impl Kind {
             Kind::Skipped => (
                 "skipped_records",
                 "Stored records were skipped",
-                "Begin at TRIM_HORIZON, and resume at the first unfinished record, never at LATEST.",
+                "Process every record that you get, and resume at the first unfinished one.",
             ),
             Kind::Unreached => (
                 "not_reached",
@@ -137,6 +174,53 @@ impl Kind {
                 "processed_twice",
                 "One run processed a record twice",
                 "After an error, resume with AFTER_SEQUENCE_NUMBER of the last processed record.",
+            ),
+            Kind::ResentOnlyThrottled => (
+                "resent_only_throttled",
+                "Only throttled records were resent",
+                "Resend every record whose result has an ErrorCode, also after InternalFailure.",
+            ),
+            Kind::GaveUp => (
+                "gave_up_silently",
+                "A record was given up without an error",
+                "Keep resending with a backoff, or exit with an error when you give up.",
+            ),
+            Kind::SavedFetched => (
+                "saved_fetched_position",
+                "A shutdown saved the position that was fetched",
+                "After SIGTERM, save the position of the last record whose work is done.",
+            ),
+            Kind::EmptyPageAsEnd => (
+                "empty_page_as_end",
+                "An empty page, as at AWS, was taken for the end of a shard",
+                "A shard has ended only when a response has no NextShardIterator.",
+            ),
+            Kind::IgnoredLastPage => (
+                "ignored_last_page",
+                "The records of a shard's last page, as at AWS, were ignored",
+                "Process the records of a response before you look at NextShardIterator and \
+                 ChildShards.",
+            ),
+            Kind::IgnoredNextToken => (
+                "ignored_next_token",
+                "Further pages of ListShards, as at AWS, were ignored",
+                "Call ListShards again with the NextToken alone, until a response has none.",
+            ),
+            Kind::NotIdempotent => (
+                "not_idempotent",
+                "A record that a retry stored twice, as at AWS, had its effect twice",
+                "Recognize a record by an ID in its data. Its copy has another sequence number.",
+            ),
+            Kind::StaleCheckpoint => (
+                "stale_checkpoint",
+                "A worker moved the checkpoint of a shard that it had lost",
+                "Write a checkpoint only on the condition that the lease is still yours.",
+            ),
+            Kind::GapAtKill => (
+                "gap_at_kill",
+                "A kill left records that are either lost or only not reported",
+                "Name the real result of the work with --output COMMAND. If printing is the work, \
+                 say so with `--output -`: the position was then saved too early.",
             ),
             Kind::UnexplainedGap => (
                 "unexplained_gap",

@@ -8,7 +8,7 @@ use super::facts::Facts;
 /// The length of a row.
 pub(crate) const CELLS_MAX: usize = 16;
 /// How many records are shown around each of the two that a picture is about.
-const AROUND: usize = 4;
+pub(super) const AROUND: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Rows {

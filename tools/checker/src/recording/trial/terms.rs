@@ -10,6 +10,12 @@ pub struct Terms {
     /// A consumer may repeat records after a restart, and a producer may resend a record that was
     /// not acknowledged.
     pub is_at_least_once: bool,
+    /// A record that is stored twice by a retry must be processed once.
+    pub is_idempotent: bool,
+    /// A producer without lines intends the order in which its records first appear in calls.
+    pub puts_are_ordered: bool,
+    /// The order of a consumer's output means nothing.
+    pub output_is_unordered: bool,
     /// Mistakes that the user accepts.
     pub allowed: Vec<Kind>,
     /// A program may stop before it has finished its work.

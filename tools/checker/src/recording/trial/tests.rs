@@ -327,10 +327,10 @@ fn at_least_once_allows_repeats_after_a_restart_and_resends_in_doubt() {
 }
 
 #[test]
-fn a_kill_excuses_the_next_record_only() {
+fn a_kill_excuses_the_next_record_and_leaves_further_ones_undecided() {
     for (consumer, mistakes) in [
         ("start processed0 start processed2 processed3", ""),
-        ("start processed0 start processed3", "skipped_records"),
+        ("start processed0 start processed3", "gap_at_kill"),
         ("start processed0 start processed1 processed3", "skipped_records"),
         ("start processed0 processed2 processed3", "skipped_records"),
         ("start processed0 processed3 checkpoint3", "skipped_records"),
