@@ -123,10 +123,6 @@ async fn at_leader_memory_it_names_the_lost_records_and_spares_other_streams() -
     ensure!(recording.contains(r#""note":"log""#), "the report cannot draw the logs");
     ensure!(run(&cluster, "verify run.jsonl", 1).await?[0].contains("BROKEN"));
     ensure!(run(&cluster, "report run.jsonl", 1).await?[0].contains("missing for a reader"));
-
-    let beginning = recording.lines().take(recording.lines().count() / 10);
-    std::fs::write(cluster.data_dir().join("cut.jsonl"), Vec::from_iter(beginning).join("\n"))?;
-    ensure!(!run(&cluster, "report cut.jsonl", 1).await?[0].contains("Every tested promise held"));
     has_only_the_users_stream(&cluster).await
 }
 

@@ -104,6 +104,20 @@ async fn a_fault_has_the_same_time_in_the_recording_and_the_result() -> anyhow::
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn the_recording_of_a_clean_run_proves_nothing_without_its_end() -> anyhow::Result<()> {
+    let cluster = start_with_endpoint("", mild(500)).await?;
+    run(&cluster, "chaos --scenario script.json --history run.jsonl", 0).await?;
+
+    let recording = std::fs::read_to_string(cluster.data_dir().join("run.jsonl"))?;
+    let kept = recording.lines().take_while(|line| !line.contains(r#""note":"run""#));
+    std::fs::write(cluster.data_dir().join("cut.jsonl"), Vec::from_iter(kept).join("\n"))?;
+
+    has_all(&run(&cluster, "report cut.jsonl", 1).await?[0], &["cut off"])?;
+    has_all(&run(&cluster, "verify cut.jsonl", 3).await?[0], &["cut off"])
+}
+
 const WATCH_PAIR: &str = "chaos --faults-only --watch pair --scenario script.json --allow-reshard";
 
 /// Makes `pair`, with two shards, the only stream. The target `leader` leads its second shard: of
