@@ -172,7 +172,10 @@ async fn a_cluster_that_is_slow_without_faults_breaks_no_promise_about_time() ->
     const SLOW: Duration = Duration::from_secs(4);
 
     let (cluster, liar) = Box::pin(start("")).await?;
-    std::fs::write(cluster.data_dir().join("script.json"), mild(6_000).to_string())?;
+    // The first slow put is over before the fault begins.
+    let mut script = mild(6_000);
+    script[0]["at_ms"] = json!(6_000);
+    std::fs::write(cluster.data_dir().join("script.json"), script.to_string())?;
     let line = "chaos --scenario script.json --recover-within 3s";
 
     for (is_starved, verdict) in [(true, "OVERLOADED: a put took"), (false, "FAILED")] {
