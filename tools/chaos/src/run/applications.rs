@@ -93,7 +93,8 @@ impl Run<'_> {
         let mut lagging = Vec::from_iter(
             self.observed.consumers(self.cluster).chain([LIVE]).filter(|it| can_be_served(it)),
         );
-        let due = with(&self.observed.history, |history| history.highest_acks());
+        let mut due = with(&self.observed.history, |history| history.highest_acks());
+        let records = with(&self.observed.history, |history| history.records().len());
         loop {
             let before = self.fronts(&lagging, &due);
             let caught_up = within(self.served_again_within(), async || {
@@ -112,7 +113,20 @@ impl Run<'_> {
             if now.iter().any(|(reader, front)| before[reader] == *front) {
                 return Err(error);
             }
+            self.lower_to_later_records(&mut due, records);
         }
+    }
+
+    /// A reader that has a record which was sent after the first `records` has passed all of those.
+    /// So an acknowledgment with too high a number cannot keep the run waiting forever.
+    fn lower_to_later_records(&self, due: &mut [Position], records: usize) {
+        with(&self.observed.history, |history| {
+            for (_, later) in history.acks().filter(|(id, _)| id.index() >= records) {
+                if let Some(position) = due.iter_mut().find(|it| it.shard == later.shard) {
+                    position.number = later.number.min(position.number);
+                }
+            }
+        });
     }
 
     fn has_caught_up(&self, reader: &str, due: &[Position]) -> bool {

@@ -51,13 +51,16 @@ impl Stage<'_> {
         let has_failed_run = || run() > first_run + 1;
 
         let end = Instant::now() + limit.min(self.arguments.patience);
+        let mut sent = self.tally().sent;
         while Instant::now() < end {
             let most_calls = self.tally().most_calls;
-            let sent = self.tally().sent;
             let has_resent =
                 self.within(RESEND_MAX, |tally| tally.most_calls > most_calls || has_failed_run());
+            if has_resent.await? {
+                sent = self.tally().sent;
+            }
 
-            let has_moved_on = !has_resent.await? && self.tally().sent >= sent + SOME;
+            let has_moved_on = self.tally().sent >= sent + SOME;
             if self.tally().most_calls >= calls || has_failed_run() || has_moved_on {
                 break;
             }
