@@ -90,7 +90,9 @@ fn asked_of_kinesis(operation: &str, input: &mut Members) -> Option<Asked> {
     Some(match operation {
         "PutRecord" => Asked::Put(vec![content(input)?]),
         "PutRecords" => {
-            Asked::Put(structures(input, "Records").iter_mut().map(content).collect::<Option<_>>()?)
+            let mut records = structures(input, "Records");
+            let sent: Vec<Content> = records.iter_mut().map(content).collect::<Option<_>>()?;
+            if sent.is_empty() { Asked::Other } else { Asked::Put(sent) }
         }
         "ListShards" => Asked::List { sent_token: input.peek("NextToken").is_some() },
         "GetRecords" => Asked::GetRecords { iterator: input.peek("ShardIterator")?.to_owned() },

@@ -240,7 +240,12 @@ impl<'a> Facts<'a> {
     /// What an independent reader has found in the stream, parents before children.
     pub(super) fn contents(&self) -> impl Iterator<Item = (Position, Content)> {
         let history = &self.recording.history;
-        let sightings = history.reads().map(|(_, seen)| (*history.position(seen), history[seen]));
+        let sightings = history.facts().filter_map(|fact| match fact {
+            Fact::Read(_, seen) | Fact::Passed(_, seen) => {
+                Some((*history.position(seen), history[seen]))
+            }
+            _ => None,
+        });
         BTreeMap::from_iter(sightings).into_iter().map(|(at, Sighting { key, data, .. })| {
             let data = Bytes::copy_from_slice(&history[data]);
             (at, Content { key: history[key].to_owned(), hash: None, data })
