@@ -11,6 +11,7 @@ from . import (
     disks,
     http2,
     networks,
+    only_at_aws,
     pairwise,
     resends,
     sectors,
@@ -114,6 +115,8 @@ OF_CALLS = [
     "unavailable",
     "expired-iterator",
     "partial-put",
+    "failed-records",
+    "empty-page",
     "lost-response",
     # These refuse the retries of calls that are already stored.
     "lost-response+throttle",
@@ -174,6 +177,8 @@ def others() -> Iterator[Cell]:
         yield only_true(
             f"api/{name}", fault, excused=excused, seconds=8 if "+" in name else 3, rate=5
         )
+    for name, check in only_at_aws.CHECKS.items():
+        yield Cell(f"api/{name}", only_at_aws.Imitated(name, check), seconds=3)
     yield Cell("api/slow-response", Injected("slow-response --stream {stream} --by 300ms"))
     flags = ("--enable-faults", "--archive={shared}", "--archive-interval=2s")
     yield Cell("all/archive-outage", Injected("archive-outage"), node_flags=flags)
