@@ -67,7 +67,6 @@ impl Client {
         F: Fn(Stub) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let deadline = Instant::now() + self.options().deadline;
         let first = self.ask(Policy::Always, &question).await?;
         if !first.is_stale() {
             return Ok(first);
@@ -77,7 +76,9 @@ impl Client {
         let connections = self.connections();
         connections.learn(&first.addresses());
 
-        let until = deadline.min(Instant::now() + self.options().attempt_timeout);
+        // They get a whole attempt, however long the first node has waited for its quorum.
+        let options = self.options();
+        let until = Instant::now() + options.attempt_timeout.min(options.deadline);
         let mut attempts = FuturesUnordered::new();
         for address in connections.addresses() {
             let attempt = timeout_at(until, question(connections.stub(&address)?));

@@ -85,6 +85,10 @@ pub(super) struct State {
     pub(super) window: BTreeMap<Origin, SequenceNumber>,
     /// Nodes that never answer a put.
     pub(super) paused: BTreeSet<u64>,
+    /// Nodes whose descriptions are stale.
+    pub(super) cut_off: BTreeSet<u64>,
+    /// How long each description takes.
+    pub(super) description_time: Duration,
     /// Descriptions name no leaders.
     pub(super) leaders_untold: bool,
     pub(super) addresses: BTreeMap<u64, String>,
@@ -455,7 +459,14 @@ impl Tristream for Node {
             }
         };
         let _ = tokio::time::timeout(MAP_TIME, wait).await;
-        Ok(Response::new(self.describe(name)))
+
+        let time = self.state.lock().description_time;
+        if !time.is_zero() {
+            tokio::time::sleep(time).await;
+        }
+
+        let stale = self.state.lock().cut_off.contains(&self.id);
+        Ok(Response::new(wire::DescribeStreamResponse { stale, ..self.describe(name) }))
     }
 
     async fn put(

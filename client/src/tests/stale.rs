@@ -111,3 +111,14 @@ async fn replicas_that_failed_are_asked_again_after_the_next_stale_event() {
     assert_eq!(next(&mut subscription).await, Seen::StaleTip(vec![]));
     assert_eq!(next(&mut subscription).await, Seen::Tip(vec![1]));
 }
+
+#[tokio::test]
+async fn a_slow_stale_description_does_not_use_up_the_time_of_the_other_nodes() {
+    let fake = Fake::start(1).await;
+    fake.state.lock().cut_off.insert(1);
+    fake.state.lock().description_time = Duration::from_millis(2_100);
+
+    let deadline = Duration::from_secs(4);
+    let client = fake.client(&[1], Options { deadline, attempt_timeout: deadline, ..options() });
+    assert!(!client.describe_stream(&"orders".parse().unwrap()).await.unwrap().stale);
+}

@@ -300,9 +300,15 @@ fn hot_key(group: &wire::GroupStatus) -> Option<String> {
 
 /// The replicas on current nodes that lag, by name; `-` if there is none.
 fn lag(group: &wire::GroupStatus, names: &BTreeMap<u64, &str>) -> String {
+    let describe = |replica: &wire::ReplicaStatus| {
+        let name = names.get(&replica.node)?;
+        // A new leader knows nothing of a replica until that has responded.
+        let is_known = replica.matched > 0;
+        Some(if is_known { format!("{name} {}", replica.lag) } else { format!("{name} ?") })
+    };
+
     let behind = group.replicas.iter().filter(|replica| replica.lag > 0);
-    let text: Vec<String> =
-        behind.filter_map(|it| Some(format!("{} {}", names.get(&it.node)?, it.lag))).collect();
+    let text: Vec<String> = behind.filter_map(describe).collect();
     if text.is_empty() { "-".to_owned() } else { text.join(", ") }
 }
 

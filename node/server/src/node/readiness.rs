@@ -162,7 +162,10 @@ impl Watcher {
             // report that disk.
             if !self.groups.is_stalled() {
                 if let Some(lasted) = news.look(self.trouble(is_unled, lags), now) {
-                    self.tell(&news.told, lasted);
+                    self.log(&news.told, lasted);
+                }
+                if news.has_warned {
+                    self.warn(&news.standing());
                 }
                 if news.is_over(is_all_well) {
                     tracing::info!("all nodes are responding again, and all groups have a leader");
@@ -247,10 +250,30 @@ impl Watcher {
         Trouble { is_unled, lags, has_moved: self.router.looked_for_elsewhere().is_some(), absent }
     }
 
-    /// Renews the warnings, and logs them if there are any.
-    fn tell(&self, trouble: &Trouble, lasted: Duration) {
+    /// Renews the warnings of `tristream status`.
+    fn warn(&self, trouble: &Trouble) {
         let warnings = self.groups.warnings();
-        let absent = self.router.absent();
+        let texts = self.texts(trouble);
+        for place in 0..SUBJECTS_MAX {
+            let subject = format!("nodes that do not answer {place}");
+            match texts.get(place) {
+                Some(text) => warnings.set(&subject, text.clone()),
+                None => warnings.clear(&subject),
+            }
+        }
+    }
+
+    fn log(&self, trouble: &Trouble, lasted: Duration) {
+        let texts = self.texts(trouble);
+        if !texts.is_empty() {
+            tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; "))
+        }
+    }
+
+    fn texts(&self, trouble: &Trouble) -> Vec<String> {
+        let mut absent = self.router.absent();
+        absent.retain(|absent| trouble.has_absent(&absent.name));
+
         let mut texts: Vec<String> = absent.iter().map(Absent::sentence).collect();
         if absent.len() > SUBJECTS_MAX - 2 {
             let names: Vec<&str> = absent.iter().map(|absent| absent.name.as_str()).collect();
@@ -262,18 +285,7 @@ impl Watcher {
             texts.extend(lack.map(|lack| self.why(lack)));
         }
         texts.extend(trouble.lags.then(|| self.lag()));
-
-        for place in 0..SUBJECTS_MAX {
-            let subject = format!("nodes that do not answer {place}");
-            match texts.get(place) {
-                Some(text) => warnings.set(&subject, text.clone()),
-                None => warnings.clear(&subject),
-            }
-        }
-
-        if !texts.is_empty() {
-            tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; "))
-        }
+        texts
     }
 }
 
@@ -296,6 +308,12 @@ struct Trouble {
     has_moved: bool,
     /// The nodes that do not answer, and whether they reach this one.
     absent: Vec<(String, bool)>,
+}
+
+impl Trouble {
+    fn has_absent(&self, name: &str) -> bool {
+        self.absent.iter().any(|(absent, _)| absent == name)
+    }
 }
 
 /// Decides when to tell of trouble: once for each change that lasts for `GRACE`.
@@ -322,6 +340,18 @@ impl News {
         self.told = self.seen.clone();
         self.has_warned |= self.told != Trouble::default();
         Some(lasted)
+    }
+
+    /// What has been told, and is still so. A warning waits for `GRACE`, but its end does not.
+    fn standing(&self) -> Trouble {
+        let News { told, seen, .. } = self;
+        let absent = seen.absent.iter().filter(|(name, _)| told.has_absent(name));
+        Trouble {
+            is_unled: told.is_unled && seen.is_unled,
+            lags: told.lags && seen.lags,
+            has_moved: told.has_moved && seen.has_moved,
+            absent: absent.cloned().collect(),
+        }
     }
 
     /// Whether the end of the trouble is to be told now. A node that has just fallen silent is not
@@ -379,6 +409,26 @@ mod tests {
         assert!(!news.is_over(false));
         assert!(news.is_over(true));
         assert!(!news.is_over(true), "it is told once");
+    }
+
+    #[test]
+    fn a_warning_ends_with_its_cause_although_other_trouble_goes_on() {
+        let trouble = |is_unled, names: &[&str]| Trouble {
+            is_unled,
+            absent: names.iter().map(|name| ((*name).to_owned(), false)).collect(),
+            ..Trouble::default()
+        };
+        let mut news = News::default();
+        let start = Instant::now();
+
+        news.look(trouble(true, &["az-b", "az-c"]), start);
+        assert_eq!(news.standing(), Trouble::default());
+
+        news.look(trouble(true, &["az-b", "az-c"]), at(start, 3.0));
+        assert_eq!(news.standing(), trouble(true, &["az-b", "az-c"]));
+
+        news.look(trouble(false, &["az-b"]), at(start, 3.1));
+        assert_eq!(news.standing(), trouble(false, &["az-b"]));
     }
 
     #[test]

@@ -125,6 +125,15 @@ fn a_node_whose_peers_are_only_late_does_not_claim_an_outage() {
     assert!(summary(&status, Colours::off()).ends_with("nothing can be stored"));
 }
 
+#[test]
+fn the_lag_of_a_replica_that_its_leader_has_not_heard_from_is_unknown() {
+    let mut group = status("orders").groups.remove(1);
+    group.replicas[1] = wire::ReplicaStatus { node: 2, matched: 0, lag: 1001 };
+
+    let names = BTreeMap::from([(1, "az-a"), (2, "az-b"), (3, "az-c")]);
+    assert_eq!(lag(&group, &names), "az-b ?, az-c 119");
+}
+
 /// Node 4 has replaced node 3, and votes only in the metadata group so far.
 fn moving() -> wire::ClusterStatusResponse {
     let mut status = status("orders");

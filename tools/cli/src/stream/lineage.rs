@@ -12,6 +12,8 @@ use tristream_client::{StreamDescription, StreamStatus};
 use tristream_proto::domain::{HashKey, MapVersion, Shard, ShardId, StreamName};
 use tristream_proto::wire;
 
+use super::tree::grouped;
+
 /// The shards of a stream, with their parents and children.
 #[derive(Clone, Debug)]
 pub(super) struct Lineage {
@@ -135,9 +137,18 @@ impl Lineage {
             .map(|state| self.nodes.values().filter(|node| node.state() == state).count())
     }
 
-    /// Records of all shards whose leaders reported them.
-    pub(super) fn records(&self) -> u64 {
-        self.nodes.values().filter_map(|node| node.records).sum()
+    /// How many records the shards have, in words. Only a shard's leader knows its number.
+    pub(super) fn records(&self) -> String {
+        let counts: Vec<u64> = self.shards().filter_map(|(node, _)| node.records).collect();
+        let sum = grouped(counts.iter().sum());
+
+        if counts.len() == self.shards().count() {
+            format!("{sum} records")
+        } else if counts.is_empty() {
+            "an unknown number of records".to_owned()
+        } else {
+            format!("at least {sum} records")
+        }
     }
 
     /// The first hash key. For an expired shard it is taken from the children.
@@ -327,7 +338,18 @@ mod tests {
         assert_eq!((of(4).records, of(4).leader.as_deref()), (None, None));
         assert_eq!((of(5).records, of(5).leader.as_deref()), (Some(123_456), Some("az-a")));
         assert_eq!((of(3).records, &of(3).last), (Some(0), &None));
-        assert_eq!(lineage.records(), 61_728 + 2 * 123_456);
+    }
+
+    #[test]
+    fn a_total_says_whether_every_shard_has_been_counted() {
+        let mut lineage = sample::lineage();
+        assert_eq!(lineage.records(), "at least 308,640 records");
+
+        lineage.nodes.values_mut().for_each(|node| node.records = None);
+        assert_eq!(lineage.records(), "an unknown number of records");
+
+        lineage.nodes.values_mut().for_each(|node| node.records = Some(0));
+        assert_eq!(lineage.records(), "0 records");
     }
 
     #[test]

@@ -133,7 +133,7 @@ impl Frame {
             }
         }
         let time = when::show(now);
-        let records = grouped(lineage.records());
+        let records = lineage.records();
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width:.0}\" height=\"{height:.0}\" \
              viewBox=\"0 0 {width:.0} {height:.0}\" \
@@ -147,7 +147,7 @@ impl Frame {
              <text x=\"{LEFT}\" y=\"36\" font-size=\"20\" font-weight=\"600\" fill=\"{INK}\">\
              {name}: which shard covered which hash keys</text>\n\
              <text x=\"{LEFT}\" y=\"60\" font-size=\"13\" fill=\"{FAINT}\">\
-             {status} · {counts} · {records} records · map version {version} · {time}</text>\n",
+             {status} · {counts} · {records} · map version {version} · {time}</text>\n",
             name = lineage.stream,
             status = super::word(lineage.status),
             version = lineage.version,
@@ -451,7 +451,7 @@ mod tests {
         let svg = draw(&sample::lineage(), NOW);
         for text in [
             ">orders: which shard covered which hash keys<",
-            ">ACTIVE · 3 open, 3 closed, 1 expired · 308,640 records · map version 5 · \
+            ">ACTIVE · 3 open, 3 closed, 1 expired · at least 308,640 records · map version 5 · \
              2026-11-21T10:30:00.000Z<",
             ">expired<",
             ">shard 6<",

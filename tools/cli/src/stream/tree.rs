@@ -65,8 +65,8 @@ fn summary(lineage: &Lineage) -> String {
             text += &format!(", {count} {word}");
         }
     }
-    let records = grouped(lineage.records());
-    text + &format!("; {records} records; map version {}", lineage.version)
+    let records = lineage.records();
+    text + &format!("; {records}; map version {}", lineage.version)
 }
 
 fn cells(line: &Line, node: &Node) -> Vec<String> {
@@ -221,7 +221,7 @@ mod tests {
         let (summary, table) = text.split_once("\n\n").expect("a summary and a table");
         assert_eq!(
             summary,
-            "orders: ACTIVE, 3 open, 3 closed, 1 expired; 308,640 records; map version 5"
+            "orders: ACTIVE, 3 open, 3 closed, 1 expired; at least 308,640 records; map version 5"
         );
         assert_eq!(
             table,

@@ -140,9 +140,16 @@ impl Router {
         *self.inner.probe_results.lock() = ProbeResults::default();
     }
 
-    /// The nodes that did not respond to `look_around`.
+    /// The nodes that did not respond to `look_around`, and have not returned since.
     pub fn absent(&self) -> Vec<Absent> {
-        self.inner.probe_results.lock().absent.clone()
+        let mut absent = self.inner.probe_results.lock().absent.clone();
+        for member in self.members().others() {
+            let is_listed = absent.iter().any(|it| it.name == member.name);
+            if is_listed && self.is_running(member.node) {
+                absent.retain(|it| it.name != member.name);
+            }
+        }
+        absent
     }
 
     /// A sentence that names the nodes with a wrong address for this one: it has moved, and their
