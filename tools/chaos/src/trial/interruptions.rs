@@ -91,7 +91,7 @@ impl Stage<'_> {
     }
 
     fn busy_consumer(&self) -> usize {
-        let reader = self.notebook.lock().last_reader.filter(|_| self.has_output());
+        let reader = if self.has_output() { self.notebook.lock().last_reader } else { None };
         reader.unwrap_or(self.tally().last_worker).saturating_sub(1)
     }
 

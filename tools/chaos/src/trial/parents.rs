@@ -21,8 +21,6 @@ use crate::run::reshards;
 
 /// How long a consumer is kept from the parent, once it has asked for it.
 const BLOCK: Duration = Duration::from_secs(6);
-/// A consumer that has not asked for the parent after this long does not poll it.
-const START_MAX: Duration = Duration::from_secs(30);
 /// A consumer that has turned to a child, and then ignores the parent for this long, has left it.
 const RETURN_MAX: Duration = Duration::from_secs(10);
 
@@ -104,8 +102,9 @@ impl Stage<'_> {
         let children = Vec::from_iter(children.iter().map(name));
         let has_turned = |tally: &Tally| children.iter().any(|child| tally.has_processed(*child));
 
+        // After a kill, a consumer may first have to wait for its own leases to expire.
         let hits = self.faults.hits().await;
-        let end = Instant::now() + START_MAX;
+        let end = Instant::now() + self.arguments.patience;
         while self.faults.hits().await == hits && Instant::now() < end {
             if self.within(HITS_PAUSE, has_turned).await? {
                 return Ok(false);

@@ -148,7 +148,9 @@ impl Stage<'_> {
         self.journal.check()?;
 
         let without_id = self.notebook.lock().testimony.puts.first_without_id();
-        if let Some(record) = without_id.filter(|_| self.arguments.id.is_some()) {
+        if self.arguments.id.is_some()
+            && let Some(record) = without_id
+        {
             return Err(Stop::Inconclusive(format!("--id finds no ID in the {record:?}")));
         }
 

@@ -116,7 +116,7 @@ impl Ruling {
         // A consumer is not to blame for the records that it had no time to reach.
         terms.all_processed &= stop.as_ref().is_none_or(|stop| matches!(stop, Stop::Unread(_)));
         let mut recording = files.read(stage)?;
-        if let Some(testimony) = recording.testimony.as_mut().filter(|_| !is_output_known) {
+        if !is_output_known && let Some(testimony) = &mut recording.testimony {
             testimony.output = None;
         }
 

@@ -152,7 +152,8 @@ impl Setting {
     /// As root, gives all of the files to the owner of the directory around them.
     pub(super) fn hand_over(&self) {
         let around = self.dir.with_file_name(".").metadata();
-        if let Some(around) = around.ok().filter(|_| rustix::process::geteuid().is_root()) {
+        let is_root = rustix::process::geteuid().is_root();
+        if is_root && let Ok(around) = around {
             give_all(&self.dir, &around);
         }
     }

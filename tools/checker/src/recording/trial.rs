@@ -302,7 +302,7 @@ impl<'a> Court<'a> {
                 let kind = if is_parent { Kind::ChildBeforeParent } else { Kind::OutOfOrder };
                 let what = format!("{did} {record} after record {}", facts.records[top.1].number);
 
-                let testimony = self.testimony.filter(|_| is_parent);
+                let testimony = if is_parent { self.testimony } else { None };
                 let cause = testimony.and_then(|it| it.why_overtaken(*step.at, top.0.shard));
                 let kind = cause.as_ref().and_then(|cause| cause.kind).unwrap_or(kind);
                 let instance = Instance::new(what).of_recorded([id, top.1], number);

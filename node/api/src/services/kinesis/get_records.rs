@@ -97,7 +97,11 @@ pub(super) async fn run(api: &Api, mut input: Members) -> Result<Reply, Error> {
 
 /// Whether a fault lets a page with records end its shard.
 fn ends_as_aws(stream: &Stream, shard: &Shard) -> bool {
-    let fault = injected::meet(stream, Kind::RecordsAtEnd, None).filter(|_| !shard.is_open());
+    if shard.is_open() {
+        return false;
+    }
+
+    let fault = injected::meet(stream, Kind::RecordsAtEnd, None);
     fault.inspect(CallFault::count_hit).is_some()
 }
 

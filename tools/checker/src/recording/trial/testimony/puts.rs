@@ -363,7 +363,7 @@ impl Puts {
     /// The first record in words, if there are records and none of them has an ID.
     pub fn first_without_id(&self) -> Option<String> {
         let has_no_ids = self.records.iter().all(|record| record.id.is_none());
-        self.records.first().filter(|_| has_no_ids).map(Record::label)
+        if has_no_ids { self.records.first().map(Record::label) } else { None }
     }
 
     /// Whether this run has sent a record.

@@ -119,7 +119,11 @@ impl Court<'_> {
 
         for (record, item) in evidence.items() {
             let is_missing = item.mentions.is_empty() && !item.was_misplaced;
-            let Some(copy) = item.copies.first().filter(|_| is_missing) else { continue };
+            if !is_missing {
+                continue;
+            }
+
+            let Some(copy) = item.copies.first() else { continue };
             let at = copy.at;
             let [before, after] = reach.neighbors(at);
             if before.is_none() && after.is_some() && may_begin_later(testimony, at) {
