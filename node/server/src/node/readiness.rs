@@ -165,7 +165,7 @@ impl Watcher {
                     self.log(&news.told, lasted);
                 }
                 if news.has_warned {
-                    self.warn(&news.standing());
+                    self.warn(news.standing());
                 }
                 if news.is_over(is_all_well) {
                     tracing::info!("all nodes are responding again, and all groups have a leader");
@@ -251,9 +251,12 @@ impl Watcher {
     }
 
     /// Renews the warnings of `tristream status`.
-    fn warn(&self, trouble: &Trouble) {
+    fn warn(&self, trouble: Trouble) {
+        // Only the node that collects a status knows whether the cluster lacks a majority.
+        let is_unled = trouble.is_unled && self.router.no_majority().is_none();
+        let texts = self.texts(&Trouble { is_unled, ..trouble });
+
         let warnings = self.groups.warnings();
-        let texts = self.texts(trouble);
         for place in 0..SUBJECTS_MAX {
             let subject = format!("nodes that do not answer {place}");
             match texts.get(place) {

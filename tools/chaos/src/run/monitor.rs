@@ -239,7 +239,9 @@ impl Run<'_> {
                 seconds(at_ms - fault.at_ms)
             );
             let failover = monitor.failover_ms(fault).map(seconds);
-            words.extend(failover.map(|time| format!("; its shards had new leaders after {time}")));
+            words.extend(
+                failover.map(|time| format!("; new leaders of its shards were seen within {time}")),
+            );
             self.say(&words);
         }
     }

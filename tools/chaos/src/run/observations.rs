@@ -102,7 +102,9 @@ impl Monitor {
                 latest = latest.max(Some(next.filter(|(at, _)| *at <= fault.until_ms)?.0));
             }
         }
-        latest.map(|at| at.saturating_sub(fault.at_ms))
+
+        // New leaders before the first failed probe show that the fault began earlier.
+        latest.map(|at| at - if at > fault.at_ms { fault.at_ms } else { fault.onset_ms() })
     }
 }
 
@@ -213,6 +215,10 @@ mod tests {
             let fault = Foreign { node, at_ms: 110, until_ms, precision_ms, ..Foreign::default() };
             assert_eq!(monitor.failover_ms(&fault), took);
         }
+
+        let late =
+            Foreign { at_ms: 200, until_ms: OPEN, precision_ms: Some(100), ..Foreign::default() };
+        assert_eq!(monitor.failover_ms(&Foreign { node: "a".into(), ..late }), Some(30));
     }
 
     #[test]

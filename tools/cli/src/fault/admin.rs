@@ -68,10 +68,10 @@ impl Admin<'_> {
         Admin { endpoints, token }
     }
 
-    /// All nodes of the cluster.
+    /// All nodes of the cluster. One that is cut off knows them too, so no quorum is asked.
     pub(super) async fn nodes(&self) -> anyhow::Result<Vec<Node>> {
         let client = self.endpoints.quick_client()?;
-        let status = client.cluster_status().await;
+        let status = client.unconfirmed_status().await;
         let status = status.map_err(|error| explain(error, self.endpoints))?;
         crate::reach::nodes(&client, &status).await?;
         Ok(status.nodes.iter().map(|node| Node::of(&client, &status, node)).collect())

@@ -177,7 +177,15 @@ impl Dialer {
             self.check_release(addressee, &found)?;
             return addressee.check(&found).map(|()| stream);
         };
-        let why = format!("{} leads to {stranger}", self.name.as_str());
+
+        // Docker gives the address of a container that has ended to the next one that starts.
+        let name = self.name.as_str();
+        if self.name.is_unconfirmed() {
+            let why = format!("{name} does not resolve, and its last address leads to {stranger}");
+            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        }
+
+        let why = format!("{name} leads to {stranger}");
         if let Some(times) = self.mismatches.lock().again(Instant::now()) {
             tracing::warn!(
                 peer = addressee.az,

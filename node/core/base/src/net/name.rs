@@ -40,6 +40,8 @@ struct State {
     lookup: Option<(Lookup, Instant)>,
     /// The result of the last successful lookup.
     known: Vec<String>,
+    /// The last lookup that has ended has failed.
+    has_failed: bool,
 }
 
 impl Name {
@@ -65,7 +67,9 @@ impl Name {
             {
                 state.known = addresses;
             }
-            state.lookup.take_if(|(lookup, _)| lookup.peek().is_some());
+            if let Some((ended, _)) = state.lookup.take_if(|(lookup, _)| lookup.peek().is_some()) {
+                state.has_failed = ended.peek().is_some_and(Result::is_err);
+            }
             let (lookup, began) =
                 state.lookup.get_or_insert_with(|| (self.look_up(), Instant::now())).clone();
             let is_first = state.known.is_empty();
@@ -85,6 +89,16 @@ impl Name {
             Ok(Err(_)) | Err(_) => {}
         }
         Ok(known.clone())
+    }
+
+    /// Whether the addresses are only those that the name had before its lookups failed or hung.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        let state = self.state.lock();
+        let Some((lookup, began)) = &state.lookup else { return false };
+        match lookup.peek() {
+            Some(found) => found.is_err(),
+            None => state.has_failed || began.elapsed() >= PROMPT,
+        }
     }
 
     /// Runs `attempt`, unless the newest lookup fails promptly in the meantime. The name of a
