@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tristream_checker::recording::trial::testimony::{Read, ReadCall};
 
 use super::failed_puts::RETRIES_MAX;
-use super::notebook::Notes;
+use super::notebook::{Gate, Notes};
 use super::stage::{Stage, Stop, TRICKLE};
 
 /// A consumer is interrupted after so many records of a backlog.
@@ -101,17 +102,26 @@ impl Stage<'_> {
         self.consumers.len() > 1 && saves
     }
 
-    /// Pauses a worker that has just got a page, until another one has saved a later position.
+    /// Pauses a worker that is about to get a page, until another one has saved a later position.
     pub(super) async fn outlive_lease(&mut self) -> Result<(), Stop> {
         self.hold_consumers().await?;
         let notebook = self.notebook.clone();
         let pages = notebook.lock().pages;
+        let opened = CancellationToken::new();
+        notebook.lock().gate = Some(Gate { pages, opened: opened.clone() });
+        let opener = opened.drop_guard();
         self.set_consumers_paused(false);
 
         self.within(RETRIES_MAX, |_| notebook.lock().pages > pages).await?;
-        let place = notebook.lock().last_reader.unwrap_or_default().saturating_sub(1);
-        let Some(delivery) = last_delivery(&notebook.lock()) else { return Ok(()) };
+        let (reader, delivery) = {
+            let notes = notebook.lock();
+            (notes.last_reader, last_delivery(&notes))
+        };
+        let Some(delivery) = delivery else { return Ok(()) };
+        let place = reader.unwrap_or_default().saturating_sub(1);
         self.consumers[place].set_paused(true);
+        drop(opener);
+
         let name = &self.consumers[place].name;
         self.announce("pause", format!("{name} paused until it has lost its lease"));
 
@@ -124,7 +134,8 @@ impl Stage<'_> {
             self.wait(Duration::from_secs(1)).await?;
         }
 
-        let has_outlived_lease = is_taken();
+        // A subscriber gets its page at once, and may have saved it before the pause.
+        let has_outlived_lease = is_taken() && !is_saved_by_reader(&notebook.lock(), &delivery);
         notebook.lock().testimony.has_outlived_lease = has_outlived_lease;
         self.consumers[place].set_paused(false);
         self.wait(AFTER_PAUSE).await
@@ -152,5 +163,14 @@ fn is_overtaken(notes: &Notes, delivery: &ReadCall) -> bool {
         call.caller.program != delivery.caller.program
             && at.shard == page.end().shard
             && at > page.end()
+    })
+}
+
+/// Whether the worker that got this page has saved a position at its end, or beyond.
+fn is_saved_by_reader(notes: &Notes, delivery: &ReadCall) -> bool {
+    let Some(page) = delivery.records() else { return false };
+    notes.testimony.reads.calls().iter().any(|call| {
+        let Read::Saved { at, .. } = &call.read else { return false };
+        call.caller.run == delivery.caller.run && at.shard == page.end().shard && at >= page.end()
     })
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use parking_lot::{Mutex, MutexGuard};
+use tokio_util::sync::CancellationToken;
 use tristream_checker::history::Name;
 use tristream_checker::recording::trial::testimony::{
     Caller, Content, End, IdRule, OpenPut, Outcome, Puts, Read, ReadCall, Run, Testimony,
@@ -35,6 +36,7 @@ pub(super) struct Notes {
     /// How many pages have had records, and the consumer that got the last one.
     pub(super) pages: u64,
     pub(super) last_reader: Option<usize>,
+    pub(super) gate: Option<Gate>,
     /// The shard of each iterator.
     pub(super) iterators: HashMap<String, Name>,
     pub(super) ranges: HashMap<Name, HashKeyRange>,
@@ -50,6 +52,12 @@ pub(super) struct Notes {
     /// The calls, for people.
     log: File,
     failure: Option<io::Error>,
+}
+
+/// From the next page with records on, the consumers get no response until it is opened.
+pub(super) struct Gate {
+    pub(super) pages: u64,
+    pub(super) opened: CancellationToken,
 }
 
 /// A put without a response so far.
@@ -86,6 +94,7 @@ impl Notebook {
             calls: 0,
             pages: 0,
             last_reader: None,
+            gate: None,
             iterators: HashMap::new(),
             ranges: HashMap::new(),
             is_doubling: false,
@@ -101,6 +110,18 @@ impl Notebook {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Notes> {
         self.0.lock()
+    }
+
+    /// Waits until a response may go to a consumer.
+    pub(super) async fn pass_gate(&self) {
+        let opened = {
+            let notes = self.lock();
+            let closed = notes.gate.as_ref().filter(|gate| notes.pages > gate.pages);
+            closed.map(|gate| gate.opened.clone())
+        };
+        if let Some(opened) = opened {
+            opened.cancelled().await;
+        }
     }
 }
 

@@ -88,7 +88,8 @@ impl Relay {
     ) -> anyhow::Result<Response<Body>> {
         let call = Call::of(&head, &body);
         let [writer, reader] = self.origins;
-        let origin = if call.is_put() { writer } else { reader };
+        let is_put = call.is_put();
+        let origin = if is_put { writer } else { reader };
         let mut observation = self.observer.begin(origin, call);
 
         let mut connection = self.connection().await?;
@@ -99,6 +100,9 @@ impl Relay {
             let body = read(body).await?;
             self.idle.lock().push(connection);
             observation.end(&head, &body).await;
+            if !is_put {
+                self.observer.notebook.pass_gate().await;
+            }
             return Ok(Response::from_parts(head, whole(body)));
         }
 

@@ -136,9 +136,15 @@ impl Testimony {
         let before_turn = |call: &&ReadCall| call.caller.call < turn.caller.call;
         let mut of_parent = self.reads.of_shard(at.shard).filter(before_turn);
 
-        let opening = of_parent.clone().rfind(|call| call.begin().is_some());
-        if let Some(opening) = opening.filter(|call| call.begin() == Some(Begin::Latest)) {
-            return Some(Cause::of_opening(opening));
+        // An iterator at LATEST has not skipped what follows the first record that it has given.
+        if let Some(opening) = of_parent.clone().rfind(|call| call.begin().is_some())
+            && opening.begin() == Some(Begin::Latest)
+        {
+            let later = of_parent.clone().filter(|call| call.caller.call >= opening.caller.call);
+            let first_given = later.filter_map(ReadCall::records).next();
+            if first_given.is_none_or(|records| at < *records.start()) {
+                return Some(Cause::of_opening(opening));
+            }
         }
 
         let last = of_parent.next_back();

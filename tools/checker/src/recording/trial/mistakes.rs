@@ -130,7 +130,7 @@ impl Kind {
             ),
             Kind::ResentStored => (
                 "resent_stored_record",
-                "A resent record was stored and processed twice",
+                "A resent record was stored twice",
                 "Never resend an acknowledged record. Give each record an ID, and let the consumer \
                  skip the IDs that it has processed.",
             ),

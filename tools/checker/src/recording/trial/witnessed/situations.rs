@@ -67,6 +67,12 @@ impl Evidence<'_> {
             reads.any(|read| matches!(read, Read::Got(_, page) if test(page)))
         };
 
+        let is_only_at_aws =
+            matches!(kind, Kind::EmptyPageAsEnd | Kind::IgnoredLastPage | Kind::IgnoredNextToken);
+        if is_only_at_aws && self.testimony.output.is_none() {
+            return Some(either(false, "", "only a consumer without lines gets such responses"));
+        }
+
         Some(match kind {
             Kind::EmptyPageAsEnd => either(
                 any_page(Page::is_hollow),
@@ -86,7 +92,7 @@ impl Evidence<'_> {
             Kind::StaleCheckpoint => either(
                 self.testimony.has_outlived_lease,
                 "a worker was paused until another one had taken its shard",
-                "it takes --consumers 2, and workers that share shards through a lease table",
+                "it takes --consumers 2, a lease table, and a worker that is paused before it saves",
             ),
             _ => return None,
         })
@@ -137,6 +143,11 @@ impl Evidence<'_> {
                 is_doubled_by(false),
                 "records were stored twice, and processed once",
                 "no record was stored twice by a retry",
+            ),
+            Kind::RepeatAfterRestart if is_killed && !is_native => either(
+                self.is_any_delivered_to_two_runs(),
+                "a consumer was killed while it had unfinished records",
+                "no record was delivered again after a kill",
             ),
             Kind::CheckpointBeforeWork | Kind::RepeatAfterRestart => either(
                 is_killed && (is_native || self.is_any_delivered_to_two_runs()),

@@ -250,6 +250,11 @@ fn a_gap_is_named_by_the_call_that_shows_its_cause() {
         ),
         (format!("open get01 print01 empty {child}"), "empty_page_as_end", "a lag above 0"),
         (format!("open get01 print01 last23 {child}"), "ignored_last_page", "the end of the shard"),
+        (
+            format!("latest get01 print01 last23 {child} kill after1 get23 print23"),
+            "ignored_last_page",
+            "the end of the shard",
+        ),
         ("list open get03 print03".to_owned(), "ignored_next_token", "a NextToken"),
         ("open get03 print03".to_owned(), "not_reached", "no call has opened"),
         ("print01 print35".to_owned(), "skipped_records", ""),
