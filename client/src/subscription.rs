@@ -99,6 +99,8 @@ pub struct Subscription {
     /// The newest gap. `taken_gap` is the one that `take_gap` returned last.
     gap: Option<Gap>,
     taken_gap: Option<Gap>,
+    asks_settled: bool,
+    settled: Option<Timestamp>,
 }
 
 impl Subscription {
@@ -122,7 +124,21 @@ impl Subscription {
             read_ahead: None,
             gap: None,
             taken_gap: None,
+            asks_settled: false,
+            settled: None,
         }
+    }
+
+    /// Lets each connection find out a [settled time](Self::settled) before it reads.
+    #[must_use]
+    pub fn with_settled_time(self) -> Self {
+        Subscription { asks_settled: true, ..self }
+    }
+
+    /// A time by the clock of the shard's leader: no record that arrived before it can follow the
+    /// last event, if that event was at the tip and not stale. It stays the same on one connection.
+    pub fn settled(&self) -> Option<Timestamp> {
+        self.settled
     }
 
     /// The shard that is read.
@@ -278,6 +294,7 @@ impl Subscription {
     fn take(&mut self, event: wire::SubscribeEvent) -> Result<Event, Error> {
         // Another replica may have sent the records that have expired at this one.
         let gap = Gap::reported(&event.expired_unread).filter(|gap| gap.last > self.place.last);
+        self.settled = event.settled_ms.map(Timestamp);
         let event = self.place.take(self.shard.id, event)?;
         self.gap = gap.or(self.gap);
         self.succeeded();
@@ -308,6 +325,7 @@ impl Subscription {
             stream: self.stream.to_string(),
             shard_index: self.shard.id.index(),
             from: Some(self.place.ask_from()),
+            asks_settled: self.asks_settled,
         }
     }
 

@@ -3,12 +3,14 @@
 import json
 import re
 import subprocess
+import sys
 import time
 from datetime import datetime
+from pathlib import Path
 
 import pytest
 
-from harness import BINARY, HERE, Cluster, ns, numbered, wait
+from harness import BINARY, HERE, KIT, Cluster, ns, numbered, wait
 from test_firehose import aggregate
 from test_sql import windows
 from test_values import fill, query
@@ -46,6 +48,113 @@ def test_the_advised_decimal_holds_all_values(c):
     text = "SELECT sum(v)::TEXT AS r FROM records"
     column = re.search("--column '(.*)'", failure(c, "thirds", text))[1]
     assert query(c, "thirds", text, column) == [{"r": "1.8333333333333333333301"}]
+
+
+def test_the_advised_type_keeps_every_id(c):
+    fill(c, "ids", [{"id": f"a-{n}"} for n in range(9)] + [{"id": 9}])
+    text = "SELECT count(DISTINCT id) AS r FROM records"
+    column = re.search("--column '(.*)'", failure(c, "ids", text))[1]
+    assert query(c, "ids", text, column) == [{"r": 10}]
+
+
+@pytest.mark.parametrize(
+    ("name", "odd", "flags"),
+    [
+        ("nan", '{"v": 1000, "unused": NaN}', []),
+        ("misfit", '{"v": "1,000"}', ["--column=v DOUBLE"]),
+        ("rounded", '{"v": 1000.005}', ["--column=v DECIMAL(9, 2)"]),
+    ],
+)
+def test_no_record_is_left_out_of_a_total(c, name, odd, flags):
+    fill(c, stream := f"total-{name}", ['{"v": 10}', '{"v": 20}', odd])
+    text = "SELECT sum(v) AS r FROM records"
+    error = failure(c, stream, text, *flags)
+    assert "1 record cannot be read" in error and odd in error
+
+    assert query(c, stream, text, flags=[*flags, "--null-unreadable"]) == [{"r": 30}]
+    assert query(c, stream, "SELECT count(*) AS r FROM records", flags=flags) == [{"r": 3}]
+    looking = "SELECT sum(v) AS r, max(_data) AS d FROM records"
+    assert query(c, stream, looking, flags=flags) == [{"r": 30, "d": odd}]
+
+
+def test_a_window_with_unreadable_records_is_marked(c):
+    c.stream("marked"), c.stream("marked-out")
+    words = ["SELECT sum(v) AS r FROM records", "--window", "1s", "--into", "marked-out"]
+    nan = '{"v": NaN}'
+    with c.spawn("marked", "sql", "marked", *words, "--group", "g", "--from", "trim-horizon"):
+        for count, batch in enumerate([[nan], ['{"v": 1}', nan, nan], [nan], ['{"v": 2}']], 1):
+            records = [{"PartitionKey": "k", "Data": data} for data in batch]
+            c.kinesis.put_records(StreamName="marked", Records=records)
+            wait("the window", lambda n=count: len(c.read("marked-out")) == n)
+    results = [(row.get("r"), row.get("window_incomplete")) for row in c.read("marked-out")]
+    assert results == [(None, 1), (1, 2), (None, 1), (2, None)]
+
+
+def test_a_window_waits_for_the_records_that_are_being_synced(root):
+    with Cluster(root / "slow-syncs", "--no-worker", "--enable-faults") as c:
+        c.stream("slow"), c.stream("slow-out")
+        words = ["--window", "1s", "--into", "slow-out", "--group", "g", "--from", "trim-horizon"]
+        with c.spawn("slow", "sql", "slow", "SELECT _arrival FROM records", *words):
+            c.kinesis.put_record(StreamName="slow", PartitionKey="k", Data="{}")
+            wait("the first window", lambda: c.read("slow-out"))
+            c.cli("fault", "slow-disk", "--az", "az-a,az-b,az-c", "--by=1600ms", "--for", "5m")
+            for _ in range(12):
+                c.kinesis.put_record(StreamName="slow", PartitionKey="k", Data="{}")
+            c.cli("fault", "heal")
+            wait("all windows", lambda: len(c.read("slow-out")) == 13, 60)
+        for row in c.read("slow-out"):
+            names = "window_start", "_arrival", "window_end"
+            start, arrival, end = (datetime.fromisoformat(row[it].strip("Z")) for it in names)
+            assert start <= arrival < end, row
+
+
+def test_an_alias_may_have_the_name_of_a_mixed_field(c):
+    fill(c, "aliased", [{"total": 1, "v": 5}, {"total": "none", "v": 6}])
+    text = "SELECT sum(v) AS total FROM records ORDER BY total"
+    assert query(c, "aliased", text) == [{"total": 11}]
+
+
+@pytest.mark.parametrize("release", ["oldest", "newest"])
+def test_a_table_is_printed_into_a_pipe_by_each_supported_duckdb(c, release):
+    binary = Path(sys.executable).with_name("duckdb")
+    if release == "oldest":
+        binary = KIT / "oldest-duckdb/bin/duckdb"
+        if not binary.exists():
+            pytest.skip("the oldest DuckDB could not be installed")
+        version = subprocess.check_output([binary, "-version"], text=True)
+        named = re.search(r"release (\S+) or later", (HERE.parents[1] / "docs/guides/sql.md").read_text())
+        assert version.startswith(f"v{named[1]}.")
+
+    fill(c, stream := f"piped-{release}", [{"v": 41}, "text"])
+    for text, shown in [("DESCRIBE records", "_arrival"), ("SELECT v + 1, _data FROM records", "42")]:
+        table = c.cli("sql", stream, text, "--duckdb", binary)
+        assert shown in table and "\x1b" not in table
+    assert "cannot be read" in failure(c, stream, "SELECT sum(v) FROM records", "--duckdb", binary)
+
+
+def test_a_signal_ends_the_duckdb_that_pip_has_installed(c, tmp_path):
+    def engines():
+        found = []
+        for process in Path("/proc").glob("[0-9]*"):
+            try:
+                script = (process / "fd/0").readlink()
+            except OSError:
+                continue
+            found += [process] if script.is_relative_to(tmp_path) else []
+        return found
+
+    fill(c, "endless", [{"v": 1}])
+    launcher = Path(sys.executable).with_name("duckdb")
+    text = "SELECT sum(hash(range)) FROM range(100_000_000_000)"
+    words = [BINARY, "sql", "endless", text, "--duckdb", launcher]
+    with subprocess.Popen(words, env=c.env | {"TMPDIR": str(tmp_path)}) as child:
+        try:
+            wait("the launcher and DuckDB", lambda: len(engines()) == 2)
+            child.terminate()
+            wait("their end", lambda: not engines(), 10)
+        finally:
+            child.kill()
+            subprocess.run(["kill", "-9", *(it.name for it in engines())], capture_output=True, check=False)
 
 
 def test_null_and_absence_are_no_type_and_all_numbers_are_one(c):

@@ -392,6 +392,9 @@ pub struct SubscribeRequest {
     pub stream: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub shard_index: u32,
+    /// The node first asks the shard's leader for settled_ms.
+    #[prost(bool, tag = "8")]
+    pub asks_settled: bool,
     #[prost(oneof = "subscribe_request::From", tags = "3, 4, 5, 6, 7")]
     pub from: ::core::option::Option<subscribe_request::From>,
 }
@@ -439,6 +442,10 @@ pub struct SubscribeEvent {
     /// The clock of the node when it made the event.
     #[prost(uint64, optional, tag = "9")]
     pub time_ms: ::core::option::Option<u64>,
+    /// With asks_settled: every record with an earlier arrival time is committed, and precedes the first tip that this
+    /// subscription reports. It is the same in all events, and 0 if no leader has responded.
+    #[prost(uint64, optional, tag = "10")]
+    pub settled_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChildShard {
@@ -4896,6 +4903,9 @@ pub struct ReadBarrierResponse {
     pub index: u64,
     #[prost(message, optional, tag = "2")]
     pub refusal: ::core::option::Option<Refusal>,
+    /// For a shard: no record with an earlier arrival time can follow the index.
+    #[prost(uint64, optional, tag = "3")]
+    pub settled_ms: ::core::option::Option<u64>,
 }
 /// A part of a parent's dedupe window: the calls that it stored in its entries after `after`, up to `upto`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -35,7 +35,7 @@ pub(super) async fn subscribe_at(
 ) -> anyhow::Result<Subscription> {
     let stream = board.stream.to_string();
     let from = Some(from);
-    subscribe(node, SubscribeRequest { stream, shard_index, from }).await
+    subscribe(node, SubscribeRequest { stream, shard_index, from, asks_settled: false }).await
 }
 
 async fn subscribe(node: usize, request: SubscribeRequest) -> anyhow::Result<Subscription> {

@@ -151,7 +151,8 @@ async fn subscribers_that_never_read_keep_other_readers_waiting_only_for_a_while
     let endpoint = Endpoint::from_shared(format!("http://{}", cluster.config(0).own().peer))?;
     let mut node = TristreamClient::new(endpoint.connect().await?);
     let from = Some(subscribe_request::From::TrimHorizon(true));
-    let request = SubscribeRequest { stream: STREAM.to_owned(), shard_index: 0, from };
+    let request =
+        SubscribeRequest { stream: STREAM.to_owned(), shard_index: 0, from, asks_settled: false };
     // Four records leave no room for a fifth one with its encoding.
     let mut unread = vec![];
     for _ in 0..4 {

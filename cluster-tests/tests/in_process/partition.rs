@@ -325,6 +325,7 @@ async fn pushed_from(cluster: &Cluster, seat: usize, time_ms: u64) -> anyhow::Re
             stream: STREAM.to_owned(),
             shard_index: 0,
             from: Some(From::AtTimestampMs(time_ms)),
+            asks_settled: false,
         };
         let mut events = stub.subscribe(request).await?.into_inner();
         while let Some(event) = events.message().await? {

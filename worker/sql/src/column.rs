@@ -35,6 +35,9 @@ pub(crate) struct Column {
     misfits: BTreeSet<(Misfit, &'static str)>,
     #[serde(skip)]
     pub(crate) truncates_times: bool,
+    /// It is declared, and a value is NULL or may turn out so in DuckDB.
+    #[serde(skip)]
+    pub(crate) may_lack_values: bool,
 }
 
 /// Whether a row needs its record beside the values of its columns.
@@ -43,8 +46,10 @@ pub(crate) enum Fit {
     Exact,
     /// DuckDB may refuse a value.
     Uncertain,
-    /// A value or a part of one is missing.
+    /// A part of a value is missing, or a field has no column.
     Incomplete,
+    /// A value is NULL.
+    Missing,
 }
 
 impl Column {
@@ -79,7 +84,7 @@ impl Column {
         let Some(rule) = &self.rule else {
             if let Err(misfit) = self.inference.observe(value, record) {
                 self.misfits.insert((misfit, "--column chooses another type"));
-                return Fit::Incomplete;
+                return Fit::Missing;
             }
             line.extend([&self.member, value.raw()]);
             return Fit::Exact;
@@ -89,12 +94,18 @@ impl Column {
         match convert(rule, value, reading) {
             Ok(text) => {
                 line.extend([&self.member, text.as_str()]);
-                match rule {
-                    _ if loses_keys(rule, value) => Fit::Incomplete,
-                    Type::Text | Type::Integer(_) | Type::Double | Type::JsonOfDoubles => {
-                        Fit::Exact
-                    }
-                    _ => Fit::Uncertain,
+                let is_certain = matches!(
+                    rule,
+                    Type::Text | Type::Integer(_) | Type::Double | Type::JsonOfDoubles
+                );
+                self.may_lack_values |= !is_certain;
+
+                if loses_keys(rule, value) {
+                    Fit::Incomplete
+                } else if is_certain {
+                    Fit::Exact
+                } else {
+                    Fit::Uncertain
                 }
             }
             Err(misfit) => {
@@ -104,7 +115,8 @@ impl Column {
                     _ => "--column chooses another type",
                 };
                 self.misfits.insert((misfit, advice));
-                Fit::Incomplete
+                self.may_lack_values = true;
+                Fit::Missing
             }
         }
     }
@@ -137,8 +149,12 @@ impl Column {
         let Doubt { cause, advice } = self.inference.doubt()?;
         let Column { field, name, .. } = self;
         let field = if field.contains(' ') { format!("\"{field}\"") } else { field.clone() };
-        let flag = shell::quoted(format!("{field} {advice}"));
-        Some(format!("the column {name:?} {cause}. Choose its type, as with --column {flag}"))
+        let flag = |sql: &str| format!("--column {}", shell::quoted(format!("{field} {sql}")));
+        let advice = match advice {
+            Some(sql) => format!("Choose its type, as with {}", flag(&sql)),
+            None => format!("No type holds it: add --null-unreadable and {}", flag("VARCHAR")),
+        };
+        Some(format!("the column {name:?} {cause}. {advice}"))
     }
 
     /// What the user should know about it.

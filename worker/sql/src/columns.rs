@@ -74,8 +74,8 @@ impl Columns {
     }
 
     /// Appends the members for an object to its line: `cN` for the column N, and the object itself
-    /// as `data` if a value does not fit, or as `spare` if only DuckDB can tell. Returns whether
-    /// each of its fields has a column.
+    /// as `data` if a value does not fit, or as `spare` if only DuckDB can tell. `missing` lists the
+    /// columns whose values are left out. Returns whether each of its fields has a column.
     pub(crate) fn write(
         &mut self,
         object: Json<'_>,
@@ -90,25 +90,31 @@ impl Columns {
 
         let mut has_all_columns = true;
         let mut fit = Fit::Exact;
+        let mut missing = Vec::new();
         for (field, value) in members {
             let number = match self.by_field.get(&*field) {
                 Some(number) => *number,
                 None if self.has_room_for(&field) => self.add(Column::of(&field)),
                 None => {
                     has_all_columns = false;
-                    fit = Fit::Incomplete;
+                    fit = fit.max(Fit::Incomplete);
                     continue;
                 }
             };
             if value.kind() != Kind::Null {
-                fit = fit.max(self.columns[number].write(value, record, line));
+                let own = self.columns[number].write(value, record, line);
+                missing.extend((own == Fit::Missing).then_some(number));
+                fit = fit.max(own);
             }
         }
 
         match fit {
             Fit::Exact => {}
             Fit::Uncertain => line.extend([r#","spare":"#, &quote(object.raw())]),
-            Fit::Incomplete => line.extend([r#","data":"#, &quote(object.raw())]),
+            Fit::Incomplete | Fit::Missing => line.extend([r#","data":"#, &quote(object.raw())]),
+        }
+        if !missing.is_empty() {
+            line.push_str(&format!(r#","missing":{missing:?}"#));
         }
         has_all_columns
     }
@@ -178,12 +184,15 @@ impl Columns {
         self.columns.iter().flat_map(Column::notices).collect()
     }
 
-    /// The names of the columns that the query mentions although their type is in doubt, in lower
-    /// case, each with its error.
-    pub(crate) fn refusals(&self) -> Vec<(String, String)> {
-        let may_be_named = |it: &&Column| self.is_mentioned(&it.name) || self.is_word("columns");
-        let mentioned = self.columns.iter().filter(may_be_named);
-        mentioned.filter_map(|it| Some((it.name.to_ascii_lowercase(), it.refusal()?))).collect()
+    /// The columns that the query may use, by their numbers. Only DuckDB can tell which it does.
+    pub(crate) fn possibly_used(&self) -> impl Iterator<Item = (usize, &Column)> {
+        let has_pattern = self.is_word("columns");
+        let all = self.columns.iter().enumerate();
+        all.filter(move |(_, column)| has_pattern || self.is_mentioned(&column.name))
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.columns.len()
     }
 
     /// Whether a column has this name, which is in lower case.

@@ -14,7 +14,7 @@ use tristream_proto::domain::{HashKeyRange, Record, StoredRecord, StreamName, Ti
 
 use crate::column::Column;
 use crate::columns::Columns;
-use crate::duckdb::DuckDb;
+use crate::duckdb::{DuckDb, UnknownColumn};
 use crate::job::{self, Effects, Note, Window};
 use crate::results::Results;
 use crate::source::{Patience, Remote, Sink};
@@ -23,6 +23,8 @@ use crate::{Args, notice};
 
 /// How many different notices about records are printed.
 const NOTICES_MAX: usize = 100;
+
+type Rows = Box<dyn Iterator<Item = std::io::Result<String>> + Send>;
 
 pub(crate) async fn run(
     args: &Args,
@@ -52,6 +54,7 @@ pub(crate) async fn run(
         instance: cursor.instance,
         generation: cursor.generation,
         key: args.key.as_deref(),
+        unreadable: 0,
     };
     let every = when::lasting(length.as_secs());
     notice(format!("querying {} in windows of {every} into {into}; stop with Ctrl-C", args.stream));
@@ -90,10 +93,17 @@ struct Live<'a> {
 
 impl Live<'_> {
     async fn query_and_put(&mut self, spool: &mut Spool, window: Window) -> anyhow::Result<()> {
+        let (rows, unreadable) = self.query(spool, window).await?;
+        let results = Results { unreadable, ..self.results };
+
+        // A window that is incomplete says so even if it has no result.
+        let mut rows = rows.peekable();
+        let mark = (unreadable > 0 && rows.peek().is_none()).then(|| Ok("{}".to_owned()));
+
         let mut batch = vec![];
         let mut bytes = 0;
-        for (row, number) in self.duckdb.rows(spool, &self.args.query, true).await?.zip(0..) {
-            let record = self.results.record(window, number, &row?)?;
+        for (row, number) in rows.chain(mark).zip(0..) {
+            let record = results.record(window, number, &row?)?;
             bytes += record.bytes();
             batch.push(record);
             if bytes >= BATCH_BYTES_TARGET || batch.len() >= BATCH_RECORDS_MAX {
@@ -102,6 +112,41 @@ impl Live<'_> {
             }
         }
         self.put(batch).await
+    }
+
+    /// The rows of a window's result, and how many of its records could not be read for them.
+    async fn query(&self, spool: &mut Spool, window: Window) -> anyhow::Result<(Rows, u64)> {
+        let Args { query, null_unreadable, .. } = self.args;
+        let start = when::show(Timestamp(window.start));
+        let omissions = self.duckdb.check(spool, query, *null_unreadable).await?;
+        if let Some(omissions) = &omissions {
+            notice(format!("the window of {start} is incomplete, because {omissions}"));
+        }
+
+        // The query may need a field that only the unreadable records of this window have.
+        let mut unreadable = omissions.map_or(0, |omissions| omissions.count);
+        let columns = spool.columns.count();
+        let rows = self.duckdb.rows(spool, query, true).await;
+        let needs_field = rows.as_ref().is_err_and(|it| it.is::<UnknownColumn>());
+        let has_borrowed_field = spool.columns.count() > columns;
+        let may_hide_field = spool.non_objects > 0 && !spool.columns.is_word("_data");
+
+        if may_hide_field
+            && (needs_field || has_borrowed_field)
+            && unreadable == 0
+            && !null_unreadable
+        {
+            unreadable = spool.non_objects;
+            let why = format!("{unreadable} of its records are not JSON objects");
+            notice(format!("the window of {start} is incomplete, because {why}"));
+        }
+        match rows {
+            Err(error) if needs_field && spool.non_objects == spool.rows => {
+                notice(format!("the window of {start} has no result: {error:#}"));
+                Ok((Box::new(std::iter::empty()), unreadable))
+            }
+            rows => Ok((Box::new(rows?), unreadable)),
+        }
     }
 
     async fn put(&mut self, mut records: Vec<Record>) -> anyhow::Result<()> {

@@ -4,47 +4,70 @@
 //! the spool's directory. Paths and field names reach it only as quoted text. Must not know
 //! streams.
 
+mod omissions;
 #[cfg(test)]
 mod tests;
+mod usage;
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
-use anyhow::{Context, anyhow, bail, ensure};
-use serde_json::Value;
+use anyhow::{Context, anyhow, ensure};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Command;
 use tristream_cli::screen;
 use tristream_jobs::json::Json;
 use tristream_jobs::value::Type;
 
-use crate::columns::Columns;
 use crate::spool::Spool;
 use crate::types;
 
 const INSTALL: &str = "install it with `pip install duckdb-cli` or from https://duckdb.org/install, \
                        or specify the binary with --duckdb";
 
+/// The first release in which `.highlight` turns off all colors.
+const HIGHLIGHT_RELEASE: [u32; 2] = [1, 5];
+
 /// A DuckDB binary that starts.
-pub(crate) struct DuckDb(PathBuf);
+pub(crate) struct DuckDb {
+    path: PathBuf,
+    /// The first two numbers of its version.
+    release: Vec<u32>,
+}
+
+/// The query names a column that the records lack.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct UnknownColumn(String);
+
+/// Kills a process group when it is dropped. The `duckdb` of pip is a script that starts the binary.
+struct Group(Option<Pid>);
 
 impl DuckDb {
     pub(crate) async fn find(path: &Path) -> anyhow::Result<DuckDb> {
         let mut command = Command::new(path);
-        let output = command.arg("-version").stdin(Stdio::null()).kill_on_drop(true).output().await;
+        command.arg("-version").stdin(Stdio::null()).stdout(Stdio::piped());
         let failure = |why| anyhow!("cannot run DuckDB as `{}`: {why}; {INSTALL}", path.display());
-        let status = output.map_err(|error| failure(error.to_string()))?.status;
-        ensure!(status.success(), failure(status.to_string()));
-        Ok(DuckDb(path.to_owned()))
+        let output = output_of(command).await.map_err(|error| failure(error.to_string()))?;
+        ensure!(output.status.success(), failure(output.status.to_string()));
+
+        let version = String::from_utf8_lossy(&output.stdout);
+        let numbers = version.trim_start_matches('v').split('.').take(2);
+        Ok(DuckDb { path: path.to_owned(), release: numbers.flat_map(str::parse).collect() })
     }
 
     /// Prints the result as a table.
     pub(crate) async fn print(&self, spool: &mut Spool, query: &str) -> anyhow::Result<()> {
-        self.prepare(spool, query).await?;
         let is_plain = !io::stdout().is_terminal() || screen::colours_refused();
-        let style = if is_plain { ".highlight off\n" } else { "" };
+        let style = if !is_plain {
+            ""
+        } else if *self.release < HIGHLIGHT_RELEASE[..] {
+            ".highlight_results off\n"
+        } else {
+            ".highlight off\n"
+        };
         self.run(spool, &format!("{style}.maxrows -1\n{query}\n;"), Stdio::inherit()).await
     }
 
@@ -57,8 +80,7 @@ impl DuckDb {
         query: &str,
         is_repeatable: bool,
     ) -> anyhow::Result<impl Iterator<Item = io::Result<String>> + use<>> {
-        self.prepare(spool, query).await?;
-        let query = query.trim_end_matches(|it: char| it == ';' || it.is_whitespace());
+        let query = without_ending(query);
         let (setting, order) =
             if is_repeatable { ("SET threads = 1;", "ORDER BY ALL") } else { ("", "") };
         let path = spool.path("result.json");
@@ -85,50 +107,6 @@ impl DuckDb {
         Ok(BufReader::new(file).lines().map(move |line| line.map(finite).map(&shorten)))
     }
 
-    /// Finishes the spool, and fails if the query names a column whose type is in doubt.
-    async fn prepare(&self, spool: &mut Spool, query: &str) -> anyhow::Result<()> {
-        spool.finish()?;
-        let refusals = spool.columns.refusals();
-        if refusals.is_empty() {
-            return Ok(());
-        }
-
-        let named = self.named_columns(spool, query).await?;
-        let is_named = |name: &String| match &named {
-            Some(named) => named.contains(name),
-            None => spool.columns.is_word(name),
-        };
-        let errors = refusals.iter().filter(|it| is_named(&it.0)).map(|it| screen::harmless(&it.1));
-        let errors = Vec::from_iter(errors);
-        ensure!(errors.is_empty(), "the query did not run: {}", errors.join("\n"));
-        Ok(())
-    }
-
-    /// The columns that a query names, in lower case. `None` for a statement such as PIVOT, whose
-    /// syntax tree DuckDB does not show.
-    async fn named_columns(
-        &self,
-        spool: &Spool,
-        query: &str,
-    ) -> anyhow::Result<Option<BTreeSet<String>>> {
-        let path = spool.path("tree.json");
-        let copy = format!(
-            "COPY (SELECT json_serialize_sql({}) AS tree) TO {} (FORMAT json);",
-            literal(query),
-            literal(&path)
-        );
-        self.run(spool, &copy, Stdio::null()).await?;
-
-        let file = fs::read(&path).context("DuckDB wrote no syntax tree")?;
-        let tree: Value = serde_json::from_slice(&file).unwrap_or_default();
-        if tree["tree"]["error"] != false {
-            return Ok(None);
-        }
-        let mut named = BTreeSet::new();
-        collect_columns(&tree, &spool.columns, &mut named);
-        Ok(Some(named))
-    }
-
     /// Runs on the records alone, and only after a failure with the columns of the previous window.
     async fn run_window(&self, spool: &mut Spool, statements: &str) -> anyhow::Result<()> {
         let outcome = self.run(spool, statements, Stdio::null()).await;
@@ -147,10 +125,10 @@ impl DuckDb {
              {statements}\n"
         );
         fs::write(&path, script).with_context(|| format!("cannot write {path}"))?;
-        let mut command = Command::new(&self.0);
-        command.args(["-batch", "-bail", "-init", "/dev/null"]).env("TZ", "UTC").kill_on_drop(true);
-        command.stdin(File::open(&path)?).stdout(out).stderr(Stdio::piped());
-        let output = command.spawn().context("cannot start DuckDB")?.wait_with_output().await?;
+        let mut command = Command::new(&self.path);
+        command.args(["-batch", "-bail", "-init", "/dev/null"]).env("TZ", "UTC");
+        command.stdin(File::open(&path)?).stdout(out);
+        let output = output_of(command).await.context("cannot start DuckDB")?;
         if output.status.success() {
             return Ok(());
         }
@@ -158,7 +136,9 @@ impl DuckDb {
         let message = String::from_utf8_lossy(&output.stderr);
         let lines = message.trim().lines().filter(|line| !line.starts_with("hint: -"));
         let mut message = lines.map(screen::harmless).collect::<Vec<_>>().join("\n");
-        if message.contains("Referenced column") || message.contains("does not have a column") {
+        let is_unknown_column =
+            message.contains("Referenced column") || message.contains("does not have a column");
+        if is_unknown_column {
             message +=
                 "\nIf no record has had this field yet, declare it with --column 'NAME TYPE'.";
         }
@@ -166,36 +146,34 @@ impl DuckDb {
             message += "\nA field of strings is VARCHAR. To read numbers or times in quotes, declare \
                         it with --column 'NAME TYPE'.";
         }
-        bail!("the query failed in DuckDB ({}):\n{message}", output.status)
+
+        let message = format!("the query failed in DuckDB ({}):\n{message}", output.status);
+        Err(if is_unknown_column { UnknownColumn(message).into() } else { anyhow!(message) })
     }
 }
 
-/// Adds the columns that a part of DuckDB's syntax tree refers to.
-fn collect_columns(tree: &Value, columns: &Columns, named: &mut BTreeSet<String>) {
-    let names = |key: &str| {
-        let names = tree[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-        names.map(str::to_ascii_lowercase)
-    };
-    // A column may follow the name of a table, and its members may follow it.
-    named.extend(names("column_names").find(|name| columns.has_name(name)));
-    named.extend(names("using_columns"));
+/// Runs a command to its end. Dropping the future kills all of its processes.
+async fn output_of(mut command: Command) -> io::Result<Output> {
+    let child = command.stderr(Stdio::piped()).process_group(0).spawn()?;
+    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
+    let output = child.wait_with_output().await;
 
-    // An operand `COLUMNS(...)` may stand for any column. Selected by itself, it is like `*`.
-    let has_pattern = |(key, part): (&String, &Value)| key != "select_list" && is_pattern(part);
-    if tree.as_object().into_iter().flatten().any(has_pattern) {
-        named.extend(columns.names().cloned());
-    }
+    // Its number may now be given to another process.
+    group.0 = None;
+    output
+}
 
-    let members = tree.as_object().into_iter().flat_map(|members| members.values());
-    for part in members.chain(tree.as_array().into_iter().flatten()) {
-        collect_columns(part, columns, named);
+impl Drop for Group {
+    fn drop(&mut self) {
+        if let Some(group) = self.0 {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
     }
 }
 
-/// Whether a part of the syntax tree is `COLUMNS(...)`, or a list that has one.
-fn is_pattern(part: &Value) -> bool {
-    let is_star = part["class"] == "STAR" && part["columns"] == true;
-    is_star || part.as_array().is_some_and(|list| list.iter().any(is_pattern))
+/// A query that can stand in parentheses.
+fn without_ending(query: &str) -> &str {
+    query.trim_end_matches(|it: char| it == ';' || it.is_whitespace())
 }
 
 /// A string literal of SQL.

@@ -30,6 +30,10 @@ pub(crate) struct Inference {
     firsts: [Option<Example>; 4],
     width: Width,
     digits: Digits,
+    /// Some value is no number, in quotes or not; is not held by a double; is not held by any text.
+    has_non_number: bool,
+    has_non_double: bool,
+    has_non_text: bool,
     /// The first integer that a double does not hold.
     beyond_double: Option<Example>,
     /// The first value that its own type does not hold.
@@ -60,8 +64,8 @@ struct Example(String, SequenceNumber);
 pub(crate) struct Doubt {
     /// Follows the name of the column.
     pub(crate) cause: String,
-    /// A type that the user may mean.
-    pub(crate) advice: String,
+    /// A type that holds all of its values, if there is one.
+    pub(crate) advice: Option<String>,
 }
 
 impl Inference {
@@ -82,8 +86,10 @@ impl Inference {
         self.firsts[kind].get_or_insert_with(example);
 
         let raw = value.raw();
-        if kind == NUMBERS {
-            self.digits.observe(raw);
+        match value.kind() {
+            Kind::Number => self.digits.observe(raw),
+            Kind::String if !self.has_non_number => self.observe_quoted_number(value),
+            _ => self.has_non_number = true,
         }
 
         let fits = match value.kind() {
@@ -104,8 +110,35 @@ impl Inference {
         };
         if let Err(misfit) = fits {
             self.misfit.get_or_insert_with(|| (misfit, example()));
+            self.has_non_double = true;
+            self.has_non_text |= Type::Text.for_database(value).is_err();
         }
         fits
+    }
+
+    fn observe_quoted_number(&mut self, value: Json<'_>) {
+        let digits = DECIMAL_DIGITS as u8;
+        let is_decimal =
+            Type::Decimal((2 * digits).into(), digits.into()).for_database(value).is_ok();
+        let is_double = Type::Double.for_database(value).is_ok();
+
+        self.digits.observe(value.lossy_text().trim());
+        self.has_non_double |= !is_double;
+        self.has_non_number |= !is_decimal;
+    }
+
+    /// The narrowest of `DOUBLE`, `DECIMAL` and `VARCHAR` that holds every value.
+    fn advice(&self) -> Option<String> {
+        let Digits { whole, fraction } = self.digits;
+        let is_numeric = !self.has_non_number;
+
+        if is_numeric && !self.has_non_double && self.beyond_double.is_none() {
+            Some("DOUBLE".to_owned())
+        } else if is_numeric && whole + fraction <= DECIMAL_DIGITS {
+            Some(format!("DECIMAL({DECIMAL_DIGITS}, {fraction})"))
+        } else {
+            (!self.has_non_text).then(|| "VARCHAR".to_owned())
+        }
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -128,9 +161,7 @@ impl Inference {
             let example = self.firsts[rarest].as_ref()?;
             let cause =
                 format!("has both {} and {}: {example}", KINDS[commonest].0, KINDS[rarest].0);
-            let has_numbers = self.counts[NUMBERS] > 0;
-            let advice = if has_numbers { "DOUBLE" } else { "VARCHAR" };
-            return Some(Doubt { cause, advice: advice.to_owned() });
+            return Some(Doubt { cause, advice: self.advice() });
         }
 
         let rounded = self.beyond_double.as_ref().map(|example| (Misfit::Rounded, example));
@@ -140,14 +171,7 @@ impl Inference {
             None => return None,
         };
         let cause = format!("cannot hold one of its values, because {misfit}: {example}");
-        let is_numeric = self.counts[NUMBERS] > 0;
-        let Digits { whole, fraction } = self.digits;
-        let advice = if is_numeric && whole + fraction <= DECIMAL_DIGITS {
-            format!("DECIMAL({DECIMAL_DIGITS}, {fraction})")
-        } else {
-            "VARCHAR".to_owned()
-        };
-        Some(Doubt { cause, advice })
+        Some(Doubt { cause, advice: self.advice() })
     }
 
     /// The kinds that have occurred, from the rarest to the commonest.
@@ -164,7 +188,7 @@ impl Digits {
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let shift = exponent.parse().unwrap_or(i16::MAX) as isize;
 
-        let whole = whole.trim_start_matches(['-', '0']);
+        let whole = whole.trim_start_matches(['+', '-', '0']);
         self.whole = self.whole.max(whole.len().saturating_add_signed(shift));
         self.fraction = self.fraction.max(fraction.len().saturating_add_signed(-shift));
     }
@@ -219,6 +243,30 @@ mod tests {
             assert_eq!(infer(values), (Some(sql), None), "{values}");
         }
         assert_eq!(infer("[]"), (None, None));
+    }
+
+    #[test]
+    fn the_advised_type_holds_every_value() {
+        for (values, expected) in [
+            (r#"[10, 20, "+1000"]"#, Some("DOUBLE")),
+            (r#"[1, "9007199254740993", "0.5"]"#, Some("DECIMAL(38, 1)")),
+            (r#"[9007199254740993, "1"]"#, Some("DECIMAL(38, 0)")),
+            (r#"[10, 20, "1,000"]"#, Some("VARCHAR")),
+            (r#"["a-1", "a-2", 3]"#, Some("VARCHAR")),
+            ("[1, true, [2]]", Some("VARCHAR")),
+            (r#"[1, "\ud800"]"#, None),
+        ] {
+            let items = Json::parse(values).unwrap().items();
+            let mut inference = Inference::default();
+            for value in &items {
+                let _ = inference.observe(*value, SequenceNumber::start_of(0.into(), 1));
+            }
+
+            assert_eq!(inference.doubt().unwrap().advice.as_deref(), expected, "{values}");
+            for rule in expected.map(crate::types::rule).iter() {
+                assert!(items.iter().all(|value| rule.for_database(*value).is_ok()), "{values}");
+            }
+        }
     }
 
     #[test]

@@ -49,14 +49,17 @@ const EXPECTED_TIME: &str = "expected a time such as 2026-11-21T10:00:00Z or 1h"
 const HELP: &str = "\
 The query reads the table `records`. Its columns are the top-level fields of the JSON records, and
 _arrival, _partition_key, _shard, _sequence_number and _subsequence_number. A query that names a
-field with mixed types fails, unless --column declares it. A value that a declared column cannot
-hold exactly is NULL. Its record is in _data, or in _data_base64 if it is not UTF-8.
+field with mixed types fails, unless --column declares it. It also fails for a record that is not a
+JSON object, or whose value the declared column cannot hold exactly. With --null-unreadable, or if
+the query names _data, that value is NULL. Its record is in _data, or in _data_base64 if it is not
+UTF-8.
 
 With --window, the query runs once per tumbling window of arrival time, over all shards. Each result
-row becomes a JSON record in the stream of --into, with window_id, window_start and window_end. After
-a restart the command continues where its group stopped.
+row becomes a JSON record in the stream of --into, with window_id, window_start and window_end. If
+records cannot be read, window_incomplete has their number. After a restart the command continues
+where its group stopped.
 
-The command needs DuckDB: `pip install duckdb-cli`, or see https://duckdb.org/install.
+The command needs DuckDB 1.4 or later: `pip install duckdb-cli`, or see https://duckdb.org/install.
 
 Examples:
   tristream sql orders 'SELECT city, sum(amount) FROM records GROUP BY city' --from 1h
@@ -106,10 +109,14 @@ pub struct Args {
     /// if no record has it, or its values have mixed types. Repeat the flag for several fields.
     #[arg(long, value_name = "'NAME TYPE'", value_parser = Column::declared)]
     column: Vec<Column>,
-    /// Cut the digits after the second that a declared column does not keep, instead of making the
-    /// value NULL.
+    /// Cut the digits after the second that a declared column does not keep, instead of refusing
+    /// the value.
     #[arg(long)]
     truncate_times: bool,
+    /// Take a value for NULL if its record is not a JSON object, or its column cannot hold it. By
+    /// default, a range query then fails, and a window is marked as incomplete.
+    #[arg(long)]
+    null_unreadable: bool,
     /// What to do with an aggregated record that has a key of another shard. By default, a range
     /// query fails, and a continuous one skips it.
     #[arg(long, value_enum, value_name = "ACTION")]

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish};
 use tristream_cli::endpoints::explain;
 use tristream_cli::{StartArg, screen, when};
@@ -76,6 +76,13 @@ async fn bounds(args: &Args, client: &Client) -> anyhow::Result<(Start, Option<T
 }
 
 async fn print(args: &Args, duckdb: &DuckDb, spool: &mut Spool) -> anyhow::Result<()> {
+    if let Some(omissions) = duckdb.check(spool, &args.query, args.null_unreadable).await? {
+        bail!(
+            "the query did not run, because {omissions}\nTo take such values for NULL, add \
+             --null-unreadable. To see their records, select _data."
+        );
+    }
+
     if !args.json {
         return duckdb.print(spool, &args.query).await;
     }

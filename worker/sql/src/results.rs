@@ -21,16 +21,18 @@ pub(crate) struct Results<'a> {
     pub(crate) instance: u64,
     pub(crate) generation: u64,
     pub(crate) key: Option<&'a str>,
+    /// How many records of the window the query could not read.
+    pub(crate) unreadable: u64,
 }
 
 impl Results<'_> {
-    /// The record for a row, which is a JSON object with at least one field.
+    /// The record for a row, which is a JSON object. One without fields only marks its window.
     pub(crate) fn record(&self, window: Window, number: u64, row: &str) -> anyhow::Result<Record> {
-        let Results { incarnation, group, instance, generation, key } = *self;
+        let Results { incarnation, group, instance, generation, key, unreadable } = *self;
         let fields = Json::parse(row).context("cannot parse a row of the result")?.members();
-        let added = ["window_id", "window_start", "window_end"];
+        let added = ["window_id", "window_start", "window_end", "window_incomplete"];
         if let Some(name) = added.iter().find(|name| fields.iter().any(|it| it.0 == **name)) {
-            bail!("the result has a column {name}, which every record gets: rename the column");
+            bail!("the result has a column {name}, which the job sets itself: rename the column");
         }
 
         let id = format!("{group}-{}", window.start);
@@ -40,6 +42,7 @@ impl Results<'_> {
                 .map(|it| it.1)
                 .with_context(|| format!("the result has no column {key} for --key"))
         };
+        let key = if fields.is_empty() { None } else { key };
         let key = match key.map(value).transpose()? {
             Some(it) if matches!(it.raw(), "null" | r#""""#) => id.clone(),
             Some(it) if it.kind() == Kind::String || it.is_integer() => it.lossy_text().into(),
@@ -52,12 +55,16 @@ impl Results<'_> {
         let key: String = key.chars().take(PARTITION_KEY_CHARS_MAX).collect();
 
         let [start, end] = [window.start, window.end].map(|it| when::show(Timestamp(it)));
+        let id = Value::from(id);
+        let mut data =
+            format!(r#"{{"window_id":{id},"window_start":"{start}","window_end":"{end}""#);
+        if unreadable > 0 {
+            data += &format!(r#","window_incomplete":{unreadable}"#);
+        }
+
         // The row stays text, which keeps its numbers exact and its columns in order.
-        let data = format!(
-            r#"{{"window_id":{},"window_start":"{start}","window_end":"{end}",{}"#,
-            Value::from(id),
-            row.trim_start().strip_prefix('{').unwrap_or(row),
-        );
+        let separator = if fields.is_empty() { "" } else { "," };
+        data.extend([separator, row.trim_start().strip_prefix('{').unwrap_or(row)]);
 
         let call = format!("{instance} {generation} {} {}", window.start, number >> u16::BITS);
         let call = CallId::of_invocation("tristream sql", incarnation, &call, group.as_bytes());
@@ -76,8 +83,14 @@ mod tests {
 
     use super::*;
 
-    const JOB: Results =
-        Results { incarnation: Incarnation(1), group: "g", instance: 1, generation: 1, key: None };
+    const JOB: Results = Results {
+        incarnation: Incarnation(1),
+        group: "g",
+        instance: 1,
+        generation: 1,
+        key: None,
+        unreadable: 0,
+    };
     const WINDOW: Window = Window { start: 2_000, end: 4_000 };
 
     #[test]
@@ -88,6 +101,17 @@ mod tests {
         assert_eq!(record.data, expected);
         assert_eq!(record.partition_key.as_str(), "g-2000");
         assert!(JOB.record(WINDOW, 0, r#"{"window_end":1}"#).is_err());
+    }
+
+    #[test]
+    fn an_incomplete_window_is_marked_even_without_a_row() {
+        let job = Results { unreadable: 3, key: Some("a"), ..JOB };
+        for (row, a) in [(r#"{"a":1}"#, Value::from(1)), ("{}", Value::Null)] {
+            let record: Value =
+                serde_json::from_slice(&job.record(WINDOW, 0, row).unwrap().data).unwrap();
+            assert_eq!(record["window_incomplete"], 3);
+            assert_eq!(record["a"], a);
+        }
     }
 
     #[test]

@@ -18,9 +18,11 @@ use tristream_proto::domain::{
 };
 
 use crate::notice;
-use crate::shards::{Limit, Shards, Step};
+use crate::shards::{GRACE, Limit, Shards, Step};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How soon a shard is asked again whose leader has records in flight from before a window's end.
+const SETTLE_PAUSE: Duration = Duration::from_millis(250);
 /// A timer does not count the time for which the machine is suspended, so the clock is read again
 /// this often.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
@@ -151,6 +153,8 @@ pub(crate) struct Remote<'a> {
     has_gap: bool,
     /// The time of the last event, by the clock of its node and by this machine's.
     clocks: Option<Clocks>,
+    /// The open subscription has reported a tip, and can report none with a later settled time.
+    is_spent: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -175,13 +179,23 @@ impl<'a> Remote<'a> {
             allows_stale: false,
             has_gap: false,
             clocks: None,
+            is_spent: false,
         })
     }
 
     async fn attempt(&mut self, shard: ShardId, start: Start) -> Result<Event, Error> {
+        if self.is_spent {
+            self.close();
+            sleep(SETTLE_PAUSE).await;
+        }
+
+        let is_continuous = self.patience.is_patient;
         let mut subscription = match self.subscription.take() {
             Some(subscription) => subscription,
-            None => self.client.subscribe(&self.stream.name, shard, start).await?,
+            None => {
+                let subscription = self.client.subscribe(&self.stream.name, shard, start).await?;
+                if is_continuous { subscription.with_settled_time() } else { subscription }
+            }
         };
         let event = subscription.next().await?;
         if let Some(gap) = subscription.take_gap() {
@@ -192,10 +206,22 @@ impl<'a> Remote<'a> {
         event.ok_or_else(|| Error::Protocol(format!("{shard} was read beyond its end")))
     }
 
+    /// A tip closes the windows that have ended [`GRACE`] before its time. None of them may end
+    /// after the settled time, because a record with an earlier time could still be committed.
+    fn limit_time(&mut self, event: &mut Event) {
+        let settled = self.subscription.as_ref().and_then(Subscription::settled);
+        let Some(latest) = settled.map(|time| time.after(GRACE)) else { return };
+        if latest < event.time {
+            event.time = latest;
+            self.is_spent = event.millis_behind == 0 && !event.stale;
+        }
+    }
+
     /// A window waits for a quorum to confirm a tip. A range query waits as long as a failover
     /// takes, and fails if its result would be incomplete.
     fn judge(&mut self, mut event: Event) -> anyhow::Result<Event> {
         self.clocks = Some(Clocks { cluster: event.time, own: when::now() });
+        self.limit_time(&mut event);
 
         let is_range = !self.patience.is_patient;
         ensure!(
@@ -265,6 +291,7 @@ impl Source for Remote<'_> {
 
     fn close(&mut self) {
         self.subscription = None;
+        self.is_spent = false;
     }
 
     async fn wait(&mut self, until: Timestamp) {

@@ -52,6 +52,9 @@ pub(crate) struct Spool {
     line: String,
     line_bytes_max: usize,
     has_misfits: bool,
+    /// How many rows there are, and how many of them are not JSON objects.
+    pub(crate) rows: u64,
+    pub(crate) non_objects: u64,
 }
 
 impl Spool {
@@ -73,6 +76,8 @@ impl Spool {
             line: String::new(),
             line_bytes_max: 0,
             has_misfits: false,
+            rows: 0,
+            non_objects: 0,
         })
     }
 
@@ -89,15 +94,21 @@ impl Spool {
 
     /// The statement that defines `records` on the finished file.
     pub(crate) fn view(&self) -> String {
+        let list = self.columns.select_list();
+        format!("CREATE VIEW records AS SELECT {list}\nFROM {};", self.table())
+    }
+
+    /// The table `file`, which has the members of the file's lines.
+    pub(crate) fn table(&self) -> String {
         let values = self.columns.member_types();
         // DuckDB reads the path as a glob pattern.
         let pattern = self.path(FILE).replace('[', "[[]").replace('*', "[*]").replace('?', "[?]");
         format!(
-            "CREATE VIEW records AS SELECT {}\nFROM read_json({}, format = 'newline_delimited', \
+            "read_json({}, format = 'newline_delimited', \
              hive_partitioning = false, maximum_object_size = {}, columns = {{arrival: 'BIGINT', \
              key: 'VARCHAR', shard: 'VARCHAR', sequence: 'VARCHAR', subsequence: 'BIGINT', \
-             spare: 'VARCHAR', data: 'VARCHAR', base64: 'VARCHAR'{values}}}) AS file;",
-            self.columns.select_list(),
+             spare: 'VARCHAR', data: 'VARCHAR', base64: 'VARCHAR', missing: 'INTEGER[]', \
+             is_no_object: 'BOOLEAN'{values}}}) AS file",
             literal(&pattern),
             self.line_bytes_max.max(16 << 20),
         )
@@ -128,7 +139,10 @@ impl Spool {
 
             let has_all_columns = row.is_ok_and(|object| self.columns.write(object, number, line));
             self.has_misfits |= !has_all_columns;
+            self.rows += 1;
             if let Err(data) = row {
+                self.non_objects += 1;
+                line.push_str(r#","is_no_object":true"#);
                 match str::from_utf8(data) {
                     Ok(text) => write!(line, r#","data":{}"#, quote(text))?,
                     Err(_) => write!(line, r#","base64":"{}""#, STANDARD.encode(data))?,

@@ -91,13 +91,15 @@ impl PeerService {
         Ok(wire::ProposeMetadataResponse { outcome, index, refusal: None })
     }
 
-    async fn barrier(&self, group: GroupId) -> Result<u64, wire::Refusal> {
+    async fn barrier(&self, group: GroupId) -> Result<wire::ReadBarrierResponse, wire::Refusal> {
         let handles = self.handles()?;
+        let settled_ms = handles.router.local_settled_time(group).map(|time| time.0);
         let barrier = handles
             .router
             .local_barrier(group, handles.router.with_round_trips(BARRIER_TIME))
             .await;
-        barrier.map_err(|e| status::of_read(&e))
+        let index = barrier.map_err(|e| status::of_read(&e))?;
+        Ok(wire::ReadBarrierResponse { index, refusal: None, settled_ms })
     }
 
     /// Runs a call of the tables, or one of the queues, which travels in the same message.
@@ -326,8 +328,10 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::ReadBarrierResponse>, Status> {
         let group = GroupId(request.into_inner().group);
         let answer = match self.barrier(group).await {
-            Ok(index) => wire::ReadBarrierResponse { index, refusal: None },
-            Err(refusal) => wire::ReadBarrierResponse { index: 0, refusal: Some(refusal) },
+            Ok(response) => response,
+            Err(refusal) => {
+                wire::ReadBarrierResponse { refusal: Some(refusal), ..Default::default() }
+            }
         };
         Ok(Response::new(answer))
     }

@@ -322,7 +322,10 @@ async fn subscribe(
     let from = Some(place.from.clone());
     let asked = events(testbed);
     let begun = testbed
-        .subscribe(random.random_range(0..3), SubscribeRequest { stream, shard_index: index, from })
+        .subscribe(
+            random.random_range(0..3),
+            SubscribeRequest { stream, shard_index: index, from, asks_settled: false },
+        )
         .await;
     let Ok(mut subscription) = begun else { return Ok(()) };
     let mut told = None;

@@ -7,6 +7,7 @@ use tristream_proto::domain::{
 
 use super::*;
 use crate::column::Column;
+use crate::columns::Columns;
 use crate::source::Sink;
 use crate::spool::WrongShard;
 
@@ -32,6 +33,7 @@ fn spool(query: &str, known: &[Column], records: &[impl AsRef<[u8]>]) -> Spool {
 }
 
 async fn rows(duckdb: &DuckDb, spool: &mut Spool, query: &str) -> Value {
+    duckdb.check(spool, query, true).await.unwrap();
     let rows = duckdb.rows(spool, query, true).await.unwrap();
     rows.map(|row| serde_json::from_str::<Value>(&row.unwrap()).unwrap()).collect()
 }
@@ -79,11 +81,13 @@ async fn only_a_query_that_names_a_mixed_column_fails() {
         "PIVOT records ON count",
         "SELECT max(COLUMNS('^c')) FROM records",
     ] {
-        let error = duckdb.rows(&mut spool(query, &[], &records), query, true).await.err().unwrap();
+        let error = duckdb.check(&mut spool(query, &[], &records), query, true).await.unwrap_err();
         assert!(error.to_string().contains("--column 'count DOUBLE'"), "{query}: {error}");
     }
     for (query, expected) in [
         ("SELECT count(*) AS count FROM records", json!([{"count": 2}])),
+        ("SELECT count(*) AS count FROM records ORDER BY count", json!([{"count": 2}])),
+        ("SELECT max(count) AS m FROM (SELECT 7 AS count FROM records)", json!([{"m": 7}])),
         (
             "SELECT max(o.count::INT) AS v, 'count' AS w FROM records",
             json!([{"v": 2, "w": "count"}]),
@@ -91,6 +95,32 @@ async fn only_a_query_that_names_a_mixed_column_fails() {
         ("SELECT COLUMNS('^c') FROM records", json!([{"count": "1"}, {"count": 1}])),
     ] {
         assert_eq!(rows(&duckdb, &mut spool(query, &[], &records), query).await, expected);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs DuckDB: .ci/run pipeline"]
+async fn the_records_that_a_query_would_miss_are_counted() {
+    let duckdb = duckdb().await;
+    let known = ["n BIGINT", "flag BOOLEAN"].map(|text| Column::declared(text).unwrap());
+    let good = r#"{"n":1,"flag":true,"other":1}"#;
+    let misfits = [good, r#"{"n":"x","flag":true}"#, r#"{"n":0.5,"flag":"perhaps"}"#];
+    let broken = [good, r#"{"n":1000,"unused":NaN}"#, "[1]", "text"];
+
+    for (records, query, expected) in [
+        (&misfits[..], "SELECT sum(n) FROM records", 2),
+        (&misfits, "SELECT count(*) FROM records WHERE flag", 1),
+        (&misfits, "SELECT sum(n) FROM records WHERE flag", 2),
+        (&misfits, "SELECT sum(other) AS n FROM records ORDER BY n", 0),
+        (&misfits, "SELECT n, _data FROM records", 0),
+        (&broken, "SELECT sum(other) FROM records", 3),
+        (&broken, "SELECT 1; SELECT sum(other) FROM records", 3),
+        (&broken, "SELECT count(*) AS other FROM records ORDER BY other", 0),
+        (&broken, "SELECT * FROM records", 0),
+        (&[good], "SELECT sum(n) FROM records WHERE flag", 0),
+    ] {
+        let omissions = duckdb.check(&mut spool(query, &known, records), query, false).await;
+        assert_eq!(omissions.unwrap().map_or(0, |it| it.count), expected, "{query}");
     }
 }
 
@@ -124,6 +154,7 @@ async fn remembered_and_declared_columns_exist_in_every_window() {
     let duckdb = duckdb().await;
     let query = "SELECT sum(amount) AS a, max(code) AS c, count(_data) AS d FROM records -- sums";
     let mut first = spool(query, &[], &[r#"{"amount":1,"unused":1}"#]);
+    first.finish().unwrap();
     let error = duckdb.rows(&mut first, query, true).await.err().unwrap().to_string();
     assert!(error.contains("\"code\""), "{error}");
     assert!(error.contains("--column"), "{error}");

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tristream_boxed::boxed;
-use tristream_proto::domain::{GroupId, NodeId};
+use tristream_proto::domain::{GroupId, NodeId, Shard, Timestamp};
 use tristream_state::shard::{Coalesce, ReadError};
 
 use crate::router::leader_search::Route;
@@ -98,6 +98,35 @@ impl Router {
         }
     }
 
+    /// Asks a shard's leader for a time before which all of its records are committed. Every later
+    /// barrier includes them.
+    #[boxed]
+    pub async fn settled_time(
+        &self,
+        shard: &Shard,
+        until: Instant,
+    ) -> Result<Option<Timestamp>, Error> {
+        let group = shard.group;
+        let attempt = |Turn { route, left, .. }| -> BoxFuture<'_, _> {
+            Box::pin(async move {
+                let Route::There(node) = route else {
+                    let settled = self.local_settled_time(group);
+                    return self.barrier_at(route, group, left).await.map(|_| settled);
+                };
+
+                let left = left.min(self.with_round_trips(ATTEMPT_TIME));
+                let response = self.inner.forward.read_barrier(node, group, left).await?;
+                Ok(response.settled_ms.map(Timestamp))
+            })
+        };
+        self.at_leader(group, &shard.replicas, until, Repeat::Freely, attempt).await
+    }
+
+    /// The settled time of a shard on this node. It holds only if a local barrier follows.
+    pub fn local_settled_time(&self, group: GroupId) -> Option<Timestamp> {
+        Some(self.local_shard(group)?.settled_time(|| self.now()))
+    }
+
     /// Gets one barrier, for all the reads of a round.
     #[boxed]
     async fn ask_barrier(
@@ -138,7 +167,9 @@ impl Router {
                     Err(AttemptError::retry("this node has a stalled disk"))
                 }
                 Route::Here => Ok(self.local_barrier(group, left).await?),
-                Route::There(node) => self.inner.forward.read_barrier(node, group, left).await,
+                Route::There(node) => {
+                    Ok(self.inner.forward.read_barrier(node, group, left).await?.index)
+                }
             }
         })
     }

@@ -191,7 +191,7 @@ impl Forward {
         node: NodeId,
         group: GroupId,
         left: Duration,
-    ) -> Result<u64, AttemptError> {
+    ) -> Result<wire::ReadBarrierResponse, AttemptError> {
         // Use the control connection. On the one for requests, a barrier would wait behind
         // forwarded puts and reads.
         let mut client = peer_client(self.peers.control(node).ok_or_else(|| no_member(node))?);
@@ -199,7 +199,7 @@ impl Forward {
         let answer =
             repeatable(self.zone(node), client.read_barrier(bounded(request, left)), left).await?;
         match answer.refusal {
-            None => Ok(answer.index),
+            None => Ok(answer),
             Some(refusal) => {
                 Err(AttemptError::Retry { leader: leader_in(&refusal), why: refusal.message })
             }

@@ -31,6 +31,7 @@ mod quota;
 pub(super) mod rules;
 pub(super) mod task;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -248,9 +249,20 @@ struct Inbox {
     steps: Mutex<Steps>,
     arrived: Notify,
     depth: Arc<Depth>,
+    /// The timestamps of the entries of puts that have no outcome yet, by their ids. The clock is
+    /// read under this lock, so that no timestamp is on its way here.
+    timestamps: Mutex<BTreeMap<u64, Timestamp>>,
 }
 
 impl Inbox {
+    /// Chooses the timestamp of an entry of puts.
+    fn stamp(&self, entry: u64, choose: impl FnOnce() -> Timestamp) -> Timestamp {
+        let mut timestamps = self.timestamps.lock();
+        let timestamp = choose();
+        timestamps.insert(entry, timestamp);
+        timestamp
+    }
+
     fn with<T>(&self, change: impl FnOnce(&mut Queue<Reply>) -> T) -> T {
         let (before, result, after) = {
             let mut queue = self.queue.lock();
@@ -335,11 +347,18 @@ impl Appender {
     ) -> (Appender, impl Future<Output = ()> + Send + 'static) {
         let queue = Mutex::new(Queue::new());
         let steps = Mutex::default();
-        let inbox = Arc::new(Inbox { queue, steps, arrived: Notify::new(), depth });
+        let timestamps = Mutex::default();
+        let inbox = Arc::new(Inbox { queue, steps, arrived: Notify::new(), depth, timestamps });
         let leader = target.watch_leader();
         let target: Arc<dyn Target> = Arc::new(target);
         let task = Task::new(inbox.clone(), target.clone(), me, clock, figures, keys);
         (Appender { inbox, leader, target, pending: PendingCalls::default(), me }, task.run())
+    }
+
+    /// No entry that is in flight here, or proposed from now on, has an earlier timestamp.
+    pub(super) fn settled_time(&self, now: impl FnOnce() -> Timestamp) -> Timestamp {
+        let timestamps = self.inbox.timestamps.lock();
+        timestamps.values().copied().fold(now(), Timestamp::min)
     }
 
     /// Stores `records` in one entry, except those that were stored before. Dropping the future

@@ -149,6 +149,12 @@ impl Handle {
         self.store(records, true, deadline).await
     }
 
+    /// If a [`read_barrier`](Self::read_barrier) succeeds here afterward, no record with an earlier
+    /// arrival time can follow its index, unless a leader's clock is set back or lags behind `now`.
+    pub fn settled_time(&self, now: impl FnOnce() -> Timestamp) -> Timestamp {
+        self.inner.appender.settled_time(now)
+    }
+
     /// Throttles a put, unless an earlier attempt is stored or pending. Leader only.
     pub fn throttle_if_new(&self, records: &[Record]) -> Result<(), AppendError> {
         if self.inner.appender.is_new(records)? { Err(AppendError::OverQuota) } else { Ok(()) }

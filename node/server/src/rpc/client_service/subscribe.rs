@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tristream_base::clock::Clock;
 use tristream_base::memory::Outlet;
 use tristream_base::tasks::Kind as TaskKind;
@@ -38,6 +38,8 @@ const HEARTBEAT: Duration = Duration::from_secs(3);
 const PORTION_BYTES: usize = 1 << 20;
 /// How long a subscription waits until this node knows the shard that it names.
 const SHARD_TIME: Duration = Duration::from_secs(1);
+/// How long it waits for the shard's leader to name a settled time.
+const SETTLED_TIME: Duration = Duration::from_secs(1);
 
 impl ClientService {
     pub(super) fn start_subscription(
@@ -79,6 +81,14 @@ impl ClientService {
         };
 
         let from = read_from(shard, request.from)?;
+        // This precedes the feed, whose first tip a quorum confirms anew.
+        let settled = if request.asks_settled && shard.is_open() {
+            let asked = handles.router.settled_time(shard, Instant::now() + SETTLED_TIME).await;
+            asked.unwrap_or(Some(Timestamp(0)))
+        } else {
+            None
+        };
+
         let handle = handles
             .reads
             .has_replica(shard)
@@ -101,7 +111,7 @@ impl ClientService {
             None => handles.reads.feed(stream, shard.clone(), position, PORTION_BYTES),
         };
         let source = handle.map_or_else(|| Source::There(handles.reads.clone()), Source::Here);
-        let pusher = Pusher { shard, source, clock };
+        let pusher = Pusher { shard, source, clock, settled };
 
         grant.audit(Ok(()))?;
         tokio::select! {
@@ -161,6 +171,7 @@ struct Pusher {
     shard: Shard,
     source: Source,
     clock: Arc<dyn Clock>,
+    settled: Option<Timestamp>,
 }
 
 impl Pusher {
@@ -264,6 +275,7 @@ impl Pusher {
             stale,
             next_sequence_number: name_position(&self.shard, next).to_string(),
             time_ms: Some(self.clock.now().0),
+            settled_ms: self.settled.map(|time| time.0),
             ..Default::default()
         }
     }

@@ -263,6 +263,8 @@ impl Task {
             quota,
         });
 
+        self.inbox.timestamps.lock().clear();
+
         // The entries that parked puts waited for are now decided, so examine those puts again.
         for put in std::mem::take(&mut self.parked).into_values().flatten() {
             self.inbox.put_back(put);
@@ -353,6 +355,7 @@ impl Task {
                 self.propose(Content::Puts(entry), command, turn);
                 return;
             }
+            self.inbox.timestamps.lock().remove(&self.next_entry_id);
         }
     }
 
@@ -375,7 +378,9 @@ impl Task {
     /// and no stored record is refused.
     fn build_entry(&mut self, puts: Vec<Put<Reply>>) -> Option<(Entry, bytes::Bytes)> {
         let term = self.term.as_mut()?;
-        let timestamp = term.next_timestamp(self.target.last_arrival(), self.clock.now());
+        let applied = self.target.last_arrival();
+        let timestamp =
+            self.inbox.stamp(self.next_entry_id, || term.next_timestamp(applied, self.clock.now()));
         let no_room = self.target.no_room();
         let cipher = self.keys.cipher(self.target.fence());
         let now = Instant::now();
@@ -457,6 +462,7 @@ impl Task {
 
     /// Handles the outcome of an entry.
     fn ended(&mut self, proposed: Proposed, result: Result<Applied, ProposeError>) {
+        self.inbox.timestamps.lock().remove(&proposed.id);
         let result = result.map_err(AppendError::from);
         if let Ok((_, reply)) = &result {
             self.inbox.depth.metrics.observe_forgotten(reply.forgotten);

@@ -17,8 +17,12 @@ async fn a_subscription_ends_when_the_group_of_its_shard_is_opened_again() {
     let shard = stream.map.shards()[0].clone();
     let begin = RecordPosition::default();
     let feed = Feed::new(stream, shard.id, handle.clone(), views, begin, PORTION_BYTES);
-    let pusher =
-        Pusher { shard, source: Source::Here(handle.clone()), clock: Arc::new(StillClock) };
+    let pusher = Pusher {
+        shard,
+        source: Source::Here(handle.clone()),
+        clock: Arc::new(StillClock),
+        settled: None,
+    };
     let (events, mut receiver) =
         Events::new(Outlet::new(&tristream_base::memory::Budgets::default().responses, || ()));
     let subscriber = async {
