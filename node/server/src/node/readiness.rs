@@ -43,7 +43,7 @@ enum Lack {
     Shards,
     /// That many of its groups have no leader with a majority in sight. `founded`: the metadata
     /// group has one.
-    Leaders { unled: usize, of: usize, founded: bool },
+    Leaders { unled: usize, founded: bool },
     /// The cluster is new, and does not have its version yet.
     Version,
     /// This node's metadata lags behind the leader's.
@@ -79,7 +79,7 @@ fn lack(groups: &Groups, view: &View, groups_open: bool) -> Option<Lack> {
     match (unled.len(), groups_open) {
         (0, true) if founded => None,
         (0, false) if founded => Some(Lack::Shards),
-        (unled, _) => Some(Lack::Leaders { unled: unled.max(1), of: groups.count(), founded }),
+        (unled, _) => Some(Lack::Leaders { unled: unled.max(1), founded }),
     }
 }
 
@@ -227,11 +227,11 @@ impl Watcher {
             .or_else(|| router.looked_for_elsewhere())
             .or_else(|| groups.unled().into_iter().find_map(|group| router.no_majority_in(group)));
         known.unwrap_or_else(|| match lack {
-            Lack::Leaders { unled, of, founded: true } => {
-                format!("{unled} of {of} groups have no leader yet")
+            Lack::Leaders { unled, founded: true } => {
+                format!("this node knows no leader of {unled} of its groups yet")
             }
             Lack::Peers => "the other zones do not respond to this node".to_owned(),
-            _ => "the metadata group has no leader yet".to_owned(),
+            _ => "this node knows no leader of the metadata group yet".to_owned(),
         })
     }
 

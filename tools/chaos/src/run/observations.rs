@@ -92,14 +92,21 @@ impl Monitor {
     /// How long it took until other nodes led all shards of the fault's node, if they did before
     /// its end.
     pub(super) fn failover_ms(&self, fault: &Foreign) -> Option<u64> {
+        let is_victim = |leader: &Option<String>| leader.as_ref() == Some(&fault.node);
+        let successor = |changes: &[(u64, Option<String>)]| {
+            let next = changes.iter().find(|(_, leader)| leader.is_some() && !is_victim(leader));
+            next.map(|(at, _)| *at).filter(|at| *at <= fault.until_ms)
+        };
+
         let mut latest = None;
         for changes in self.leaders.values() {
             let (before, after) =
                 changes.split_at(changes.partition_point(|(at, _)| *at <= fault.onset_ms()));
-            if before.last().is_some_and(|(_, leader)| leader.as_ref() == Some(&fault.node)) {
-                let next =
-                    after.iter().find(|(_, it)| it.as_ref().is_some_and(|it| *it != fault.node));
-                latest = latest.max(Some(next.filter(|(at, _)| *at <= fault.until_ms)?.0));
+            if before.last().is_some_and(|(_, leader)| is_victim(leader)) {
+                latest = latest.max(Some(successor(after)?));
+            } else if let Some(gained) = after.iter().position(|(_, leader)| is_victim(leader)) {
+                // A lead that the node got just before the fault may be seen only after it.
+                latest = latest.max(successor(&after[gained..]));
             }
         }
 
@@ -219,6 +226,19 @@ mod tests {
         let late =
             Foreign { at_ms: 200, until_ms: OPEN, precision_ms: Some(100), ..Foreign::default() };
         assert_eq!(monitor.failover_ms(&Foreign { node: "a".into(), ..late }), Some(30));
+    }
+
+    #[test]
+    fn a_lead_that_is_seen_only_after_the_onset_counts() {
+        let changes = [(0, "c"), (115, "a"), (160, "b"), (900, "a"), (950, "c")];
+        let changes = changes.map(|(at, leader)| (at, Some(leader.to_owned()))).to_vec();
+        let monitor = Monitor { leaders: [("0".to_owned(), changes)].into(), ..Monitor::default() };
+
+        for (at_ms, until_ms, took) in [(110, 500, Some(50)), (300, 800, None)] {
+            let precision_ms = Some(10);
+            let fault = Foreign { at_ms, until_ms, precision_ms, ..Foreign::default() };
+            assert_eq!(monitor.failover_ms(&Foreign { node: "a".into(), ..fault }), took);
+        }
     }
 
     #[test]

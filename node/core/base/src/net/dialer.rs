@@ -180,8 +180,8 @@ impl Dialer {
 
         // Docker gives the address of a container that has ended to the next one that starts.
         let name = self.name.as_str();
-        if self.name.is_unconfirmed() {
-            let why = format!("{name} does not resolve, and its last address leads to {stranger}");
+        if !self.name.confirms(address).await {
+            let why = format!("the last known address of {name} leads to {stranger}");
             return Err(io::Error::new(io::ErrorKind::NotFound, why));
         }
 

@@ -40,8 +40,6 @@ struct State {
     lookup: Option<(Lookup, Instant)>,
     /// The result of the last successful lookup.
     known: Vec<String>,
-    /// The last lookup that has ended has failed.
-    has_failed: bool,
 }
 
 impl Name {
@@ -67,9 +65,7 @@ impl Name {
             {
                 state.known = addresses;
             }
-            if let Some((ended, _)) = state.lookup.take_if(|(lookup, _)| lookup.peek().is_some()) {
-                state.has_failed = ended.peek().is_some_and(Result::is_err);
-            }
+            state.lookup.take_if(|(lookup, _)| lookup.peek().is_some());
             let (lookup, began) =
                 state.lookup.get_or_insert_with(|| (self.look_up(), Instant::now())).clone();
             let is_first = state.known.is_empty();
@@ -91,14 +87,12 @@ impl Name {
         Ok(known.clone())
     }
 
-    /// Whether the addresses are only those that the name had before its lookups failed or hung.
-    pub(super) fn is_unconfirmed(&self) -> bool {
-        let state = self.state.lock();
-        let Some((lookup, began)) = &state.lookup else { return false };
-        match lookup.peek() {
-            Some(found) => found.is_err(),
-            None => state.has_failed || began.elapsed() >= PROMPT,
-        }
+    /// Whether the newest lookup has this address. Otherwise, the name has only had it before.
+    pub(super) async fn confirms(&self, address: &str) -> bool {
+        let newest = self.state.lock().lookup.clone();
+        let Some((lookup, began)) = newest else { return false };
+        let found = timeout_at(began + PROMPT, lookup).await;
+        matches!(found, Ok(Ok(addresses)) if addresses.iter().any(|it| it == address))
     }
 
     /// Runs `attempt`, unless the newest lookup fails promptly in the meantime. The name of a
@@ -170,5 +164,45 @@ impl Net for KnownNames {
 
     fn descriptors_max(&self) -> usize {
         self.net.descriptors_max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Its lookups are slow, and return its one address.
+    struct NameServer(Mutex<&'static str>);
+
+    impl Net for NameServer {
+        fn bind<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+            unreachable!()
+        }
+
+        fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+            unreachable!()
+        }
+
+        fn resolve<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
+            Box::pin(async {
+                tokio::time::sleep(2 * SLOW_AFTER).await;
+                Ok(vec![(*self.0.lock()).to_owned()])
+            })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_that_is_used_during_a_slow_lookup_is_confirmed_only_by_that_lookup() {
+        let server = Arc::new(NameServer(Mutex::new("old")));
+        let net: Arc<dyn Net> = server.clone();
+        let name = Name::new(&net, "az-c:5567");
+        name.addresses().await.unwrap();
+
+        assert_eq!(name.addresses().await.unwrap(), ["old"]);
+        assert!(name.confirms("old").await);
+
+        *server.0.lock() = "new";
+        assert_eq!(name.addresses().await.unwrap(), ["old"]);
+        assert!(!name.confirms("old").await);
     }
 }

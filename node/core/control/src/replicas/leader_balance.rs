@@ -179,7 +179,7 @@ impl Balance {
         let node = transfer.to;
         let times = self.nodes.failed(node, now);
         self.failed_at.insert(node, now);
-        tracing::info!(%group, %node, times, "a leader transfer failed: delaying the next transfer to this node");
+        tracing::info!(%group, %node, times, "the target of a leader transfer did not get or keep the lead: delaying the next transfer to it");
     }
 
     /// Whether the transfer began before its target's last failure was counted. The transfers of a

@@ -58,7 +58,7 @@ impl Absent {
             )),
             Some(Mismatch::OlderRelease) => Some(older_release::advice(name)),
             None => self.reaches_us.then(|| {
-                format!("{name} is running: correct its address {peer}, or check what blocks it")
+                format!("{name} is running: if this lasts, correct its address {peer}, or check what blocks it")
             }),
         }
     }
