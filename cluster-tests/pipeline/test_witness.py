@@ -67,7 +67,7 @@ CORRECT = {
     "both": [producer(), "--ordered", "--id=id", consumer()],
     "transactional": [program("consumer", "transactional.py"), f"--output={BILLS}", "--idempotent"],
     "leased": [program("consumer", "leased.py"), "--consumers=2"],
-    "stamping": [producer("stamps-each-attempt"), "--ordered", "--patience=15s"],
+    "stamping": [producer("stamps-each-attempt"), "--ordered", "--id=id"],
     "batch-job": [producer("gives-up-loudly"), "--ordered"],
 }
 
@@ -129,6 +129,12 @@ def test_the_example_of_the_guide_has_its_mistake(tmp_path):
 def test_what_a_kill_hides_from_the_standard_output_is_undecided(tmp_path):
     status, result = trial(tmp_path, program("consumer", "transactional.py"))
     assert (status, found(result)) == (3, {"gap_at_kill"}), result
+
+
+def test_a_trial_that_could_test_nothing_has_no_verdict(tmp_path):
+    status, result = trial(tmp_path, producer("stamps-each-attempt"), "--ordered", "--patience=15s")
+    assert (status, found(result)) == (3, set()), result
+    assert "--id" in result["verdict"]
 
 
 def test_a_program_has_its_stream_region_and_port_built_in(tmp_path):

@@ -1,7 +1,7 @@
 //! The end of a trial: it reads the stream back, lets the consumers finish, and gives the verdict.
 //!
-//! Invariant: a trial passes only if every provocation was carried out, and the whole stream was
-//! read back and processed.
+//! Invariant: a trial passes only if every provocation was carried out, the whole stream was read
+//! back and processed, and some mistake was tested.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -200,6 +200,11 @@ impl Ruling {
             Some(Stop::Inconclusive(why)) => (Outcome::Error, format!("INCONCLUSIVE: {why}")),
             None if !trial.mistakes.is_empty() => {
                 (Outcome::Error, format!("INCONCLUSIVE: {}", self.proof.verdict))
+            }
+            None if count(Status::Tested) + count(Status::Allowed) == 0 => {
+                let first = trial.coverage.first().map(|row| format!(": {}", row.reason));
+                let why = first.unwrap_or_default();
+                (Outcome::Error, format!("INCONCLUSIVE: no mistake could be tested{why}"))
             }
             None => {
                 let verdict = format!(

@@ -66,16 +66,20 @@ impl Testimony {
             call.caller.call > delivery.caller.call && call.caller.run != delivery.caller.run
         };
         let mut successors = self.reads.of_shard(at.shard).filter(is_successor);
-        let Some(opening) = successors.find(|call| call.begin().is_some()) else {
-            return unexplained;
-        };
+        let opening = successors.find(|call| call.begin().is_some());
+        let save = self.first_save_over(at);
 
-        let saved = match opening.begin() {
-            Some(Begin::After(number)) if number >= at.number => {
+        // If nobody has opened the shard again, only a table shows the position.
+        let Some(shown) = opening.or(save) else { return unexplained };
+        let saved = match (&shown.read, shown.begin()) {
+            (Read::Saved { at: saved, .. }, _) => Included(*saved),
+            (_, Some(Begin::After(number))) if number >= at.number => {
                 Included(Position { number, ..at })
             }
-            Some(Begin::At(number)) if number > at.number => Excluded(Position { number, ..at }),
-            Some(Begin::Latest) => return Cause::of_opening(opening),
+            (_, Some(Begin::At(number))) if number > at.number => {
+                Excluded(Position { number, ..at })
+            }
+            (_, Some(Begin::Latest)) => return Cause::of_opening(shown),
             _ => return unexplained,
         };
 
@@ -84,7 +88,7 @@ impl Testimony {
             return unexplained;
         }
         let kind = if end == End::Killed { Kind::CheckpointBeforeWork } else { Kind::SavedFetched };
-        Cause::new(Some(kind), self.first_save_over(at).unwrap_or(opening))
+        Cause::new(Some(kind), save.unwrap_or(shown))
     }
 
     fn first_save_over(&self, record: Position) -> Option<&ReadCall> {

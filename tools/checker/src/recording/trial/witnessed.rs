@@ -17,7 +17,7 @@ mod situations;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::consumer::Item;
 use super::facts::Facts;
@@ -32,8 +32,8 @@ pub(super) struct Evidence<'a> {
     copies: Vec<Vec<Copy>>,
     /// By record: the first one with each ID has an item.
     items: Vec<Option<Item>>,
-    /// The records that are not stored, but may have been resent with other data.
-    rewritten: BTreeSet<usize>,
+    /// The records that are not stored, but may have been resent with other data, and as which.
+    rewritten: BTreeMap<usize, Option<usize>>,
 }
 
 impl<'a> Evidence<'a> {
@@ -42,7 +42,7 @@ impl<'a> Evidence<'a> {
         let copies = testimony.puts.copies(facts.contents());
         let items = consumer::items(testimony, &copies);
 
-        let mut rewritten = BTreeSet::new();
+        let mut rewritten = BTreeMap::new();
         if testimony.producer == Producer::Witnessed {
             rewritten = lookalikes::find(records);
         }

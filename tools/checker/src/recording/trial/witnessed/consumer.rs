@@ -147,7 +147,8 @@ impl Court<'_> {
             let shown = cause.as_ref().and_then(|cause| cause.kind);
             let is_at_kill =
                 |kill: &usize| before < Some(*kill) && after.is_none_or(|it| *kill <= it);
-            let may_be_unreported = is_passed
+            let is_saved = shown.is_some_and(|kind| kind.general() == Kind::CheckpointBeforeWork);
+            let may_be_unreported = (is_passed || is_saved)
                 && output.kills.iter().any(is_at_kill)
                 && !testimony.reads.has_withheld(at)
                 && shown != Some(Kind::IgnoredLastPage);

@@ -4,7 +4,7 @@
 //! A field identifies records if no two that went through smoothly have the same value in it, over
 //! all keys or within each. A later record with the failed one's value there may be its resend.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde_json::Value;
 
@@ -18,11 +18,12 @@ struct Column<'a> {
     field: String,
 }
 
-pub(super) fn find(records: &[Record]) -> BTreeSet<usize> {
+/// Each with the last record that may be its resend, if the data has fields that show it.
+pub(super) fn find(records: &[Record]) -> BTreeMap<usize, Option<usize>> {
     let is_left = |record: &Record| record.has_failed() && record.acked().is_none();
     let left = Vec::from_iter((0..records.len()).filter(|number| is_left(&records[*number])));
     if left.is_empty() {
-        return BTreeSet::new();
+        return BTreeMap::new();
     }
 
     // The last record with each value, and the columns in which a smooth value recurs.
@@ -40,15 +41,16 @@ pub(super) fn find(records: &[Record]) -> BTreeSet<usize> {
 
     // Binary data has no fields to compare, but a resend that was recognized shows what resends do.
     let keeps_data = records.iter().any(|record| record.calls() > 1);
-    let may_be_resent = |number: &usize| {
-        let record = &records[*number];
+    let with_resend = |number: usize| {
+        let record = &records[number];
         if std::str::from_utf8(&record.data).is_err() {
-            return !keeps_data;
+            return (!keeps_data).then_some((number, None));
         }
-        let mut identifying = cells(record).into_iter().filter(|it| !recurring.contains(&it.0));
-        identifying.any(|cell| last_with[&cell] > *number)
+        let identifying = cells(record).into_iter().filter(|it| !recurring.contains(&it.0));
+        let last = identifying.map(|cell| last_with[&cell]).max()?;
+        (last > number).then_some((number, Some(last)))
     };
-    left.into_iter().filter(may_be_resent).collect()
+    left.into_iter().filter_map(with_resend).collect()
 }
 
 /// Each value of a record, in the column of its run and in that of its key.

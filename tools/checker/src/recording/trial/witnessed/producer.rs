@@ -35,8 +35,15 @@ impl Evidence<'_> {
         let is_missing = record.acked().is_none() && self.copies[number].is_empty();
         is_missing
             && self.is_settled(record)
-            && !self.rewritten.contains(&number)
+            && !self.rewritten.contains_key(&number)
             && !self.may_share_a_copy(number)
+    }
+
+    /// How often this record was sent, also with other data.
+    fn attempts(&self, number: usize) -> usize {
+        let earlier = self.rewritten.iter().filter(|(_, resend)| **resend == Some(number));
+        let versions = earlier.map(|(earlier, _)| *earlier).chain([number]);
+        versions.map(|version| self.records[version].attempts.len()).sum()
     }
 
     /// Whether a copy that belongs to no record may be this one's.
@@ -110,7 +117,7 @@ impl Court<'_> {
             && evidence.distinct().any(|(_, record)| is_throttled(record) && record.calls() > 1);
 
         for (number, record) in given_up {
-            let attempts = record.attempts.len();
+            let attempts = evidence.attempts(number);
             let (kind, fate) = match record.last().outcome {
                 Some(Outcome::InternalFailure) if resends_throttled && attempts == 1 => {
                     (Kind::ResentOnlyThrottled, "got InternalFailure".to_owned())

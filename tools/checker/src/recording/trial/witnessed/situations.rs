@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::Evidence;
 use crate::recording::trial::coverage::{Situation, either};
-use crate::recording::trial::testimony::{End, Outcome, Page, Read, Record};
+use crate::recording::trial::testimony::{End, Outcome, Page, Read, ReadCall, Record};
 use crate::recording::trial::{Kind, Terms};
 
 /// A producer that has gone on after so many refusals of a record does not give up soon.
@@ -79,11 +79,16 @@ impl Evidence<'_> {
                 "a page was empty, although records followed",
                 "no GetRecords met an empty page before further records",
             ),
-            Kind::IgnoredLastPage => either(
-                any_page(|page| page.is_last && page.records.is_some()),
-                "the last page of a shard had records",
-                "no call got records with the end of a shard",
-            ),
+            Kind::IgnoredLastPage if any_page(|page| page.is_last && page.records.is_some()) => {
+                either(
+                    self.has_only_chance_in_last_page(),
+                    "the last page of a shard had records",
+                    "the records of each last page were delivered again",
+                )
+            }
+            Kind::IgnoredLastPage => {
+                either(false, "", "no call got records with the end of a shard")
+            }
             Kind::IgnoredNextToken => either(
                 reads.any(|read| matches!(read, Read::Listed { got_token: true, .. })),
                 "ListShards returned several pages",
@@ -185,6 +190,15 @@ impl Evidence<'_> {
             let earlier = previous.insert(&copy.key, copy.at.shard);
             earlier.is_some_and(|earlier| counts(&earlier, &copy.at.shard))
         })
+    }
+
+    /// A consumer that ignores a last page loses nothing if it gets those records in another page.
+    fn has_only_chance_in_last_page(&self) -> bool {
+        let reads = &self.testimony.reads;
+        let is_last = |call: &ReadCall| call.page().is_some_and(|page| page.is_last);
+        let last_pages = reads.calls().iter().filter(|call| is_last(call));
+        let mut last_records = last_pages.filter_map(|call| Some(*call.records()?.end()));
+        last_records.any(|at| reads.deliveries(at).all(is_last))
     }
 
     fn is_any_delivered_to_two_runs(&self) -> bool {

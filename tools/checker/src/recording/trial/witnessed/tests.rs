@@ -97,6 +97,10 @@ impl Scene {
                 "get" => self.read(Read::Got(shard, Page { records, ..page })),
                 "last" => self.read(Read::Got(shard, Page { records, is_last: true, ..page })),
                 "empty" => self.read(Read::Got(shard, Page { lags: true, ..page })),
+                "save" => {
+                    let table = "leases".to_owned();
+                    self.read(Read::Saved { table, at: at(first), ended: self.calls + 1 });
+                }
                 "list" => self.read(Read::Listed { sent_token: false, got_token: true }),
                 _ => panic!("{step}"),
             }
@@ -180,6 +184,7 @@ fn a_failed_record_must_be_stored_unless_the_producer_says_otherwise() {
         ("a b!, c", End::Exited, "dropped_failed_records"),
         ("a b!, b, c d?, e", End::Exited, "resent_only_throttled"),
         ("a, b!, b!, b!, c", End::Exited, "gave_up_silently"),
+        ("n1.t1, n2.t2!, n2.t3!, n2.t4!, n3.t5", End::Exited, "gave_up_silently"),
         ("a, b!, b!, b!", End::Failed, ""),
         ("a b!, c", End::Terminated, ""),
     ] {
@@ -280,8 +285,26 @@ fn what_a_kill_hides_is_decided_only_by_the_work_itself() {
         "checkpoint_before_work"
     );
 
+    // No later record of the shard shows that the consumer has gone on.
+    for after_kill in ["", "after5"] {
+        let at_end = format!("open get03 print03 open4 get45 save5 kill {after_kill}");
+        assert_eq!(names(&of_consumer(&at_end)), "gap_at_kill", "{at_end}");
+    }
+
     let withheld = "open get0 print0 kill latest get3 print3 open4 get45 print45";
     assert_eq!(names(&of_consumer(withheld)), "skipped_records");
+}
+
+#[test]
+fn a_last_page_tests_nothing_if_its_records_come_again_in_another_page() {
+    for (parent, status) in [
+        ("open get01 print01 last23 print23", Status::Tested),
+        ("open get01 print01 last23 kill after1 get23 print23", Status::NotTested),
+    ] {
+        let trial = of_consumer(&format!("{parent} open4 get45 print45"));
+        let row = trial.coverage.iter().find(|it| it.name == "ignored_last_page").unwrap();
+        assert_eq!(row.status, status, "{parent}");
+    }
 }
 
 #[test]
