@@ -133,8 +133,10 @@ def test_a_conversion_neither_drops_nor_alters_a_line(c, place):
 @pytest.mark.parametrize("pattern", ["app.log", "app.log*"])
 def test_lines_that_are_compressed_between_two_runs_arrive(c, place, pattern):
     flow = Flow(c, place, filePattern=str(place / pattern))
+    flow.settings["initialPosition"] = "END_OF_FILE"
     (place / "app.log.1").write_text("before the first start\n")
     compress(flow.log)
+    flow.run()
     flow.append(text_of(numbered(0, 10)))
     flow.run()
     for first in (10, 50):
@@ -200,16 +202,101 @@ def test_a_throttled_run_finishes_its_batch_when_it_is_stopped(place):
         assert f"records sent: {len(c.cli(*read).splitlines())}" in agent.log.read_text()
 
 
-def test_a_crash_loop_loses_no_line(c, place):
+def test_a_log_is_sent_again_only_after_a_truncation_that_was_seen(c, place):
     flow = Flow(c, place)
-    for _ in range(3):
-        flow.log.write_text("starting\npanic\n")
+    for text in ("starting\npanic\n", "", "starting\npanic\n"):
+        flow.log.write_text(text)
         flow.run()
     subprocess.run(["touch", flow.log], check=True)
+    flow.log.read_text()
     flow.run()
     flow.log.write_text("starting\npanic\nmore\n")
     flow.run()
-    assert flow.stored() == [b"starting", b"panic"] * 3 + [b"more"]
+    assert flow.stored() == [b"starting", b"panic"] * 2 + [b"more"]
+
+
+def shell(place, script):
+    subprocess.run(["sh", "-ec", script], cwd=place, check=True)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "cp -r logs copy; rm -r logs; mv copy logs",
+        "cd logs; for f in *.gz; do gzip -dc $f | gzip -1 >tmp; mv tmp $f; done",
+        "cd logs; cat app.log.3.gz app.log.2.gz >app.log.all.gz; rm app.log.[23].gz",
+    ],
+)
+def test_archives_that_move_are_not_sent_again(c, place, change):
+    flow = Flow(c, place, filePattern=f"{place}/logs/app.log*", initialPosition="END_OF_FILE")
+    shell(place, "mkdir logs; seq 100 200 | gzip >logs/app.log.3.gz")
+    flow.run()
+    shell(place, "seq 1 3 | gzip >logs/app.log.2.gz; sleep 0.1; seq 4 5 >logs/app.log")
+    flow.run()
+
+    shell(place, f"echo 6 >>logs/app.log; {change}")
+    flow.run()
+    assert [int(line) for line in flow.stored()] == [1, 2, 3, 4, 5, 6]
+
+
+def test_archives_are_sent_whatever_their_times_and_their_padding(c, place):
+    flow = Flow(c, place, filePattern=f"{place}/*.log.gz")
+    shell(place, "seq 1 300 | gzip >a.log.gz; touch -d 2020-01-01 a.log.gz")
+    flow.run()
+    shell(place, "(echo 301 | gzip; head -c 999 /dev/zero) >b.log.gz; touch -d 2019-01-01 b.log.gz")
+    flow.run()
+    assert [int(line) for line in flow.stored()] == list(range(1, 302))
+
+
+def test_zeros_after_a_member_keep_no_line_back(c, place):
+    flow = Flow(c, place, filePattern=f"{place}/*.gz")
+    flow.run()
+    shell(place, "sleep 0.1; (echo 1 | gzip; head -c 999 /dev/zero) >a.gz")
+    flow.run()
+    assert flow.stored() == [b"1"]
+
+
+def test_a_log_that_is_rotated_into_another_directory_fails_the_run(c, place):
+    flow = Flow(c, place)
+    shell(place, "mkdir old; seq 1 2 >app.log")
+    flow.run()
+    shell(place, "echo 3 >>app.log; mv app.log old/app.log.1; seq 4 5 >app.log")
+    assert "--former-file-pattern" in flow.run(status=1)
+
+    widened = {"filePattern": f"{place}/{{app.log,old/*}}", "formerFilePattern": str(flow.log)}
+    flow.settings |= widened
+    flow.run()
+    assert [int(line) for line in flow.stored()] == [1, 2, 4, 5, 3]
+
+    flow.log.unlink()
+    flow.run("--logs-are-deleted")
+
+
+def test_a_row_ends_where_csv_says(c, place):
+    flow = Flow(c, place, dataProcessingOptions=[PEOPLE])
+    name = "a,b,c\n" * 301
+    with flow.log.open("w") as writer:
+        writer.write(f'1,"{name}')
+        writer.flush()
+        assert "left for the next run" in flow.run()
+        writer.write('",5\n')
+    flow.run()
+    assert [json.loads(it) for it in flow.stored()] == [{"id": "1", "name": name, "amount": "5"}]
+
+
+def test_the_first_row_does_not_set_the_width(c, place):
+    flow = Flow(c, place, dataProcessingOptions=[PEOPLE])
+    flow.append("1,Lovelace, Ada,7\n2,Hopper,5,\n")
+    flow.run(status=1)
+    assert [json.loads(it)["amount"] for it in flow.stored()] == ["5"]
+    assert "dropExtraFields" in flow.rejects()[0]["reason"]
+
+
+def test_text_outside_a_partial_match_is_kept(c, place):
+    flow = Flow(c, place, dataProcessingOptions=[NUMBERS])
+    flow.append("n=19.99 EUR\n")
+    flow.run()
+    assert [json.loads(it) for it in flow.stored()] == [{"n": "19", "_line": "n=19.99 EUR"}]
 
 
 def test_a_skipped_file_fails_the_run(c, place):

@@ -68,6 +68,8 @@ pub(crate) struct Flow {
     pub(crate) skips_unmatched: bool,
     /// Whether a line that is too long is truncated instead of rejected.
     pub(crate) truncates: bool,
+    /// Whether a log that vanishes is no fault.
+    pub(crate) logs_are_deleted: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -208,6 +210,7 @@ impl Flow {
         let steps = steps.context("dataProcessingOptions")?;
         let skips_unmatched = flow.flag("skipUnmatchedLines", false)?;
         let truncates = flow.flag("truncateLongLines", false)?;
+        let logs_are_deleted = flow.flag("logsAreDeleted", false)?;
 
         let start = flow.text("multiLineStartPattern")?;
         let start = start.map(|it| dialect::compile(&it, true, &mut warnings));
@@ -249,6 +252,7 @@ impl Flow {
             batch,
             skips_unmatched,
             truncates,
+            logs_are_deleted,
         })
     }
 }
@@ -312,6 +316,7 @@ fn step(option: Value, warnings: &mut Vec<String>) -> anyhow::Result<Step> {
                 .context("CSVTOJSON needs customFieldNames")?,
             delimiter: Delimiter::new(option.text("delimiter")?.unwrap_or(",".into()), warnings),
             trims: option.flag("trimFields", true)?,
+            drops_extra: option.flag("dropExtraFields", false)?,
         },
         "ADDMETADATA" => Step::Metadata {
             metadata: option.take::<Value>("metadata")?.unwrap_or_default().to_string(),

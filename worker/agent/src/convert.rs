@@ -4,8 +4,6 @@
 //! Invariant: a value never lands in the field of another. The caller learns of every row that is
 //! padded or cut, and the members of an object are in the order of their names.
 
-use std::cmp::Ordering;
-
 use anyhow::{bail, ensure};
 use regex_lite::Regex;
 use serde_json::json;
@@ -34,6 +32,9 @@ const SYSLOG: &str = concat!(
     r"(\S+) ([^\s:\[]+)(?:\[(\d+)\])?: ?(.*)"
 );
 
+/// Unless the flow names another one, this field keeps a line that matches only in part.
+pub(crate) const LINE_FIELD: &str = "_line";
+
 /// One processing option.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
@@ -42,12 +43,15 @@ pub(crate) enum Step {
         names: Vec<String>,
         delimiter: Delimiter,
         trims: bool,
+        /// Whether any row may have more fields than there are names.
+        drops_extra: bool,
     },
     /// The first pattern that matches is used. Each name has the number of its group.
     Log {
         names: Vec<(String, usize)>,
         patterns: Vec<Regex>,
-        /// The field that keeps a line which does not match whole.
+        /// The field that keeps a line which does not match whole. Without it, a line that
+        /// matches in part is kept in [`LINE_FIELD`], and any other is refused.
         unmatched: Option<String>,
     },
     /// The metadata is JSON text.
@@ -76,8 +80,8 @@ pub(crate) enum Mismatch {
     #[error("a quote in it is not closed")]
     OpenQuote,
     #[error(
-        "it has {0} fields, which is more than customFieldNames and the file's first row have; a \
-         field that contains the delimiter needs quotes"
+        "it has {0} fields, which is more than customFieldNames and the file's header have; quote \
+         a field that contains the delimiter, or set dropExtraFields to drop the last fields"
     )]
     LongRow(usize),
     #[error("its fields seem to be separated by {0:?} (see delimiter)")]
@@ -87,17 +91,16 @@ pub(crate) enum Mismatch {
 /// The converted record, and how it was changed to fit.
 pub(crate) type Converted = Result<(String, Option<Fit>), Mismatch>;
 
-/// Applies the steps in turn. `first` gives the first record of the file, unless that is this one.
+/// Applies the steps in turn. `header` gives the rows of the file's header.
 pub(crate) fn apply(
     steps: &[Step],
     text: &str,
-    first: &dyn Fn() -> Option<String>,
+    header: &dyn Fn() -> Vec<String>,
     now: u64,
 ) -> Converted {
     let Some((step, earlier)) = steps.split_last() else { return Ok((text.to_owned(), None)) };
-    let (text, earlier_fit) = apply(earlier, text, first, now)?;
-    let first_at_step = || Some(apply(earlier, &first()?, &|| None, now).unwrap_or_default().0);
-    let (text, fit) = step.apply(&text, &first_at_step, now)?;
+    let (text, earlier_fit) = apply(earlier, text, header, now)?;
+    let (text, fit) = step.apply(&text, header, now)?;
     Ok((text, earlier_fit.or(fit)))
 }
 
@@ -146,23 +149,28 @@ impl Step {
             // This is the spelling of Amazon's agent.
             names.insert(at + 1, ("referer".into(), at + 1));
         }
-        let is_taken = names.iter().any(|it| Some(&it.0) == unmatched.as_ref());
-        ensure!(!is_taken, "unmatchedFieldName must differ from the names of the other fields");
+        let line_field = unmatched.as_deref().unwrap_or(LINE_FIELD);
+        ensure!(
+            names.iter().all(|(name, _)| name != line_field),
+            "unmatchedFieldName, which is {line_field}, must differ from the names of the other fields"
+        );
 
         Ok(Step::Log { names, patterns, unmatched })
     }
 
-    fn apply(&self, text: &str, first: &dyn Fn() -> Option<String>, now: u64) -> Converted {
+    fn apply(&self, text: &str, header: &dyn Fn() -> Vec<String>, now: u64) -> Converted {
         match self {
             Step::SingleLine => Ok((text.lines().map(str::trim).collect(), None)),
-            Step::Csv { names, delimiter, trims } => {
+            Step::Csv { names, delimiter, trims, drops_extra } => {
                 let row = Row::parse(text, delimiter, *trims).ok_or(Mismatch::OpenQuote)?;
-                let width = |text: String| {
-                    Row::parse(&text, delimiter, false).map_or(0, |row| row.values.len())
+                let allows = |width: usize| {
+                    let mut rows =
+                        header().into_iter().flat_map(|it| Row::parse(&it, delimiter, false));
+                    rows.any(|row| row.width() >= width)
                 };
-                let fit = fit_row(text, &row, names.len(), || first().map(width))?;
+                let fit = fit_row(text, &row, names.len(), |width| *drops_extra || allows(width))?;
                 let padded = (0..).map(|at: usize| row.values.get(at).map(String::as_str));
-                Ok((object(names.iter().zip(padded)), fit))
+                Ok((object(names.iter().map(String::as_str).zip(padded)), fit))
             }
 
             Step::Log { names, patterns, unmatched } => {
@@ -175,12 +183,11 @@ impl Step {
                     |group| Some(groups.as_ref()?.get(group)?.as_str()).filter(|it| *it != "-");
                 let is_whole = groups.as_ref().is_some_and(|it| it[0].trim() == text.trim());
                 let kept =
-                    if is_whole { None } else { unmatched.as_ref().map(|name| (name, Some(text))) };
-                let fit = (!is_whole && kept.is_none()).then_some(Fit::PartlyMatched);
-                Ok((
-                    object(names.iter().map(|(name, group)| (name, value(*group))).chain(kept)),
-                    fit,
-                ))
+                    (!is_whole).then(|| (unmatched.as_deref().unwrap_or(LINE_FIELD), Some(text)));
+                let fit = (!is_whole && unmatched.is_none()).then_some(Fit::PartlyMatched);
+
+                let members = names.iter().map(|(name, group)| (name.as_str(), value(*group)));
+                Ok((object(members.chain(kept)), fit))
             }
 
             Step::Metadata { metadata, has_time } => {
@@ -193,29 +200,33 @@ impl Step {
     }
 }
 
-/// How a row fits this many columns. Further fields are cut only in a file whose first row shows
-/// that it has further columns.
+/// How a row fits this many columns. `allows` says whether a row may have so many fields.
 fn fit_row(
     text: &str,
     row: &Row,
     columns: usize,
-    first_width: impl Fn() -> Option<usize>,
+    allows: impl Fn(usize) -> bool,
 ) -> Result<Option<Fit>, Mismatch> {
-    let width = row.values.len();
-    match width.cmp(&columns) {
-        Ordering::Equal => Ok(row.is_trimmed.then_some(Fit::Trimmed)),
-        Ordering::Less if width == 1 && text.trim().is_empty() => Err(Mismatch::Blank),
-        Ordering::Less => match csv::fitting_delimiter(text, columns) {
+    let fields = row.values.len();
+    if fields < columns {
+        if fields == 1 && text.trim().is_empty() {
+            return Err(Mismatch::Blank);
+        }
+        return match csv::fitting_delimiter(text, columns) {
             Some(other) => Err(Mismatch::OtherDelimiter(other)),
             None => Ok(Some(Fit::Padded)),
-        },
-        Ordering::Greater if first_width().is_none_or(|first| first >= width) => Ok(Some(Fit::Cut)),
-        Ordering::Greater if text.trim().is_empty() => Err(Mismatch::Blank),
-        Ordering::Greater => Err(Mismatch::LongRow(width)),
+        };
+    }
+
+    match row.width() {
+        0 if fields > columns && text.trim().is_empty() => Err(Mismatch::Blank),
+        width if width <= columns => Ok(row.is_trimmed.then_some(Fit::Trimmed)),
+        width if allows(width) => Ok(Some(Fit::Cut)),
+        width => Err(Mismatch::LongRow(width)),
     }
 }
 
-fn object<'a>(members: impl Iterator<Item = (&'a String, Option<&'a str>)>) -> String {
+fn object<'a>(members: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
     let member = |(name, value)| format!("{}:{}", json!(name), json!(value));
     format!("{{{}}}", members.map(member).collect::<Vec<_>>().join(","))
 }
@@ -251,8 +262,8 @@ mod tests {
             ),
         ] {
             let step = Step::log(Some(format), None, None, None, &mut vec![]).unwrap();
-            assert_eq!(step.apply(line, &|| None, 0).unwrap().0, expected);
-            assert!(step.apply("something else", &|| None, 0).is_err());
+            assert_eq!(step.apply(line, &Vec::new, 0).unwrap().0, expected);
+            assert!(step.apply("something else", &Vec::new, 0).is_err());
         }
         assert!(Step::log(Some("SYSLOG"), Some("(a)"), None, None, &mut vec![]).is_err());
     }
@@ -260,10 +271,15 @@ mod tests {
     #[test]
     fn rows_and_lines_are_trimmed() {
         let delimiter = Delimiter::Text(",".into());
-        let csv = Step::Csv { names: vec!["b".into(), "a".into()], delimiter, trims: true };
-        assert_eq!(csv.apply(r#"v1, "v,2" "#, &|| None, 0).unwrap().0, r#"{"b":"v1","a":"v,2"}"#);
-        assert!(csv.apply("a,\"b", &|| None, 0).is_err());
-        assert_eq!(Step::SingleLine.apply(" {\n  a b\n} ", &|| None, 0).unwrap().0, "{a b}");
+        let csv = Step::Csv {
+            names: vec!["b".into(), "a".into()],
+            delimiter,
+            trims: true,
+            drops_extra: false,
+        };
+        assert_eq!(csv.apply(r#"v1, "v,2" "#, &Vec::new, 0).unwrap().0, r#"{"b":"v1","a":"v,2"}"#);
+        assert!(csv.apply("a,\"b", &Vec::new, 0).is_err());
+        assert_eq!(Step::SingleLine.apply(" {\n  a b\n} ", &Vec::new, 0).unwrap().0, "{a b}");
     }
 
     proptest! {
@@ -271,7 +287,7 @@ mod tests {
         #[test]
         fn any_message_gives_valid_json(message in "[^-].{0,20}") {
             let step = Step::log(Some("SYSLOG"), None, None, None, &mut vec![]).unwrap();
-            let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}"), &|| None, 0).unwrap().0;
+            let text = step.apply(&format!("Mar 2 12:00:01 h p[1]: {message}"), &Vec::new, 0).unwrap().0;
             let object: serde_json::Value = serde_json::from_str(&text).unwrap();
             prop_assert_eq!(&object["message"], &json!(message));
         }

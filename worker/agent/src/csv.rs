@@ -45,6 +45,23 @@ pub(crate) struct Table {
     pub(crate) columns: usize,
 }
 
+impl Table {
+    /// Whether a line ends within quotes. It may also begin within them.
+    pub(crate) fn ends_quoted(&self, line: &str, begins_quoted: bool) -> bool {
+        if !line.contains('"') {
+            return begins_quoted;
+        }
+        let opening = if begins_quoted { "\"" } else { "" };
+        Row::parse(&format!("{opening}{line}"), &self.delimiter, false).is_none()
+    }
+
+    /// Whether a line has a field for every column, if its quotes are left out.
+    pub(crate) fn fills_row(&self, line: &str) -> bool {
+        let row = Row::parse(&line.replace('"', ""), &self.delimiter, false);
+        self.columns > 1 && row.is_some_and(|row| row.values.len() >= self.columns)
+    }
+}
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Row {
     /// The fields, without their quotes.
@@ -85,6 +102,11 @@ impl Row {
             let Some(after) = after else { return Some(row) };
             rest = after;
         }
+    }
+
+    /// The number of fields, without the empty ones at the end.
+    pub(crate) fn width(&self) -> usize {
+        self.values.iter().rposition(|value| !value.trim().is_empty()).map_or(0, |last| last + 1)
     }
 
     fn push_unquoted(&mut self, field: &str, trims: bool) {

@@ -8,7 +8,6 @@ mod intake;
 #[cfg(test)]
 mod tests;
 
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use tristream_proto::domain::SequenceNumber;
 
 use self::intake::{Intake, StreamLimit};
 use crate::batch::{Batch, Buffer};
-use crate::config::{self, Position};
+use crate::config;
 use crate::files::{Files, Pass};
 use crate::inheritance::{self, Vanished};
 use crate::metrics::Metrics;
@@ -28,7 +27,7 @@ use crate::notice;
 use crate::rejects::Rejects;
 use crate::sink::Sink;
 use crate::state::{Changes, Directory, Owner, State};
-use crate::tail::QUIET_MILLIS;
+use crate::tail::{Moment, QUIET_MILLIS};
 
 pub(crate) struct Flow {
     pub(crate) settings: config::Flow,
@@ -66,17 +65,20 @@ impl Flow {
         let mut state = loaded.map_or_else(|| State::new(now), Ok)?;
         let inherited = inheritance::inherit(&mut state, is_first, &settings, vanished, now)?;
         let has_other_owner = state.owner.as_ref().is_none_or(|it| it.globs != settings.globs);
-        let must_save = has_other_owner || inherited.is_some();
+        let skipped_archives = state.skipped_archives.take();
+        let must_save = has_other_owner || inherited.is_some() || skipped_archives.is_some();
         let destination = settings.destination.to_string();
         state.set_owner(Owner { destination, globs: settings.globs.clone(), started: now });
 
         let mut files = Files::new(&settings, &state, metrics.clone(), now);
         files.inherited = inherited;
-        let at_end = is_first && settings.position == Position::End;
-        let saved = checkpoint.metadata().map_or(0, |it| it.ctime().unsigned_abs() * 1_000);
-        if files.start(state.searched, saved, at_end, now) || must_save {
-            state.searched = files.searched();
+        files.start(is_first, now);
+        if must_save {
+            state.scanned = files.scanned();
             state.save(&checkpoint, files.take_changes(&state), state.pending.clone())?;
+        }
+        for name in skipped_archives.into_iter().flatten() {
+            notice(format!("{name} was skipped by an earlier release, and stays skipped"));
         }
 
         let intake = Intake {
@@ -98,8 +100,8 @@ impl Flow {
     }
 
     /// Moves the checkpoint to the start of the files that were modified after a time.
-    pub(crate) fn resend(&mut self, since: u64, now: u64) -> anyhow::Result<()> {
-        self.files.resend(since, now);
+    pub(crate) fn resend(&mut self, since: u64) -> anyhow::Result<()> {
+        self.files.resend(since);
         self.state.forget_restore();
         let changes = self.files.take_changes(&self.state);
         self.state.save(&self.checkpoint, changes, self.state.pending.clone())
@@ -181,10 +183,18 @@ impl Flow {
             let path = self.intake.rejects.path.display();
             faults.push(format!("rejected records: {rejected}, see {path}"));
         }
-        faults.extend(self.files.skipped.iter().map(|it| format!("{it}, so narrow the pattern")));
+        let discarded = self.metrics.discarded_rejects.get();
+        if discarded > 0 {
+            faults.push(format!("discarded rejects: {discarded}"));
+        }
+
+        faults.extend(
+            self.files.faults.skipped.iter().map(|it| format!("{it}, so narrow the pattern")),
+        );
         for (has_fault, fault) in [
             (self.pass_had_errors || self.files.has_errors(), "some files could not be read"),
-            (self.files.has_unsent, "some rotated files were not sent"),
+            (self.files.faults.has_unsent, "some rotated files were not sent"),
+            (self.files.faults.has_vanished, "a log has vanished"),
             (self.metrics.lost_bytes.get() > 0, "some lines disappeared before they were read"),
             (self.state.is_restored, "the stream lacks lines since its restore"),
         ] {
@@ -201,9 +211,10 @@ impl Flow {
     /// Moves records from the files into the buffer.
     fn fill(&mut self, now: u64, is_last: bool) -> Pass {
         let Flow { settings, files, intake, .. } = self;
-        files.scan(false, now);
-        let pass = files
-            .read(&settings.splitter, now, is_last, &mut |offer| intake.take(settings, offer, now));
+        files.scan(now);
+        let moment = Moment { now, is_last };
+        let pass =
+            files.read(&settings.splitter, moment, &mut |offer| intake.take(settings, offer, now));
 
         if let StreamLimit::Known(_) = intake.stream_limit {
             intake.stream_limit = StreamLimit::Unknown;
@@ -216,7 +227,7 @@ impl Flow {
     fn seal(&mut self) -> anyhow::Result<()> {
         let batch =
             std::mem::take(&mut self.intake.buffer).seal(&self.settings.batch, self.state.last);
-        self.state.searched = self.files.searched();
+        self.state.scanned = self.files.scanned();
         let changes = self.files.take_changes(&self.state);
         self.save(changes, Some(batch))
     }
@@ -227,7 +238,7 @@ impl Flow {
         let mut changes = vec![];
         if self.intake.buffer.is_empty() {
             changes = self.files.take_changes(&self.state);
-            self.state.searched = self.files.searched();
+            self.state.scanned = self.files.scanned();
         }
         if self.state.pending.is_some() || !changes.is_empty() {
             self.save(changes, None)?;
@@ -291,7 +302,7 @@ fn while_scanning<T>(
             tokio::select! {
                 biased;
                 outcome = &mut call => return outcome,
-                () = sleep(poll) => files.scan(false, when::now().0),
+                () = sleep(poll) => files.scan(when::now().0),
             }
         }
     }

@@ -11,9 +11,11 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use prometheus_client::metrics::counter::Counter;
 
-use crate::listing::{Listing, unrotated};
+use crate::cursor::{Cursor, Departure, Rank};
+use crate::inode::Inode;
+use crate::listing::Listing;
+use crate::names::unrotated;
 use crate::state::{Directory, Owner, State};
-use crate::tail::{Cursor, Identity, Rank};
 use crate::{config, notice};
 
 /// The checkpoint of a flow that is not configured.
@@ -65,8 +67,9 @@ pub(crate) fn inherit(
     let shares_files = |earlier: &State| earlier.cursors.values().any(|it| is_followed(it, &own));
     let mut globs = Vec::new();
     for (earlier, owner) in later {
-        let matched = list(owner.globs.clone(), now).files;
-        if shares_files(&earlier.state) || matched.keys().any(|it| own.files.contains_key(it)) {
+        let theirs = list(owner.globs.clone(), now);
+        let is_common = |inode: &Inode| theirs.has_matched(*inode) && own.has_matched(*inode);
+        if shares_files(&earlier.state) || theirs.files.keys().any(is_common) {
             notice(format!("{} continues where {} has stopped", flow.name(), owner.globs[0]));
             adopt(state, &earlier.state, &own);
             globs.extend(owner.globs.clone());
@@ -90,8 +93,8 @@ pub(crate) fn inherit(
 
 /// Copies the cursors of an earlier flow. Those of other files are only remembered.
 fn adopt(state: &mut State, earlier: &State, own: &Listing) {
-    let key = |cursor: &Cursor| (cursor.identity, cursor.truncated.is_some());
-    let known: BTreeMap<(Identity, bool), Rank> =
+    let key = |cursor: &Cursor| (cursor.inode, cursor.is_truncated());
+    let known: BTreeMap<(Inode, bool), Rank> =
         state.cursors.iter().map(|(rank, cursor)| (key(cursor), *rank)).collect();
     let next = state.cursors.keys().next_back().map_or(0, |last| last + 1);
 
@@ -100,7 +103,9 @@ fn adopt(state: &mut State, earlier: &State, own: &Listing) {
             state.cursors.remove(outdated);
         }
         let mut cursor = cursor.clone();
-        cursor.has_departed |= !is_followed(&cursor, own);
+        if !is_followed(&cursor, own) {
+            cursor.departure.get_or_insert(Departure::UNFOLLOWED);
+        }
         state.cursors.insert(rank, cursor);
     }
     state.succeed(earlier);
@@ -109,11 +114,11 @@ fn adopt(state: &mut State, earlier: &State, own: &Listing) {
 /// Whether a flow with these files has the file of a cursor, or had it before a rotation.
 fn is_followed(cursor: &Cursor, own: &Listing) -> bool {
     let mut names = unrotated(&cursor.name).chain([cursor.name.as_str()]);
-    own.files.contains_key(&cursor.identity) || names.any(|name| own.matches(Path::new(name)))
+    own.has_matched(cursor.inode) || names.any(|name| own.matches(Path::new(name)))
 }
 
 fn list(globs: Vec<String>, now: u64) -> Listing {
-    let mut listing = Listing::new(globs, 0, Counter::default());
+    let mut listing = Listing::new(globs, Counter::default());
     listing.list(now);
     listing
 }

@@ -6,6 +6,8 @@
 //!  (which)  (bytes)  (records)  (to JSON)   (id)     (fsync)   (until stored)
 //! ```
 //!
+//! `identity` has the rule by which a file counts as sent, however it was renamed or copied.
+//!
 //! Invariants: a batch is durable before it is sent, so a repeat has the same id and records, and
 //! the cluster stores it once. A line that cannot be sent goes to `rejects`, and whatever is
 //! skipped or lost is counted and reported. `split`, `convert`, `batch` and `config` do no I/O.
@@ -13,18 +15,22 @@
 mod batch;
 mod config;
 mod convert;
-mod copies;
 mod csv;
+mod cursor;
 mod dialect;
 mod files;
 mod flow;
 mod gzip;
-mod heads;
+mod identity;
+mod index;
 mod inheritance;
+mod inode;
 mod listing;
 mod metrics;
+mod names;
 mod rejects;
 mod sink;
+mod source;
 mod split;
 mod state;
 mod syntax;
@@ -54,10 +60,10 @@ use inheritance::Vanished;
 const STOP_TIME: Duration = Duration::from_secs(5);
 
 const HELP: &str = "\
-Each line is a record, without its line ending. Quote the pattern, and let it match the rotated
-files too. The agent resumes where it stopped, also after a crash, and stores each line once. Lines
-with the same partition key stay in order. A line that cannot be sent goes to a file of rejects in
-the state directory.
+Each line is a record; only with --config does it keep a line ending. Quote the pattern, and let it
+match the rotated files too. The agent resumes where it stopped, also after a crash, and stores each
+line once. Lines with the same partition key stay in order. A line that cannot be sent goes to a
+file of rejects in the state directory.
 
 Examples:
   tristream agent logs '/var/log/nginx/access.log*'
@@ -104,6 +110,10 @@ pub struct Args {
     /// Cut a line that exceeds the limit of its destination, instead of rejecting it.
     #[arg(long)]
     truncate_long_lines: bool,
+    /// Another program deletes the logs when they are no longer needed, so a missing one is no
+    /// fault.
+    #[arg(long)]
+    logs_are_deleted: bool,
     /// Serve /metrics at this address (host:port).
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<String>,
@@ -134,6 +144,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         let line_wait = args.line_wait.map(|wait| wait.as_millis() as u64);
         flow.line_wait = line_wait.or(flow.line_wait);
         flow.truncates |= args.truncate_long_lines;
+        flow.logs_are_deleted |= args.logs_are_deleted;
     }
 
     let directory = state::Directory::lock(args.state_directory(&config, &name)?).await?;
@@ -176,7 +187,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     notice(format!("checkpoints are in {}", directory.path.display()));
     let mut running = JoinSet::new();
     if let Some(since) = args.resend {
-        flows.iter_mut().try_for_each(|(flow, _)| flow.resend(since, when::now().0))?;
+        flows.iter_mut().try_for_each(|(flow, _)| flow.resend(since))?;
     }
     for (flow, sink) in flows {
         let once = args.once;

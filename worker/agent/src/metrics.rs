@@ -72,7 +72,8 @@ metrics! {
     padded_rows: Counter = "CSV rows with too few fields",
     cut_rows: Counter = "CSV rows of a file that has more columns than customFieldNames",
     trimmed_rows: Counter = "CSV rows in which spaces around an unquoted field were removed",
-    partly_matched_records: Counter = "Records whose text outside the log format was dropped",
+    partly_matched_records: Counter = "Records that match the log format only in part, and have the whole line in _line",
+    open_quotes: Counter = "CSV rows that held back their file for 5 s, because a quote was not closed",
     doubtful_headers: Counter = "Truncated files whose first lines were sent because they are not the known header",
     repeated_files: Counter = "Copies and replacements that were sent whole, and may repeat lines",
     unended_lines: Counter = "Last lines that were sent without a line ending, and may be incomplete",
@@ -168,6 +169,22 @@ pub(crate) async fn serve(listener: TcpListener, registry: Registry) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_alert_rules_ask_for_metrics_that_exist() {
+        let text = r#"{"flows": [{"filePattern": "/a", "kinesisStream": "s"}]}"#;
+        let config = config::Config::parse(text, Path::new("/")).unwrap();
+        let mut page = String::new();
+        encode(&mut page, &register(&config.flows).0).unwrap();
+
+        let rules = include_str!("../../../docs/monitoring/agent-alerts.yml");
+        let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let names = Vec::from_iter(words.filter(|word| word.starts_with("tristream_")));
+        assert!(names.contains(&"tristream_agent_discarded_rejects_total"));
+        for name in names {
+            assert!(page.contains(&format!("\n{name}{{pattern=")), "{name}");
+        }
+    }
 
     #[test]
     fn a_pattern_is_escaped_once_in_its_label() {

@@ -3,18 +3,16 @@
 //! Invariant: the records do not depend on how many bytes are offered at a time, and a [`Place`] is
 //! all that is needed to resume. A few times `record_bytes_max` bytes always suffice to advance.
 
+mod rows;
+
 use std::borrow::Cow;
-use std::io::Read;
 
 use encoding_rs::{UTF_16BE, UTF_16LE};
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
 use tristream_cli::binary::{self, Binary};
 
-use crate::csv::{Delimiter, Row, Table};
-
-/// How many lines a quoted row of CSV may span. A cell of Excel has at most 254.
-const ROW_LINES_MAX: usize = 256;
+use crate::csv::Table;
 
 /// How text is stored. Without a byte-order mark, bytes are passed on unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,9 +93,16 @@ enum Within {
     Discarded,
     /// In a line that is too long to be held at once.
     Long,
+    /// In a quoted field of CSV, whose beginning was taken as [`Form::Unclosed`].
+    Quoted,
 }
 
 impl Place {
+    /// The beginning of a line after the header.
+    pub(crate) fn at(offset: u64) -> Place {
+        Place { offset, headers: Some(0), within: Within::Start }
+    }
+
     pub(crate) fn is_unended(self) -> bool {
         self.within == Within::Taken
     }
@@ -141,6 +146,8 @@ pub(crate) enum Form {
     /// The first part of a line that exceeds `record_bytes_max`, and each further part.
     Beginning,
     Continuation,
+    /// Lines of CSV that lie within a quote which is not closed, or was closed too late.
+    Unclosed,
     /// The bytes are those of the file, because they are not valid UTF-16.
     Garbled,
 }
@@ -157,9 +164,11 @@ pub(crate) struct Splitter {
 }
 
 /// One or more lines of a window.
+#[derive(Clone)]
 struct Lines {
     text: Vec<u8>,
     is_garbled: bool,
+    is_unclosed: bool,
     count: usize,
     /// The offsets in the window at which the last line ending begins and ends.
     text_end: usize,
@@ -182,7 +191,7 @@ impl Splitter {
         let mut lines = self.line(window, 0)?;
         let mut headers = place.headers.unwrap_or(self.header_lines);
         let is_new_line = match place.within {
-            Within::Start => true,
+            Within::Start | Within::Quoted => true,
             Within::Taken => !lines.text.is_empty(),
             Within::Discarded | Within::Long => false,
         };
@@ -194,8 +203,7 @@ impl Splitter {
                 lines = self.join_until(start, window, lines)?;
             }
             (None, Some(table)) if is_new_line => {
-                lines = self.join_across_returns(table, window, lines)?;
-                lines = self.join_quoted(&table.delimiter, window, lines)?;
+                lines = self.row(table, window, lines, place.within == Within::Quoted)?;
             }
             _ => {}
         }
@@ -210,39 +218,30 @@ impl Splitter {
         };
         let within = if discards_rest { Within::Discarded } else { lines.within };
         let next = Place { offset: after(lines.end), headers: Some(headers), within };
+        // A quote in the header may reach over rows.
+        let is_wanted = is_wanted || (lines.is_unclosed && lines.count > 1);
         Some((next, is_wanted.then(|| lines.into_record(window, place))))
     }
 
-    /// The first record of a file that is not blank. `content` follows the byte-order mark.
-    pub(crate) fn first_record(
-        &self,
-        mut content: impl Read,
-        encoding: Encoding,
-    ) -> Option<Vec<u8>> {
-        let mut bytes = Vec::new();
-        let mut place = Place::default();
-        loop {
-            let wanted = bytes.len().max(4096);
-            let count = content.by_ref().take(wanted as u64).read_to_end(&mut bytes).ok()?;
-            let is_final = count < wanted;
+    /// Whether a line ending within quotes is a part of its record.
+    pub(crate) fn joins_quotes(&self) -> bool {
+        self.csv.is_some() && self.start.is_none()
+    }
 
-            let window = |place: Place| Window {
-                bytes: &bytes[place.offset as usize..],
-                encoding,
-                is_final,
-            };
-            while let Some((next, record)) = self.next(window(place), place) {
-                match record {
-                    Some(record) if !record.bytes.trim_ascii().is_empty() => {
-                        return Some(record.bytes);
-                    }
-                    _ => place = next,
-                }
-            }
-            if is_final {
-                return None;
-            }
+    /// The rows of the header. The window follows the byte-order mark.
+    pub(crate) fn header(&self, window: Window) -> Vec<String> {
+        let rows = Splitter { start: None, header_lines: 0, ..self.clone() };
+        let mut header = Vec::new();
+        let mut place = Place::default();
+
+        while place.headers != Some(0) && self.header_lines > 0 {
+            let rest = Window { bytes: &window.bytes[place.offset as usize..], ..window };
+            let Some((next, _)) = self.next(rest, place) else { break };
+            let row = rows.next(rest, Place::default()).and_then(|(_, row)| row);
+            header.extend(row.map(|row| String::from_utf8_lossy(&row.bytes).into_owned()));
+            place = next;
         }
+        header
     }
 
     /// Adds the lines before the next one that `start` matches.
@@ -265,66 +264,6 @@ impl Splitter {
             lines = Lines { text_end: line.text_end, end: line.end, within: line.within, ..lines };
         }
         Some(lines)
-    }
-
-    /// Adds the rest of a line up to its line feed, if all of it has no more fields than one row.
-    /// Its carriage returns then end no row, as when `paste` has joined files of Windows.
-    fn join_across_returns(&self, table: &Table, window: Window, first: Lines) -> Option<Lines> {
-        let has_line_feed = |end: usize| window.bytes[..end].ends_with(window.encoding.newline());
-        if first.within != Within::Start || has_line_feed(first.end) || table.columns < 2 {
-            return Some(first);
-        }
-
-        let mut end = first.end;
-        for _ in 0..table.columns {
-            let line = match self.line(window, end) {
-                None if window.is_final => break,
-                line => line?,
-            };
-            end = line.end;
-
-            let (text, is_garbled) = window.encoding.decode(&window.bytes[..line.text_end]);
-            let row = Row::parse(&String::from_utf8_lossy(&text), &table.delimiter, false);
-            let fits = row.is_some_and(|row| row.values.len() <= table.columns);
-            if !fits || line.within != Within::Start || end > self.record_bytes_max {
-                break;
-            } else if has_line_feed(end) {
-                return Some(Lines { text: text.into(), is_garbled, ..line });
-            }
-        }
-        Some(first)
-    }
-
-    /// Adds the rest of a row whose first line ends within quotes. If no line closes the field
-    /// properly, the first line stays alone, so that a stray quote costs no other row.
-    fn join_quoted(&self, delimiter: &Delimiter, window: Window, first: Lines) -> Option<Lines> {
-        let parse = |text: &[u8]| Row::parse(&String::from_utf8_lossy(text), delimiter, false);
-        let is_open = first.text.contains(&b'"') && parse(&first.text).is_none();
-        if !is_open || first.within != Within::Start {
-            return Some(first);
-        }
-
-        let mut end = first.end;
-        for count in 2..=ROW_LINES_MAX {
-            let line = match self.line(window, end) {
-                None if window.is_final => break,
-                line => line?,
-            };
-            end = line.end;
-            if end > self.record_bytes_max {
-                break;
-            } else if !line.text.contains(&b'"') {
-                continue;
-            }
-
-            let (text, is_garbled) = window.encoding.decode(&window.bytes[..line.text_end]);
-            match parse(&text) {
-                None => {}
-                Some(row) if row.has_bare_break => break,
-                Some(_) => return Some(Lines { text: text.into(), is_garbled, count, ..line }),
-            }
-        }
-        Some(first)
     }
 
     /// The line that begins at `from`.
@@ -361,6 +300,7 @@ impl Splitter {
         Some(Lines {
             text,
             is_garbled,
+            is_unclosed: false,
             count: 1,
             text_end: from + text_end,
             end: from + end,
@@ -381,11 +321,16 @@ impl Splitter {
 }
 
 impl Lines {
+    fn as_text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.text)
+    }
+
     /// The lines begin at `place`, as the window does.
     fn into_record(self, window: Window, place: Place) -> Record {
         let form = match (place.within, self.within) {
             (Within::Long, _) => Form::Continuation,
             _ if self.is_garbled => Form::Garbled,
+            _ if self.is_unclosed => Form::Unclosed,
             (_, Within::Long) => Form::Beginning,
             _ => Form::Whole,
         };
@@ -400,6 +345,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::csv::Delimiter;
 
     fn splitter(start: Option<&str>, header_lines: usize) -> Splitter {
         Splitter {

@@ -4,9 +4,11 @@
 //! unacknowledged batch, and that batch itself, so a repeat is identical even if the log files or
 //! the configuration have changed.
 //!
-//! The first line of a file is a snapshot, which is all that release 0.7.0 reads and writes. Each
-//! further line is an update. A new snapshot replaces them when they are about as large, so the
-//! cost of a batch does not depend on idle files.
+//! The first line of a file is a snapshot, and each further line is an update. A new snapshot
+//! replaces them when they are about as large, so the cost of a batch does not depend on idle
+//! files.
+
+mod version_1;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -14,16 +16,18 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tristream_cli::durable;
 use tristream_proto::domain::SequenceNumber;
 
 use crate::batch::{Batch, Id};
+use crate::cursor::{Cursor, Rank};
+use crate::inode::Stamp;
 use crate::rejects;
-use crate::tail::{self, Cursor, Rank};
 
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// With up to this many files, every change is written as a snapshot.
 const FEW_FILES: usize = 8;
 /// The bytes of updates that may follow a snapshot, for each file.
@@ -101,9 +105,14 @@ pub(crate) struct State {
     /// The time of the first start, in milliseconds. After release 0.7.0, that of its last
     /// checkpoint.
     pub(crate) since: u64,
-    /// The time up to which the cursors include all rotated files. It is stored as the file's
-    /// modification time.
-    pub(crate) searched: u64,
+    /// A rotation outside the pattern is sent only if it was modified after this time. Earlier
+    /// releases knew such files by that time, and not by their content.
+    pub(crate) rotations_since: u64,
+    /// The time of the scan that has given the cursors. It is stored as the file's modification
+    /// time.
+    pub(crate) scanned: u64,
+    /// Present if the file is that of an earlier release: the gzip files that it has skipped.
+    pub(crate) skipped_archives: Option<Vec<String>>,
     /// The second in which each of the stream's oldest known shards was created.
     shards: BTreeMap<u32, u64>,
     /// The stream was restored, and the user has not resent the files since.
@@ -124,10 +133,26 @@ struct Snapshot<C, B> {
     ranks: Option<Vec<Rank>>,
     since: Option<u64>,
     #[serde(default)]
+    rotations_since: u64,
+    #[serde(default)]
     shards: BTreeMap<u32, u64>,
     #[serde(default)]
     is_restored: bool,
     owner: Option<Owner>,
+}
+
+/// The content of a file, after all of its updates.
+struct Replayed<C> {
+    /// Without its cursors.
+    snapshot: Snapshot<C, Batch>,
+    cursors: BTreeMap<Rank, C>,
+    /// The bytes of the updates, unless the last one is torn.
+    appended: Option<usize>,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    version: u32,
 }
 
 impl State {
@@ -140,7 +165,9 @@ impl State {
             cursors: BTreeMap::new(),
             pending: None,
             since: now,
-            searched: now,
+            rotations_since: 0,
+            scanned: now,
+            skipped_archives: None,
             shards: BTreeMap::new(),
             is_restored: false,
             owner: None,
@@ -165,45 +192,44 @@ impl State {
         let corrupt =
             || format!("{name} is corrupt; without it, the flow starts over and may repeat lines");
         let mut values = serde_json::Deserializer::from_slice(&bytes).into_iter();
-        let Snapshot::<Cursor, Batch> {
-            version,
-            last,
-            cursors,
-            pending,
-            ranks,
-            since,
-            shards,
-            is_restored,
-            owner,
-        } = values.next().with_context(corrupt)?.with_context(corrupt)?;
-        ensure!(version == VERSION, "{name} was written by another version of the agent");
+        let Version { version } = values.next().with_context(corrupt)?.with_context(corrupt)?;
+        let modified = Stamp::of(&file).modified_millis();
 
-        let mut rest = &bytes[values.byte_offset()..];
-        let ranks = ranks.unwrap_or_else(|| (0..cursors.len() as Rank).collect());
-        let mut state = State {
-            last,
-            cursors: ranks.into_iter().zip(cursors).collect(),
-            pending,
-            since: since.unwrap_or(tail::stamp(&file).1 / 1_000_000),
-            searched: (tail::stamp(&file).1 / 1_000_000).max(since.unwrap_or(0)),
-            shards,
-            is_restored,
-            owner,
-            appended: since.map(|_| rest.len()),
-        };
-
-        while !rest.is_empty() {
-            let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
-            let Some(Ok((changes, pending))) = values.next() else {
-                // A crash can tear only the last update, whose batch was not sent.
-                ensure!(!rest[1..].contains(&b'\n'), corrupt());
-                state.appended = None;
-                break;
-            };
-            state.apply(changes, pending);
-            rest = &rest[values.byte_offset()..];
+        match version {
+            VERSION => {
+                let Replayed { snapshot, cursors, appended } =
+                    replay(&bytes).with_context(corrupt)?;
+                Ok(Some(State { cursors, appended, ..State::around(snapshot, modified) }))
+            }
+            1 => {
+                let Replayed { snapshot, cursors, .. } = replay(&bytes).with_context(corrupt)?;
+                let mut state = State::around(snapshot, modified);
+                let converted = version_1::convert(cursors, state.since);
+                state.cursors = converted.cursors;
+                state.skipped_archives = Some(converted.skipped_archives);
+                state.rotations_since = state.scanned;
+                Ok(Some(state))
+            }
+            _ => bail!("{name} was written by a later release of the agent"),
         }
-        Ok(Some(state))
+    }
+
+    /// All but the cursors. `modified` is the time of the file.
+    fn around<C>(snapshot: Snapshot<C, Batch>, modified: u64) -> State {
+        let since = snapshot.since.unwrap_or(modified);
+        State {
+            last: snapshot.last,
+            cursors: BTreeMap::new(),
+            pending: snapshot.pending,
+            since,
+            rotations_since: snapshot.rotations_since,
+            scanned: modified.max(since),
+            skipped_archives: None,
+            shards: snapshot.shards,
+            is_restored: snapshot.is_restored,
+            owner: snapshot.owner,
+            appended: None,
+        }
     }
 
     /// Changes cursors and replaces the batch, here and in the file.
@@ -261,7 +287,8 @@ impl State {
     /// Takes over the times and the view of the stream from the checkpoint of an earlier flow.
     pub(crate) fn succeed(&mut self, earlier: &State) {
         self.since = self.since.min(earlier.since);
-        self.searched = self.searched.min(earlier.searched);
+        self.rotations_since = self.rotations_since.max(earlier.rotations_since);
+        self.scanned = self.scanned.min(earlier.scanned);
         self.shards.clone_from(&earlier.shards);
         self.is_restored = earlier.is_restored;
     }
@@ -285,6 +312,7 @@ impl State {
             pending: self.pending.as_ref(),
             ranks: Some(self.cursors.keys().copied().collect()),
             since: Some(self.since),
+            rotations_since: self.rotations_since,
             shards: self.shards.clone(),
             is_restored: self.is_restored,
             owner: self.owner.clone(),
@@ -297,22 +325,56 @@ impl State {
         Ok(())
     }
 
-    /// If this fails, the time of writing stands in for that of the search, which was shortly
+    /// If this fails, the time of writing stands in for that of the scan, which was shortly
     /// before.
     fn date(&self, path: &Path) {
-        let time = UNIX_EPOCH + Duration::from_millis(self.searched);
+        let time = UNIX_EPOCH + Duration::from_millis(self.scanned);
         let _ = File::open(path).and_then(|file| file.set_modified(time));
     }
 
     fn apply(&mut self, changes: Changes, pending: Option<Batch>) {
-        for (rank, cursor) in changes {
-            match cursor {
-                Some(cursor) => self.cursors.insert(rank, cursor),
-                None => self.cursors.remove(&rank),
-            };
-        }
+        change(&mut self.cursors, changes);
         self.last = pending.as_ref().map_or(self.last, |batch| batch.id);
         self.pending = pending;
+    }
+}
+
+/// `None` if the file is corrupt.
+fn replay<C: DeserializeOwned>(bytes: &[u8]) -> Option<Replayed<C>> {
+    let mut values = serde_json::Deserializer::from_slice(bytes).into_iter();
+    let mut snapshot: Snapshot<C, Batch> = values.next()?.ok()?;
+    let mut rest = &bytes[values.byte_offset()..];
+    let mut appended = Some(rest.len());
+
+    let ranks =
+        snapshot.ranks.take().unwrap_or_else(|| (0..).take(snapshot.cursors.len()).collect());
+    let mut cursors = ranks.into_iter().zip(std::mem::take(&mut snapshot.cursors)).collect();
+
+    while !rest.is_empty() {
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
+        let Some(Ok((changes, pending))) = values.next() else {
+            // A crash can tear only the last update, whose batch was not sent.
+            if rest[1..].contains(&b'\n') {
+                return None;
+            }
+            appended = None;
+            break;
+        };
+
+        change(&mut cursors, changes);
+        snapshot.pending = pending;
+        snapshot.last = snapshot.pending.as_ref().map_or(snapshot.last, |batch| batch.id);
+        rest = &rest[values.byte_offset()..];
+    }
+    Some(Replayed { snapshot, cursors, appended })
+}
+
+fn change<C>(cursors: &mut BTreeMap<Rank, C>, changes: Vec<(Rank, Option<C>)>) {
+    for (rank, cursor) in changes {
+        match cursor {
+            Some(cursor) => cursors.insert(rank, cursor),
+            None => cursors.remove(&rank),
+        };
     }
 }
 

@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::tail::Identity;
+use crate::inode::Inode;
 
 pub(crate) struct Writers {
     /// A pattern for the directories of `/proc` that are searched.
@@ -36,18 +36,17 @@ impl Writers {
                 }
             }
         }
-        let identity = Identity::of(&file.metadata().ok()?);
+        let inode = Inode::of(&file.metadata().ok()?);
         let present = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
         let named = [path, &present].into_iter().filter_map(|it| self.descriptors.get(&name(it)));
-        named.flatten().find(|descriptor| writes(descriptor, identity)).cloned()
+        named.flatten().find(|descriptor| writes(descriptor, inode)).cloned()
     }
 }
 
 /// Whether a descriptor in `/proc` is open for writing this file. The link's mode shows how it was
 /// opened.
-pub(crate) fn writes(descriptor: &Path, identity: Identity) -> bool {
-    descriptor.symlink_metadata().is_ok_and(|it| it.mode() & 0o200 != 0)
-        && identity.is_at(descriptor)
+pub(crate) fn writes(descriptor: &Path, inode: Inode) -> bool {
+    descriptor.symlink_metadata().is_ok_and(|it| it.mode() & 0o200 != 0) && inode.is_at(descriptor)
 }
 
 fn name(path: &Path) -> String {

@@ -119,7 +119,7 @@ impl Intake {
             ),
             Fit::PartlyMatched => (
                 &metrics.partly_matched_records,
-                "matches the log format only in part; the rest is dropped (see unmatchedFieldName)",
+                "matches the log format only in part; its field _line has all of it (see unmatchedFieldName)",
             ),
         };
         report(counter, offer, what);
@@ -136,6 +136,11 @@ fn converted<'a>(
     let bytes = &offer.record.bytes[..];
     match offer.record.form {
         Form::Garbled => return Err(reject("it is not valid UTF-16, unlike the rest of its file")),
+        Form::Unclosed => {
+            let lines = bytes.split(|byte| *byte == b'\n').count();
+            let why = "a quote in it or before it is not closed properly";
+            return Err(reject(&format!("{why}, and reaches over {lines} of the file's lines")));
+        }
         Form::Continuation => return Err(reject("it continues the line of the previous reject")),
         Form::Beginning if !settings.truncates || !settings.steps.is_empty() => {
             let mebibytes = LINE_BYTES_MAX >> 20;
@@ -147,7 +152,7 @@ fn converted<'a>(
 
     let text = str::from_utf8(bytes)
         .map_err(|_| reject("it is not UTF-8, which a conversion needs (see iconv)"))?;
-    match convert::apply(&settings.steps, text, offer.first, now) {
+    match convert::apply(&settings.steps, text, offer.header, now) {
         Ok((text, fit)) => Ok((text.into_bytes().into(), fit)),
         Err(why) if why == Mismatch::Blank || settings.skips_unmatched => Err(Refusal::Skip(why)),
         Err(why) => Err(reject(&why.to_string())),

@@ -8,6 +8,7 @@ mod examples;
 mod formats;
 mod inheritance;
 mod model;
+mod moved;
 mod odd;
 mod rejects;
 mod rotations;
@@ -29,6 +30,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::batch::Id;
+use crate::config::Position;
 
 struct World {
     root: TempDir,
@@ -90,7 +92,6 @@ impl World {
     fn write(&mut self, mut file: &File, text: impl AsRef<[u8]>) {
         file.write_all(text.as_ref()).unwrap();
         self.now = self.now.max(when::now().0) + 1;
-        // A new time without new bytes would look like a rewrite.
         if !text.as_ref().is_empty() || file.metadata().unwrap().len() == 0 {
             file.set_modified(UNIX_EPOCH + Duration::from_millis(self.now)).unwrap();
         }
@@ -281,7 +282,7 @@ fn a_file_is_followed_out_of_the_pattern() {
     let mut flow = world.start();
     assert_eq!(world.drain(&mut flow, 0), ["d", "e"]);
     world.drain(&mut flow, 100_000);
-    assert_eq!(flow.files.cursors().count(), 1);
+    assert_eq!(flow.files.cursors().count(), 2);
 }
 
 #[test]
@@ -384,7 +385,7 @@ async fn a_call_is_repeated_unchanged_after_a_partial_failure_and_a_restart() {
         "firehose.endpoint": format!("http://{}", listener.local_addr().unwrap()),
         "awsAccessKeyId": "a",
         "awsSecretAccessKey": "b",
-        "flows": [{"filePattern": path("log"), "deliveryStream": "d", "initialPosition": "START_OF_FILE"}],
+        "flows": [{"filePattern": path("log"), "deliveryStream": "d", "initialPosition": "START_OF_FILE", "logsAreDeleted": true}],
     });
     fs::write(path("agent.json"), config.to_string()).unwrap();
     fs::write(path("log"), "a\r\nb").unwrap();

@@ -1,125 +1,86 @@
-//! Reads the lines of a gzip file.
-//!
-//! Invariant: its place counts decompressed bytes, so it continues the place of the file that was
-//! compressed. Must not know which file that was.
+//! Finds out what the content of a followed gzip file is, or passes over it without doing so.
 
-use std::collections::BTreeSet;
-use std::io::{self, Read as _};
+use std::io;
 
-use serde::{Deserialize, Serialize};
-
-use super::offer::{Take, offer_all};
-use super::{HEAD_BYTES, Read, Tail, WINDOW_BYTES_MIN};
-use crate::gzip::{self, Survey};
-use crate::split::{self, Encoding, Place, Splitter, Window};
-
-/// What is known of the content of a gzip file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Archive {
-    /// It may be incomplete, and has not been compared with the known files.
-    Unexamined,
-    Examined {
-        place: Place,
-        length: u64,
-    },
-}
-
-pub(super) struct Unpacker {
-    decoder: gzip::Decoder,
-    encoding: Encoding,
-    /// The length of the byte-order mark.
-    mark: u64,
-    /// The content that follows the place, as far as it is decompressed.
-    bytes: Vec<u8>,
-}
+use super::Tail;
+use crate::cursor::{Jump, Unpacking};
+use crate::gzip::{self, Member, Survey};
+use crate::identity::{Digest, Mark};
+use crate::split::Place;
 
 impl Tail {
-    /// Lets the content of an examined gzip file be read from a place on.
-    pub(crate) fn read_archive_from(&mut self, mut from: Place) {
-        if let Some(Archive::Examined { place, length }) = &mut self.cursor.archive {
-            from.offset = from.offset.min(*length);
-            *place = from;
-            self.unpacker = None;
-        }
-    }
-
-    /// Takes in what was appended to a gzip file, as by `gzip -c log >>log.gz`. Fails until that is
-    /// complete.
-    pub(super) fn extend_archive(&mut self) -> io::Result<()> {
-        let Some(Archive::Examined { place, .. }) = self.cursor.archive else {
-            self.cursor.archive = Some(Archive::Unexamined);
-            return Ok(());
+    /// Decompresses the file, and notes all of its content as seen.
+    pub(crate) fn survey(&mut self) -> io::Result<()> {
+        let Survey { content, mut members, damaged } = Survey::of(self.file()?)?;
+        let cursor = &mut self.cursor;
+        let Some(packed) = &mut cursor.packed else { return Ok(()) };
+        let offset_after = |bytes: u64| {
+            let next = members.partition_point(|member| member.packed_offset < bytes);
+            members.get(next).map_or(content.length(), |member| member.offset)
         };
 
-        let length = Survey::of(self.file()?, BTreeSet::new())?.length;
-        self.cursor.archive = Some(Archive::Examined { place, length });
-        self.unpacker = None;
+        if let Unpacking::PassedOver { bytes } = packed.unpacking {
+            cursor.place = Place::at(offset_after(bytes));
+            cursor.before = Digest::Unknown;
+        }
+        let gaps = Vec::from_iter(damaged.iter().map(|range| offset_after(range.end)));
+        packed.unpacking = Unpacking::Done { damaged };
+
+        // The lines on both sides of a damaged member are not one line.
+        let unread = cursor.place.offset + 1..content.length();
+        for offset in gaps.into_iter().filter(|offset| unread.contains(offset)) {
+            cursor.add_jump(Jump { offset, to: Place::at(offset) });
+        }
+
+        cursor.seen = content;
+        if members.len() == 1 {
+            members.clear();
+        }
+        self.members = members;
+        self.unpacked = None;
+
+        if self.cursor.before == Digest::Unknown {
+            let mut content = self.content(Member::default())?;
+            self.cursor.before = Mark::at(&mut *content, self.cursor.place.offset)?.before;
+        }
         Ok(())
     }
 
-    /// Offers the records of one window of a gzip file to `take`.
-    pub(crate) fn read_archive(&mut self, splitter: &Splitter, take: Take) -> io::Result<Read> {
-        let Some(Archive::Examined { mut place, length }) = self.cursor.archive else {
-            return Ok(Read::Drained);
-        };
-        if place.offset >= length {
-            return Ok(Read::Drained);
-        }
-
-        let file = self.file()?;
-        let mut unpacker = match self.unpacker.take() {
-            Some(unpacker) => unpacker,
-            None => {
-                let head = gzip::head(file.clone())?;
-                let (encoding, mark) = match split::detect(&head, place.offset > 0) {
-                    Ok(detected) => detected,
-                    Err(binary) => {
-                        self.cursor.archive = None;
-                        return Ok(Read::Skipped(binary));
-                    }
-                };
-                if self.cursor.lacks_header(&head[..head.len().min(HEAD_BYTES as usize)]) {
-                    place.skip_no_header();
-                }
-                place.offset = place.offset.max(mark);
-                let decoder = gzip::open_at(file.clone(), place.offset)?;
-                Box::new(Unpacker { decoder, encoding, mark, bytes: Vec::new() })
-            }
-        };
-
-        let Unpacker { decoder, encoding, mark, bytes } = &mut *unpacker;
-        let mut size = WINDOW_BYTES_MIN;
-        let (taken, is_final) = loop {
-            let missing = size.saturating_sub(bytes.len() as u64);
-            let is_final = (decoder.take(missing).read_to_end(bytes)? as u64) < missing;
-
-            let window = Window { bytes, encoding: *encoding, is_final };
-            let read_first =
-                || splitter.first_record(gzip::open_at(file.clone(), *mark).ok()?, *encoding);
-            let taken = offer_all(splitter, window, place, &self.path, read_first, take);
-            if is_final || taken.is_refused || taken.place.offset > place.offset {
-                break (taken, is_final);
-            }
-            size *= 2;
-        };
-
-        bytes.drain(..(taken.place.offset - place.offset) as usize);
-        self.nuls += taken.nuls;
-        if is_final && !taken.is_refused {
-            self.cursor.archive = Some(Archive::read_whole(length));
-            return Ok(if taken.place.is_unended() { Read::Unended } else { Read::Drained });
-        }
-        self.cursor.archive = Some(Archive::Examined { place: taken.place, length });
-        self.unpacker = Some(unpacker);
-        Ok(if taken.is_refused { Read::Refused } else { Read::Advanced })
+    /// Notes what a glance shows of the content.
+    pub(crate) fn glance(&mut self) -> io::Result<()> {
+        self.cursor.seen = gzip::glance(self.file()?)?;
+        Ok(())
     }
-}
 
-impl Archive {
-    /// Content of this length, of which nothing is left to read.
-    pub(crate) fn read_whole(length: u64) -> Archive {
-        let mut place = Place::default();
-        place.offset = length;
-        Archive::Examined { place, length }
+    /// Lets only the members be read that are appended from now on.
+    pub(super) fn pass_over_archive(&mut self) -> io::Result<()> {
+        self.glance()?;
+        self.cursor.regard_as_sent();
+        if let Some(packed) = &mut self.cursor.packed {
+            packed.unpacking = Unpacking::PassedOver { bytes: packed.bytes.length() };
+        }
+        Ok(())
+    }
+
+    /// The beginnings from which content is unread, and is not known to be that of another file.
+    pub(crate) fn open_members(&self) -> Vec<Member> {
+        let cursor = &self.cursor;
+        if self.members.is_empty() {
+            return Vec::from_iter(cursor.is_unread().then(Member::default));
+        }
+
+        let is_jumped = |member: &Member| {
+            let later = cursor.jumps.partition_point(|jump| jump.offset <= member.offset);
+            cursor.jumps[..later].last().is_some_and(|jump| member.offset < jump.to.offset)
+        };
+        let unread = cursor.place.offset..cursor.seen.length();
+        let members = self.members.iter().filter(|member| unread.contains(&member.offset));
+        members.filter(|member| !is_jumped(member)).copied().collect()
+    }
+
+    /// Whether the file has several members, and one of them ends at this offset of the content.
+    pub(crate) fn has_member_ending_at(&self, offset: u64) -> bool {
+        let is_last = offset == self.cursor.seen.length() && !self.members.is_empty();
+        is_last || self.members.binary_search_by_key(&offset, |member| member.offset).is_ok()
     }
 }

@@ -10,7 +10,8 @@ use std::ops::Range;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
-use super::{WINDOW_BYTES_MIN, read};
+use super::WINDOW_BYTES_MIN;
+use crate::source::read;
 
 /// The first position in a range that is not in a hole, or else its end.
 pub(super) fn data_start(file: &File, Range { start, end }: Range<u64>) -> u64 {
@@ -37,7 +38,7 @@ fn data_end(file: &File, Range { mut start, mut end }: Range<u64>) -> u64 {
 
 /// The end of a range without the NUL bytes that pad a preallocated file. In UTF-16, they may
 /// belong to a character.
-pub(crate) fn written(file: &File, Range { start, mut end }: Range<u64>) -> io::Result<u64> {
+pub(super) fn written(file: &File, Range { start, mut end }: Range<u64>) -> io::Result<u64> {
     if end <= start
         || read(file, end - 1..end)? != [0]
         || matches!(read(file, 0..2)?[..], [0xff, 0xfe] | [0xfe, 0xff])

@@ -13,8 +13,8 @@ pub(crate) struct Offer<'a> {
     pub(crate) record: Record,
     pub(crate) path: &'a Path,
     pub(crate) range: Range<u64>,
-    /// Gives the first record of the file, after its header.
-    pub(crate) first: &'a dyn Fn() -> Option<String>,
+    /// Gives the rows of the file's header.
+    pub(crate) header: &'a dyn Fn() -> Vec<String>,
 }
 
 /// Takes a record, or returns `false`.
@@ -28,16 +28,16 @@ pub(super) struct Taken {
     pub(super) nuls: u64,
 }
 
-/// Offers the records of a window, which begins at `from`. `read_first` is called at most once.
+/// Offers the records of a window, which begins at `from`. `read_header` is called at most once.
 pub(super) fn offer_all(
     splitter: &Splitter,
     window: Window,
     from: Place,
     path: &Path,
-    read_first: impl FnOnce() -> Option<Vec<u8>>,
+    read_header: impl FnOnce() -> Vec<String>,
     take: Take,
 ) -> Taken {
-    let first = LazyCell::new(|| Some(String::from_utf8_lossy(&read_first()?).into_owned()));
+    let header = LazyCell::new(read_header);
     let mut taken = Taken { place: from, is_refused: false, nuls: 0 };
 
     loop {
@@ -51,7 +51,7 @@ pub(super) fn offer_all(
             taken.nuls += range.end - range.start;
         }
         if let Some(record) = record
-            && !take(&Offer { record, path, range, first: &|| (*first).clone() })
+            && !take(&Offer { record, path, range, header: &|| (*header).clone() })
         {
             return Taken { is_refused: true, ..taken };
         }

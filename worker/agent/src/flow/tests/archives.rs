@@ -73,14 +73,46 @@ fn logs_with_equal_content_are_each_sent_once() {
 }
 
 #[test]
-fn older_archives_are_not_sent_and_fail_nothing() {
-    let mut world = World::new("log*");
+fn archives_from_before_a_start_at_the_end_are_not_sent_and_fail_nothing() {
+    let mut world = World::with("log*", json!({"initialPosition": "END_OF_FILE"}));
     world.append("log.7.gz", gzip(b"old\n"));
     world.append("log.8.gz", &gzip(b"damaged\n")[..12]);
     world.append("log.9.xz", b"\xfd7zXZ\0old");
+    assert_eq!(world.once(), sent(&[]));
+
     world.append("log", "a\n");
     assert_eq!(world.once(), sent(&["a"]));
-    assert_eq!(world.once(), sent(&[]));
+}
+
+#[test]
+fn an_archive_is_sent_however_old_its_time_is() {
+    let append_old = |world: &mut World, name: &str| {
+        world.append(name, gzip(format!("{name}\n").as_bytes()));
+        File::open(world.path(name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
+    };
+
+    let mut world = World::new("*.gz");
+    append_old(&mut world, "first.gz");
+    assert_eq!(world.once(), sent(&["first.gz"]));
+
+    let mut world = World::with("*.gz", json!({"initialPosition": "END_OF_FILE"}));
+    world.once();
+    append_old(&mut world, "brought.gz");
+    assert_eq!(world.once(), sent(&["brought.gz"]));
+}
+
+#[test]
+fn every_intact_member_is_sent() {
+    let mut world = World::new("log*");
+    world.once();
+    world.append("log.1.gz", [gzip(b"a\n"), vec![0; 5_000], gzip(b"b\n"), vec![0; 7]].concat());
+    assert_eq!(world.once(), sent(&["a", "b"]));
+
+    let damaged = gzip(numbered(0..100).as_bytes())[..50].to_vec();
+    world.append("log.2.gz", [gzip(b"c\nd"), damaged, gzip(b"e\n"), b"text".into()].concat());
+    let (stored, error) = world.once();
+    assert_eq!(stored, ["c", "d", "e"]);
+    assert!(error.unwrap().contains("could not be read"));
 }
 
 #[test]
@@ -148,7 +180,7 @@ fn archives_are_resent() {
     world.append("log", "b\n");
     assert_eq!(world.once(), sent(&["b"]));
     let mut flow = world.start();
-    flow.resend(0, world.now).unwrap();
+    flow.resend(0).unwrap();
     assert_eq!(world.finish(&mut flow), sent(&["a", "b"]));
 }
 
@@ -209,20 +241,16 @@ fn an_archive_that_is_unpacked_repeats_nothing() {
 }
 
 #[test]
-fn a_copy_of_an_archive_that_is_unpacked_at_once_repeats_nothing() {
+fn a_copy_beside_an_archive_is_a_second_log_but_its_twin_is_no_third() {
     let mut world = World::new("log*");
     world.append("log", numbered(0..3));
     world.once();
     rotate(&mut world, false);
     world.once();
 
-    let modified = world.path("log.1.gz").metadata().unwrap().modified().unwrap();
     fs::copy(world.path("log.1.gz"), world.path("log.2.gz")).unwrap();
     world.append("log.2", numbered(0..3));
-    for name in ["log.2.gz", "log.2"] {
-        File::open(world.path(name)).unwrap().set_modified(modified).unwrap();
-    }
-    assert_eq!(world.once(), sent(&[]));
+    assert_eq!(world.once(), sent(&["line 0", "line 1", "line 2"]));
 }
 
 #[test]
@@ -263,14 +291,13 @@ fn what_is_appended_to_an_archive_is_sent_once_it_is_complete() {
 }
 
 #[test]
-fn an_old_archive_to_which_lines_are_appended_is_sent_whole() {
-    let mut world = World::new("log*");
-    world.append("log.1.gz", gzip(numbered(0..1).as_bytes()));
-    world.backdate("log.1.gz");
+fn of_a_skipped_archive_only_what_is_appended_is_sent() {
+    let mut world = World::with("log*", json!({"initialPosition": "END_OF_FILE"}));
+    world.append("log.1.gz", [gzip(b"old\n"), gzip(numbered(0..1).as_bytes())].concat());
     assert_eq!(world.once(), sent(&[]));
 
     world.append("log.1.gz", gzip(numbered(1..2).as_bytes()));
-    assert_eq!(world.once(), sent(&["line 0", "line 1"]));
+    assert_eq!(world.once(), sent(&["line 1"]));
 }
 
 #[test]
@@ -282,6 +309,6 @@ fn a_damaged_archive_fails_a_run_that_scans_while_it_sends_its_last_batch() {
     assert_eq!(flow.fill(world.now, true), Pass::Done);
 
     world.append("log", numbered(9..10));
-    flow.files.scan(false, world.now);
+    flow.files.scan(world.now);
     assert!(flow.judge_run().is_err());
 }

@@ -1,7 +1,32 @@
 //! Starts from the checkpoints that an earlier release or a crash has left.
 
+use std::collections::BTreeMap;
+
 use super::*;
-use crate::tail::Identity;
+use crate::inode::Inode;
+
+/// Installs a checkpoint that was written for files in `/tmp/app`, and returns it. A test can choose
+/// neither the inodes nor the directory, so they are replaced.
+fn adopt(world: &World, fixture: &str) -> String {
+    let members = |it: &Value| format!(r#""origin":{},"inode":{}"#, it["origin"], it["inode"]);
+    let snapshot: Value = serde_json::from_str(fixture.lines().next().unwrap()).unwrap();
+    let mut adopted = fixture.to_owned();
+    let cursors = snapshot["cursors"].as_array().unwrap().iter();
+    // Of two cursors with one name, the file of the earlier one is gone.
+    for (name, cursor) in BTreeMap::from_iter(cursors.map(|it| (it["name"].as_str().unwrap(), it)))
+    {
+        let file = File::open(world.path(name.strip_prefix("/tmp/app/").unwrap())).unwrap();
+        if let Some(nanos) = cursor["stamp"][1].as_u64() {
+            file.set_modified(UNIX_EPOCH + Duration::from_nanos(nanos)).unwrap();
+        }
+        let identity = json!(Inode::of(&file.metadata().unwrap()));
+        adopted = adopted.replace(&members(&cursor["identity"]), &members(&identity));
+    }
+
+    let adopted = adopted.replace("/tmp/app/", world.path("").to_str().unwrap());
+    fs::write(world.directory.file(&world.settings.name()), &adopted).unwrap();
+    adopted
+}
 
 /// Commit 84a29e9 wrote the fixture. It had sent the first 300 lines, and the next three were not
 /// acknowledged.
@@ -10,9 +35,9 @@ fn a_checkpoint_of_release_0_7_0_is_continued() {
     for change in ["none", "rename", "copy", "link"] {
         let mut world = World::new("log*");
         world.append("log", (0..304).map(|it| format!("line {it}\n")).collect::<String>());
-        let mut old: Value = serde_json::from_str(include_str!("0.7.0.checkpoint")).unwrap();
+        let mut old: Value = serde_json::from_str(include_str!("stored/0.7.0.checkpoint")).unwrap();
         // A test can choose neither the inode nor the directory.
-        old["cursors"][0]["identity"] = json!(Identity::of(&world.path("log").metadata().unwrap()));
+        old["cursors"][0]["identity"] = json!(Inode::of(&world.path("log").metadata().unwrap()));
         old["cursors"][0]["name"] = json!(world.path("log"));
         fs::write(world.directory.file(&world.settings.name()), old.to_string()).unwrap();
         if change == "link" {
@@ -34,24 +59,49 @@ fn a_checkpoint_of_release_0_7_0_is_continued() {
 #[test]
 fn a_checkpoint_of_release_0_8_0_is_continued() {
     let mut world = World::new("log*");
-    let mut old = include_str!("0.8.0.checkpoint").to_owned();
-    let snapshot: Value = serde_json::from_str(old.lines().next().unwrap()).unwrap();
-    for (number, cursor) in snapshot["cursors"].as_array().unwrap().iter().enumerate() {
-        let name = format!("log{number}");
-        world.append(&name, format!("line {number}\n"));
-        // A test can choose neither the inode nor the directory.
-        let identity = json!(Identity::of(&world.path(&name).metadata().unwrap()));
-        let members = |it: &Value| format!(r#""origin":{},"inode":{}"#, it["origin"], it["inode"]);
-        old = old.replace(&members(&cursor["identity"]), &members(&identity));
-        old = old.replace(&cursor["name"].to_string(), &json!(world.path(&name)).to_string());
-    }
+    (0..10).for_each(|it| world.append(&format!("log{it}"), format!("line {it}\n")));
+    let old = adopt(&world, include_str!("stored/0.8.0.checkpoint"));
     world.append("log0", "sent\n");
     world.append("log1", "pending\nnew\n");
-    fs::write(world.directory.file(&world.settings.name()), &old).unwrap();
     assert_eq!(world.restart(), ["pending", "new"]);
     let update: Value = serde_json::from_str(old.lines().last().unwrap()).unwrap();
     assert!(world.seen.iter().any(|id| json!(id) == update[1]["id"]));
     assert!(world.restart().is_empty());
+}
+
+/// Commits 35ea9f6 and 5e1a049 wrote the fixtures, in three runs with a rotation between them.
+/// `log.3.gz` was there before the first run, and both skipped it.
+#[test]
+fn the_checkpoints_of_releases_0_9_0_and_0_10_0_are_continued() {
+    let numbered = |from| String::from_iter((from..from + 10).map(|it| format!("line {it}\n")));
+    let fixtures =
+        [include_str!("stored/0.9.0.checkpoint"), include_str!("stored/0.10.0.checkpoint")];
+    for (release, fixture) in (9..).zip(fixtures) {
+        for change in ["none", "rename", "compress"] {
+            let mut world = World::new("log*");
+            world.append("log.3.gz", include_bytes!("stored/log.3.gz"));
+            world.append("log.2.gz", include_bytes!("stored/log.2.gz"));
+            world.append("log.1", numbered(20));
+            world.append("log", numbered(30));
+            adopt(&world, fixture);
+
+            let state = State::load(&world.directory.file(&world.settings.name())).unwrap();
+            let skipped = state.unwrap().skipped_archives.unwrap();
+            assert!(skipped.iter().any(|name| name.ends_with("log.3.gz")), "0.{release}.0");
+
+            world.append("log.1", "late\n");
+            world.append("log", "new\n");
+            if change == "rename" {
+                fs::rename(world.path("log.3.gz"), world.path("log.4.gz")).unwrap();
+                fs::rename(world.path("log.2.gz"), world.path("log.3.gz")).unwrap();
+                world.rotate(false);
+            } else if change == "compress" {
+                world.compress("log.1");
+            }
+            assert_eq!(world.once(), sent(&["late", "new"]), "0.{release}.0 {change}");
+            assert_eq!(world.once(), sent(&[]), "0.{release}.0 {change}");
+        }
+    }
 }
 
 #[test]

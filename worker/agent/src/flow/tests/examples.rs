@@ -239,7 +239,7 @@ fn a_copy_or_replacement_that_is_sent_whole_is_reported() {
 fn a_short_copy_that_was_never_compared_with_its_original_is_continued() {
     let (mut world, mut flow) = after_reading("log*", json!({}), "a\nb\n");
     world.append("log", "c\nlost\n");
-    flow.files.scan(false, world.now);
+    flow.files.scan(world.now);
     world.append("log.1", "a\nb\nc\n");
     File::create(world.path("log")).unwrap();
     assert_eq!(world.drain(&mut flow, HOUR), ["c"]);

@@ -38,19 +38,86 @@ fn short_rows_are_padded_and_long_ones_rejected_and_both_are_counted_once() {
 }
 
 #[test]
-fn a_row_is_cut_only_if_the_first_row_of_its_file_is_as_long() {
-    let settings = json!({"dataProcessingOptions": [csv(",")], "skipHeaderLines": 1});
+fn a_row_is_cut_only_if_the_header_or_the_flow_allows_its_fields() {
+    let settings = json!({"dataProcessingOptions": [csv(",")], "skipHeaderLines": 2});
     let mut world = World::with("*.csv", settings);
-    world.append("narrow.csv", "a,b,c\n\n1,2\n");
-    world.append("wide.csv", "a,b\n\n1,2,3\n");
-    assert_eq!(world.restart().len(), 2);
-
-    world.append("narrow.csv", "4,5,6\n");
-    world.append("wide.csv", "4,5,6\n7,8,9,0\n");
+    world.append("narrow.csv", "title\na,b,\n1,Lovelace, Ada\n2,3,,\n");
+    world.append("wide.csv", "title\na,b,c\n4,5,6\n7,8,9,0\n");
     let mut flow = world.start();
-    assert_eq!(world.drain(&mut flow, 0), [r#"{"a":"4","b":"5"}"#]);
-    let lines = Vec::from_iter(rejected(&flow).into_iter().map(|it| it["line"].clone()));
-    assert_eq!(lines, ["4,5,6", "7,8,9,0"]);
+    assert_eq!(world.drain(&mut flow, 0), [r#"{"a":"2","b":"3"}"#, r#"{"a":"4","b":"5"}"#]);
+
+    let rejects = rejected(&flow);
+    let lines = Vec::from_iter(rejects.iter().map(|it| &it["line"]));
+    assert_eq!(lines, ["1,Lovelace, Ada", "7,8,9,0"]);
+    assert!(rejects[0]["reason"].as_str().unwrap().contains("dropExtraFields"));
+
+    let mut option = csv(",");
+    assert_eq!(convert(&option, "1,2,3").0, json!([]));
+    option["dropExtraFields"] = true.into();
+    assert_eq!(convert(&option, "1,2,3").0, json!([{"a": "1", "b": "2"}]));
+}
+
+#[test]
+fn a_quoted_field_may_have_any_number_of_lines() {
+    let field = "x,y\n".repeat(50_000);
+    let (records, _) = convert(&csv(","), &format!("1,\"{field}\"\n2,b"));
+    assert!(
+        records
+            == json!([{"a": "1", "b": field.trim_end().to_owned() + "\n"}, {"a": "2", "b": "b"}])
+    );
+}
+
+#[test]
+fn a_row_beyond_the_limit_is_rejected_whole() {
+    for line_bytes_max in [config::LINE_BYTES_MAX, 100_000] {
+        let mut world = World::with("log", json!({"dataProcessingOptions": [csv(",")]}));
+        world.settings.splitter.record_bytes_max = line_bytes_max;
+        let row = format!("1,\"{}end\"", "some, text\nmore text\n".repeat(60_000));
+        world.append("log", format!("{row}\n2,b\n"));
+
+        let mut flow = world.start();
+        assert_eq!(world.finish(&mut flow).0, [r#"{"a":"2","b":"b"}"#]);
+        let rejects = rejected(&flow);
+        let parts = Vec::from_iter(rejects.iter().map(|it| it["line"].as_str().unwrap()));
+        assert!(parts.join("\n") == row);
+    }
+}
+
+#[test]
+fn a_row_waits_for_a_writer_that_pauses_within_quotes() {
+    let mut world = World::with("log", json!({"dataProcessingOptions": [csv(",")]}));
+    let writer = File::create(world.path("log")).unwrap();
+    world.write(&writer, "1,\"one\nx,y\n");
+    let mut flow = world.start();
+    assert!([0, 3_600_000].map(|it| world.drain(&mut flow, it)).concat().is_empty());
+    assert_eq!(flow.metrics.open_quotes.get(), 1);
+
+    world.write(&writer, "two\"\n");
+    assert_eq!(world.drain(&mut flow, 0), [r#"{"a":"1","b":"one\nx,y\ntwo"}"#]);
+}
+
+#[test]
+fn the_rest_of_a_row_that_was_rejected_unfinished_is_no_row() {
+    let mut world = World::with("log", json!({"dataProcessingOptions": [csv(",")]}));
+    for (part, expected) in
+        [("1,\"one\n", &[][..]), ("two\nthree\"\n2,b\n", &[r#"{"a":"2","b":"b"}"#])]
+    {
+        world.append("log", part);
+        let (stored, error) = world.once();
+        assert_eq!(stored, expected);
+        assert!(error.unwrap().contains("rejected records: 1"));
+    }
+}
+
+#[test]
+fn a_stray_quote_costs_only_its_row_if_whole_rows_follow_it() {
+    for (rest, stored) in [("2,b\n3,c\n", 2), ("2,b\ntext\n", 0)] {
+        let mut world = World::with("log", json!({"dataProcessingOptions": [csv(",")]}));
+        world.append("log", format!("1,\"stray\n{rest}"));
+        let (records, error) = world.once();
+        assert_eq!(records.len(), stored);
+        assert!(error.unwrap().contains("rejected records: 1"));
+    }
 }
 
 #[test]
@@ -72,7 +139,8 @@ fn a_pattern_matches_the_whole_line_if_it_can() {
         let names = ["a", "b"];
         let option =
             json!({"optionName": "LOGTOJSON", "matchPattern": pattern, "customFieldNames": names});
-        assert_eq!(convert(&option, "12 disk full").0, json!([{"a": "12", "b": b}]));
+        let record = &convert(&option, "12 disk full").0[0];
+        assert_eq!([&record["a"], &record["b"]], ["12", b]);
     }
 }
 
@@ -121,12 +189,14 @@ fn comments_and_unknown_keys_are_accepted() {
 }
 
 #[test]
-fn text_outside_the_log_format_is_counted() {
+fn a_line_with_text_outside_the_log_format_is_kept_and_counted() {
     let pattern = r"(\w+) (\d+)";
     let names = ["a", "b"];
     let option =
         json!({"optionName": "LOGTOJSON", "matchPattern": pattern, "customFieldNames": names});
-    let (_, summary) = convert(&option, "price 19.99\nprice 19\nthe price 19");
+    let (records, summary) = convert(&option, "price 19.99\nprice 19\nthe price 19");
+    assert_eq!(records[0], json!({"a": "price", "b": "19", "_line": "price 19.99"}));
+    assert_eq!(records[1], json!({"a": "price", "b": "19"}));
     assert_eq!(summary, "records sent: 0, records partly matched: 2");
 }
 

@@ -4,7 +4,9 @@
 //! once, whole and in order. A destroyed line may be missing, but if the agent had the chance to
 //! see it, its bytes must be reported as lost. With some seeds, the pattern does not match the
 //! rotated files, or it also matches odd files. Each seed runs a second time with its rotated files
-//! being compressed.
+//! being compressed, and a third time with the `moves` of an administrator too.
+
+mod moves;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -14,9 +16,9 @@ use super::*;
 /// The pattern reaches the last one only through a symbolic link.
 const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
 /// Seeds that have found rare faults.
-const PINNED: [u64; 22] = [
-    101, 184, 196, 211, 234, 319, 441, 518, 536, 621, 734, 778, 830, 847, 975, 1091, 1347, 1765,
-    2007, 2059, 2181, 2335,
+const PINNED: [u64; 28] = [
+    101, 184, 196, 211, 220, 234, 319, 321, 323, 441, 518, 536, 621, 734, 778, 830, 847, 915, 935,
+    969, 975, 1091, 1347, 1765, 2007, 2059, 2181, 2335,
 ];
 
 #[test]
@@ -25,11 +27,26 @@ fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
     let (first, count) = number("TRISTREAM_SEED").map_or((0, 100), |seed| (seed, 1));
     let seeds = first..first + number("TRISTREAM_AGENT_SEEDS").unwrap_or(count);
     let fails = |seed: &u64| {
-        let run = || [false, true].map(|compresses| Model::new(*seed, compresses).run());
+        let run = || {
+            [Extent::Plain, Extent::Compressed, Extent::Moved].map(|it| Model::new(*seed, it).run())
+        };
         std::panic::catch_unwind(run).is_err()
     };
     let failed: Vec<u64> = seeds.chain(PINNED).filter(fails).collect();
     assert!(failed.is_empty(), "repeat one of these with TRISTREAM_SEED: {failed:?}");
+}
+
+/// The lines in a form that is easy to compare by eye.
+fn numbers(lines: &[String]) -> String {
+    let short = lines.iter().map(|line| line.replace(['.', 'h'], "").replace("line ", ""));
+    Vec::from_iter(short.map(|line| line.replace(" of ", "/"))).join(" ")
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+enum Extent {
+    Plain,
+    Compressed,
+    Moved,
 }
 
 struct Line {
@@ -49,7 +66,7 @@ struct Model {
     /// Even seeds also rewrite files.
     actions: i32,
     has_bursts: bool,
-    compresses: bool,
+    extent: Extent,
     /// The rotated files that are not compressed yet, oldest first.
     uncompressed: Vec<String>,
     has_odd_files: bool,
@@ -70,7 +87,7 @@ struct Model {
 }
 
 impl Model {
-    fn new(seed: u64, compresses: bool) -> Model {
+    fn new(seed: u64, extent: Extent) -> Model {
         let pattern = [
             "*.log*",
             "*.log",
@@ -80,8 +97,8 @@ impl Model {
         ][(seed % 5) as usize];
         let mut world = World::new(pattern);
         let mut random = StdRng::seed_from_u64(seed);
-        // The real clock never catches up, so it has no influence.
-        world.now += 86_400_000;
+        // No file is older than the first start.
+        world.now -= 1_000;
 
         fs::create_dir(world.path("pods")).unwrap();
         symlink(LOGS[2], world.path("pod.log")).unwrap();
@@ -93,16 +110,20 @@ impl Model {
         world.settings.splitter.header_lines =
             usize::from(!header.is_empty() && seed.is_multiple_of(3));
 
+        // The real clock never catches up, so it has no influence.
+        let flow = Some(world.start());
+        world.now += 86_400_000;
+
         Model {
             header,
             actions: 13 + i32::from(seed.is_multiple_of(2)),
             has_bursts: matches!(seed % 5, 1..=3),
-            compresses,
+            extent,
             uncompressed: vec![],
             has_odd_files: pattern.contains("odd"),
             odd_lines: vec![],
             unreported: 0,
-            flow: Some(world.start()),
+            flow,
             world,
             random,
             writers: Default::default(),
@@ -112,7 +133,7 @@ impl Model {
             unended: 0,
             repeated: 0,
             has_destroyed: false,
-            history: vec![format!("seed {seed}")],
+            history: vec![format!("seed {seed} {extent:?}")],
         }
     }
 
@@ -148,9 +169,12 @@ impl Model {
                     self.world.now += millis;
                 }
             }
-            if self.compresses {
+            if self.extent >= Extent::Compressed {
                 self.uncompressed.extend(self.world.path(&rotated).exists().then_some(rotated));
                 self.compress();
+            }
+            if self.extent == Extent::Moved {
+                self.administer(log, number);
             }
             self.let_agent_act();
         }
@@ -202,6 +226,7 @@ impl Model {
         };
         stored.sort_by_key(key);
         expected.sort_by_key(key);
+        assert_eq!(numbers(&stored), numbers(&expected), "{history}");
         assert_eq!(stored, expected, "{history}");
 
         assert!(self.bytes_lost >= bytes_missing, "a loss is not reported: {history}");

@@ -46,7 +46,7 @@ fn a_conversion_rejects_what_it_would_drop_or_alter() {
         let mut world = World::with("log", settings);
         world.append("log", b"1\nnone\n\n2 of 3\n4 caf\xe9\n");
         let mut flow = world.start();
-        assert_eq!(world.drain(&mut flow, 0), [r#"{"n":"1"}"#, r#"{"n":"2"}"#]);
+        assert_eq!(world.drain(&mut flow, 0), [r#"{"n":"1"}"#, r#"{"n":"2","_line":"2 of 3"}"#]);
 
         let mut rejects = rejected(&flow);
         assert_eq!(rejects.pop().unwrap()["line_base64"], "NCBjYWbp");
@@ -68,6 +68,7 @@ fn the_file_of_rejects_rotates_and_what_it_discards_is_counted() {
     assert!(kept < 12, "{kept}");
     assert_eq!(flow.metrics.rejected_records.get(), 50);
     assert_eq!(flow.metrics.discarded_rejects.get(), 50 - kept as u64);
+    assert!(flow.judge_run().unwrap_err().to_string().contains("discarded rejects"));
 }
 
 #[test]

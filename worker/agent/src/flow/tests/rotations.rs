@@ -46,8 +46,11 @@ fn the_copy_of_a_file_without_its_header_keeps_its_first_line() {
 #[test]
 fn files_that_were_rotated_while_the_agent_was_stopped_are_sent() {
     for (by_copy, first) in [(false, "a\n"), (true, "a\n"), (false, ""), (true, "")] {
-        let (mut world, flow) = after_reading("log", json!({}), first);
+        let mut world = World::new("log");
         world.append("log.1", "older\n");
+        world.append("log", first);
+        let mut flow = world.start();
+        world.drain(&mut flow, 0);
         stop(&world, flow);
         for line in ["b\n", "c\n", "d\n"] {
             world.append("log", line);
@@ -116,7 +119,7 @@ fn a_rewrite_that_only_begins_as_before_is_sent_and_reported() {
         world.append("log", text);
         let stored = [0, 6_000].map(|it| world.drain(&mut flow, it)).concat();
         assert_eq!(stored, Vec::from_iter(text.lines()));
-        assert_eq!(flow.metrics.repeated_files.get(), 1);
+        assert_eq!(flow.metrics.truncated_files.get(), 1);
     }
 }
 
@@ -221,24 +224,19 @@ fn a_copy_that_is_deleted_before_the_truncation_is_seen_is_not_sent_again() {
 }
 
 #[test]
-fn a_log_that_a_crash_loop_writes_again_is_sent_again() {
-    for way in ["unseen", "seen empty", "stopped", "recreated"] {
-        for text in ["start\npanic\n", if way == "recreated" { "a\nb\nc\n" } else { "panic\n" }] {
+fn a_log_that_a_crash_loop_writes_again_is_sent_again_if_its_truncation_was_seen() {
+    for is_seen in [false, true] {
+        for text in ["start\npanic\n", "panic\n"] {
             let (mut world, mut flow) = after_reading("log", json!({}), text);
             for _ in 0..3 {
-                if way == "recreated" {
-                    fs::remove_file(world.path("log")).unwrap();
-                }
                 File::create(world.path("log")).unwrap();
-                if way == "seen empty" {
+                if is_seen {
                     assert!(world.drain(&mut flow, 0).is_empty());
                 }
                 world.append("log", text);
-                if way == "stopped" {
-                    flow = world.start();
-                }
+
                 let stored = [0, 6_000].map(|it| world.drain(&mut flow, it)).concat();
-                assert_eq!(stored, Vec::from_iter(text.lines()), "{way}");
+                assert_eq!(stored, if is_seen { text.lines().collect() } else { vec![] });
             }
         }
     }
@@ -256,5 +254,86 @@ fn a_log_that_is_touched_or_comes_back_longer_is_not_sent_again() {
         File::create(world.path("log")).unwrap();
         world.append("log", format!("{text}c\n"));
         assert_eq!(world.drain(&mut flow, 6_000), ["c"]);
+    }
+}
+
+#[test]
+fn a_log_that_gets_the_same_lines_after_each_rotation_is_sent_each_time() {
+    for (by_copy, is_compressed) in [(true, false), (true, true), (false, true)] {
+        for text in ["backup ok\n", "begun\ndone\n"] {
+            let mut world = World::new("log");
+            for _ in 0..3 {
+                world.append("log", text);
+                let lines = Vec::from_iter(text.lines());
+                assert_eq!(world.once(), sent(&lines), "{by_copy} {is_compressed}");
+
+                // The times at which files appear come from a coarse clock.
+                std::thread::sleep(Duration::from_millis(20));
+                let _ = fs::rename(world.path("log.1.gz"), world.path("log.2.gz"));
+                world.rotate(by_copy);
+                if is_compressed {
+                    world.compress("log.1");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn an_archive_continues_its_log_although_the_next_log_begins_alike() {
+    let mut world = World::new("log*");
+    world.append("log", "start\n");
+    world.once();
+
+    world.append("log", "a\n");
+    world.rotate(false);
+    world.compress("log.1");
+    world.append("log", "start\nb\n");
+    assert_eq!(world.once(), sent(&["a", "start", "b"]));
+}
+
+#[test]
+fn an_archive_waits_for_a_source_that_has_a_temporary_name() {
+    let mut world = World::new("app*");
+    world.append("app.log", "a\nb\n");
+    let mut flow = world.start();
+    world.drain(&mut flow, 0);
+
+    fs::rename(world.path("app.log"), world.path("app-1.log123.tmp")).unwrap();
+    world.append("app-1.log.gz", gzip(b"a\nb\n"));
+    assert!(world.drain(&mut flow, 500).is_empty());
+
+    fs::remove_file(world.path("app-1.log123.tmp")).unwrap();
+    assert!([0, 100_000].map(|it| world.drain(&mut flow, it)).concat().is_empty());
+}
+
+/// The library winston goes on in `NAME.1`, and compresses `NAME`.
+#[test]
+fn rotations_are_found_although_no_file_of_the_pattern_is_left() {
+    let mut world = World::new("*.log");
+    world.append("app.log", "a\nb\n");
+    world.once();
+
+    world.append("app.log.1", "c\nd\n");
+    world.compress("app.log");
+    assert_eq!(world.once(), sent(&["c", "d"]));
+
+    world.append("app.log.2", "e\n");
+    world.compress("app.log.1");
+    assert_eq!(world.once(), sent(&["e"]));
+}
+
+#[test]
+fn a_rotation_with_a_number_before_its_extension_may_be_deleted() {
+    for (name, is_log) in
+        [("app.1.log", false), ("app.2027-01-01_10-00-00_1.log", false), ("app-error.log", true)]
+    {
+        let mut world = World::new("app*");
+        world.append(name, "a\n");
+        world.append("app.log", "b\n");
+        world.once();
+
+        fs::remove_file(world.path(name)).unwrap();
+        assert_eq!(world.once().1.is_some(), is_log, "{name}");
     }
 }
