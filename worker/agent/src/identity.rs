@@ -62,6 +62,8 @@ pub(crate) struct Gone<'a> {
     pub(crate) is_readable: bool,
     /// No later file with its path has been read.
     pub(crate) is_latest: bool,
+    /// It is a rotation, and its log has had the same content once more.
+    pub(crate) recurs: bool,
     /// Its last line was sent without a line ending.
     pub(crate) ends_within_line: bool,
 }
@@ -153,6 +155,9 @@ pub(crate) fn can_have_moved(gone: &Gone, candidate: &Candidate) -> bool {
 
     if has_returned {
         true
+    } else if gone.recurs && !is_compressed && !candidate.is_joined {
+        // logrotate has deleted the oldest of some equal files.
+        false
     } else if !gone.is_recent {
         // logrotate may compress a file days after it has left the pattern.
         is_compressed && gone.may_exist

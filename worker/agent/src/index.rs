@@ -16,10 +16,12 @@ use crate::names;
 /// are compared with it.
 const NEIGHBORS: usize = 8;
 
+/// Files in the order of their [`names::sort_key`].
+type Group = BTreeSet<(Rc<[u8]>, Rank)>;
+
 #[derive(Default)]
 pub(crate) struct Index {
-    /// Each group is in the order of [`names::sort_key`].
-    groups: BTreeMap<Clue, BTreeSet<(Rc<[u8]>, Rank)>>,
+    groups: BTreeMap<Clue, Group>,
     head_lengths: BTreeSet<usize>,
 }
 

@@ -131,7 +131,7 @@ impl Files {
 }
 
 /// Whether the directory of a file has been replaced, as by a copy.
-fn is_in_new_directory(cursor: &Cursor) -> bool {
+pub(super) fn is_in_new_directory(cursor: &Cursor) -> bool {
     let directory = Path::new(&cursor.name).with_file_name("").metadata();
     directory.is_ok_and(|directory| Inode::of(&directory).created() > cursor.inode.created())
 }

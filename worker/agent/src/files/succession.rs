@@ -6,9 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::discovery::Unwanted;
+use super::losses::is_in_new_directory;
 use super::{Files, Scan};
 use crate::cursor::{Cursor, Departure, Jump, Rank, Role, Unpacking};
 use crate::gzip::{self, Member};
@@ -46,6 +47,8 @@ struct Departures {
     index: Index,
     /// For each path, the newest file that was read there.
     latest: BTreeMap<String, Rank>,
+    /// The finished rotations that equal a file with the path of their log.
+    recurring: BTreeSet<Rank>,
     now: u64,
 }
 
@@ -88,6 +91,13 @@ impl Files {
                     continue;
                 }
             };
+        }
+
+        // These would otherwise continue a later file, once their logs have other content.
+        for rank in departures.recurring {
+            self.tails.remove(&rank);
+            self.departed.remove(&rank);
+            self.touched.insert(rank);
         }
 
         scan.awaited.clear();
@@ -136,7 +146,31 @@ impl Files {
             let newest = latest.entry(cursor.name.clone()).or_insert(rank);
             *newest = rank.max(*newest);
         }
-        Some(Departures { index, latest, now })
+        Some(Departures { index, latest, recurring: self.recurring(), now })
+    }
+
+    /// In a copy of the directory, all files are new without any rotation.
+    fn recurring(&self) -> BTreeSet<Rank> {
+        // A truncated log is remembered beside its own copy.
+        let logs = self.known().filter(|(_, cursor)| !cursor.is_truncated());
+        let contents = logs.map(|(_, cursor)| (Path::new(&cursor.name), &cursor.seen.end));
+        let contents = BTreeSet::from_iter(contents);
+
+        let mut recurring = BTreeSet::new();
+        for (rank, cursor) in self.known().filter(|(rank, _)| self.departure(*rank).is_some()) {
+            let path = Path::new(&cursor.name);
+            let is_equal = |log: &PathBuf| {
+                !names::are_twins(path, log) && contents.contains(&(log, &cursor.seen.end))
+            };
+            if names::rotated_from(path).iter().any(is_equal)
+                && !cursor.is_unread()
+                && cursor.unread() == 0
+                && !is_in_new_directory(cursor)
+            {
+                recurring.insert(rank);
+            }
+        }
+        recurring
     }
 
     pub(super) fn departure(&self, rank: Rank) -> Option<Departure> {
@@ -167,8 +201,9 @@ impl Files {
 
         // An archive without content can still continue a log without content.
         let tail = &self.tails[&rank];
-        let is_new_archive =
-            tail.cursor.is_archive() && !departures.latest.contains_key(&tail.cursor.name);
+        let replaced = departures.latest.get(&tail.cursor.name);
+        let is_new = replaced.is_none_or(|replaced| departures.recurring.contains(replaced));
+        let is_new_archive = tail.cursor.is_archive() && is_new;
         for member in tail.open_members() {
             let mut content = tail.content(member)?;
             let start = beginning(tail, member, &mut *content)?;
@@ -267,6 +302,7 @@ impl Files {
             may_exist: departure.may_exist,
             is_readable: self.tails.contains_key(&rank),
             is_latest: departures.latest.get(&cursor.name).is_none_or(|latest| *latest <= rank),
+            recurs: departures.recurring.contains(&rank),
             ends_within_line: cursor.place.is_unended(),
         })
     }

@@ -28,6 +28,7 @@ fn verdict_with(
         may_exist: cause != Cause::Truncated,
         is_readable: false,
         is_latest: true,
+        recurs: false,
         ends_within_line: !old.ends_with('\n'),
     };
     let mut candidate = Candidate {

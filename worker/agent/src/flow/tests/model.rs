@@ -16,9 +16,9 @@ use super::*;
 /// The pattern reaches the last one only through a symbolic link.
 const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
 /// Seeds that have found rare faults.
-const PINNED: [u64; 28] = [
-    101, 184, 196, 211, 220, 234, 319, 321, 323, 441, 518, 536, 621, 734, 778, 830, 847, 915, 935,
-    969, 975, 1091, 1347, 1765, 2007, 2059, 2181, 2335,
+const PINNED: [u64; 31] = [
+    101, 184, 196, 211, 220, 234, 319, 321, 323, 441, 518, 536, 621, 661, 734, 740, 778, 825, 830,
+    847, 915, 935, 969, 975, 1091, 1347, 1765, 2007, 2059, 2181, 2335,
 ];
 
 #[test]

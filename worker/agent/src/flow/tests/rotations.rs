@@ -259,23 +259,34 @@ fn a_log_that_is_touched_or_comes_back_longer_is_not_sent_again() {
 
 #[test]
 fn a_log_that_gets_the_same_lines_after_each_rotation_is_sent_each_time() {
-    for (by_copy, is_compressed) in [(true, false), (true, true), (false, true)] {
-        for text in ["backup ok\n", "begun\ndone\n"] {
-            let mut world = World::new("log");
-            for _ in 0..3 {
-                world.append("log", text);
-                let lines = Vec::from_iter(text.lines());
-                assert_eq!(world.once(), sent(&lines), "{by_copy} {is_compressed}");
-
-                // The times at which files appear come from a coarse clock.
-                std::thread::sleep(Duration::from_millis(20));
-                let _ = fs::rename(world.path("log.1.gz"), world.path("log.2.gz"));
-                world.rotate(by_copy);
-                if is_compressed {
-                    world.compress("log.1");
+    let methods = [(true, false), (true, true), (false, true)];
+    for (pattern, keeps_one) in [("log", false), ("log", true), ("log*", true)] {
+        for (by_copy, is_compressed) in methods {
+            for text in ["backup ok\n", "begun\ndone\n"] {
+                let case = format!("{pattern} {keeps_one} {by_copy} {is_compressed} {text:?}");
+                let mut world = World::new(pattern);
+                for _ in 0..3 {
+                    world.append("log", text);
+                    assert_eq!(world.once(), sent(&Vec::from_iter(text.lines())), "{case}");
+                    rotate_as_logrotate(&mut world, keeps_one, by_copy, is_compressed);
                 }
             }
         }
+    }
+}
+
+fn rotate_as_logrotate(world: &mut World, keeps_one: bool, by_copy: bool, is_compressed: bool) {
+    // The times at which files appear come from a coarse clock.
+    std::thread::sleep(Duration::from_millis(20));
+
+    let _ = fs::rename(world.path("log.1.gz"), world.path("log.2.gz"));
+    world.rotate(by_copy);
+    if is_compressed {
+        world.compress("log.1");
+    }
+    if keeps_one {
+        let _ = fs::remove_file(world.path("log.2"));
+        let _ = fs::remove_file(world.path("log.2.gz"));
     }
 }
 
