@@ -219,6 +219,20 @@ groups:
           summary: "No worker runs {{ $labels.consumer }}"
           description: "The workers are down, or cannot start the job. `tristream status` says why."
           action: "Start a worker, or correct the error (docs/operating/workers.md#status)."
+      - alert: TristreamJobDiscardsRecords
+        expr: sum by (job, consumer, stream) (increase(tristream_job_records_total{outcome="discarded"}[10m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.consumer }} has discarded records of {{ $labels.stream }}"
+          description: "Their retries have ended, and there is no failure destination. They remain only in the stream, until they expire."
+          action: "Correct the handler, and give its mapping a failure destination (docs/guides/lambda.md)."
+      - alert: TristreamTaskPanicked
+        expr: increase(tristream_task_restarts_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A task of {{ $labels.instance }} has panicked"
+          description: "The node has restarted it. This is a bug in Tristream."
+          action: "Report the node's log (docs/operating/troubleshooting.md#a-task-that-panicked)."
       - alert: TristreamConnectionsRefused
         expr: rate(tristream_refused_connections_total[5m]) > 0
         labels: { severity: warning }

@@ -17,6 +17,7 @@ use tristream_cluster_tests::command;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const ALERTS: &str = include_str!("../../../docs/monitoring/alerts.yml");
+const AGENT_ALERTS: &str = include_str!("../../../docs/monitoring/agent-alerts.yml");
 const DASHBOARD: &str = include_str!("../../../docs/monitoring/dashboard.json");
 /// The labels that Prometheus adds.
 const OF_PROMETHEUS: [&str; 2] = ["job", "instance"];

@@ -504,3 +504,46 @@ async fn an_archive_that_disappears_and_returns() -> anyhow::Result<()> {
     std::fs::rename(&away, &archive)?;
     prometheus.wait(&[Silent("Tristream(Archive|RestorePoint).+")]).await
 }
+
+/// The agent's own tests show that it has these counters, and when they rise.
+#[tokio::test]
+#[ignore = "needs promtool: .ci/run alerts"]
+async fn an_agent_that_discards_rejects_or_loses_lines() -> anyhow::Result<()> {
+    let labels = r#"job="agent",instance="web",pattern="/var/log/app.log""#;
+    for (counter, alert) in [
+        ("discarded_rejects", "TristreamAgentDiscardsRejects"),
+        ("lost_bytes", "TristreamAgentLosesLines"),
+        ("missing_files", "TristreamAgentLosesLines"),
+    ] {
+        let name = format!("tristream_agent_{counter}_total{{{labels}}}");
+        let series = [json!({ "series": name, "values": "0x10 1x90" })];
+        Prometheus::evaluate_at(10, &series, &[Silent("TristreamAgent.+")]).await?;
+        Prometheus::evaluate_at(12, &series, &[Fires(alert, labels)]).await?;
+        Prometheus::evaluate_at(90, &series, &[Silent("TristreamAgent.+")]).await?;
+    }
+    Ok(())
+}
+
+/// `panics` and the tests of mappings show when these counters rise.
+#[tokio::test]
+#[ignore = "needs promtool: .ci/run alerts"]
+async fn a_task_that_panics_and_a_job_that_discards_records() -> anyhow::Result<()> {
+    let job = r#"consumer="billing",stream="orders""#;
+    let node = instance(0);
+    let rising = |name: &str, labels: String| {
+        let series = format!("tristream_{name}_total{{{JOB},{node}{labels}}}");
+        [json!({ "series": series, "values": "0x10 1x10" })]
+    };
+    let records = |outcome: &str| rising("job_records", format!(",{job},outcome={outcome:?}"));
+    let silent = Silent("TristreamTaskPanicked|TristreamJobDiscardsRecords");
+
+    for (series, expected) in [
+        (rising("task_restarts", String::new()), Fires("TristreamTaskPanicked", &node)),
+        (records("discarded"), Fires("TristreamJobDiscardsRecords", job)),
+        (records("set_aside"), silent),
+    ] {
+        Prometheus::evaluate_at(10, &series, &[silent]).await?;
+        Prometheus::evaluate_at(12, &series, &[expected]).await?;
+    }
+    Ok(())
+}

@@ -19,7 +19,7 @@ use tristream_cluster_tests::clusters::in_process::PATIENCE;
 use tristream_cluster_tests::clusters::processes::ZONES;
 use tristream_cluster_tests::command;
 
-use super::ALERTS;
+use super::{AGENT_ALERTS, ALERTS};
 
 /// How often the last minute is repeated. No rule waits longer.
 const REPEATED_MINUTES: usize = 20;
@@ -138,8 +138,9 @@ impl Prometheus {
             "promql_expr_test": checks.collect::<Vec<_>>(),
         });
         // JSON is also YAML.
-        let tests = json!({ "rule_files": ["alerts.yml"], "tests": [test] });
+        let tests = json!({ "rule_files": ["alerts.yml", "agent-alerts.yml"], "tests": [test] });
         std::fs::write(directory.path().join("alerts.yml"), ALERTS)?;
+        std::fs::write(directory.path().join("agent-alerts.yml"), AGENT_ALERTS)?;
         std::fs::write(directory.path().join("tests.yml"), tests.to_string())?;
 
         let mut promtool = Command::new("promtool");
