@@ -31,7 +31,7 @@ pub(super) const STOPPED: u8 = 75;
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct FaultFlags {
     /// File with the fault token, unless the settings have one. A node with faults enabled
-    /// generates it if it is missing; nodes can share it. Also applies with --config.
+    /// generates it if it is missing; nodes can share it.
     #[arg(long, env = "TRISTREAM_FAULT_TOKEN_FILE", value_name = "FILE")]
     fault_token_file: Option<PathBuf>,
 }

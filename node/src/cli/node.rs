@@ -83,16 +83,15 @@ pub(super) struct Args {
     #[arg(long, env = "TRISTREAM_NODES", value_name = "NODES")]
     nodes: Option<String>,
     /// If the data directory is empty and the cluster exists, replace the lost node of this name,
-    /// or else add a node. Has no effect on a directory in use, so it can stay on. Also applies
-    /// with --config.
+    /// or else add a node. Has no effect on a directory in use, so it can stay on.
     #[arg(long, env = "TRISTREAM_JOIN", value_parser = FalseyValueParser::new())]
     join: bool,
     /// Move the data into DIR/set-aside and join as a new node. For one start of a node whose
-    /// directory is refused as stale or as a copy. Also applies with --config.
+    /// directory is refused as stale or as a copy.
     #[arg(long)]
     rejoin: bool,
     /// Exit with 80 to 83 instead of 1 if the data directory is refused, so that a supervisor can
-    /// tell when a restart is futile. Also applies with --config.
+    /// tell when a restart is futile.
     #[arg(long)]
     detailed_exit_status: bool,
     /// Address (host:port) to listen on for the Kinesis and admin APIs. By default, the address in
@@ -103,8 +102,9 @@ pub(super) struct Args {
     /// --nodes.
     #[arg(long, env = "TRISTREAM_PEER_LISTEN", value_name = "ADDRESS")]
     peer_listen: Option<String>,
-    /// Address (host:port) to listen on for the Kinesis and admin APIs over TLS. By default, TLS is
-    /// disabled.
+    /// Address (host:port) to listen on for the Kinesis and admin APIs over TLS. By default, a
+    /// node that has the secret and listens off loopback uses its Kinesis port plus 2,000, and
+    /// others have no TLS.
     #[arg(long, env = "TRISTREAM_TLS_LISTEN", value_name = "ADDRESS")]
     tls_listen: Option<String>,
     /// Certificate for the TLS port, followed by any intermediate certificates (PEM). The node
@@ -126,12 +126,12 @@ pub(super) struct Args {
     /// from this value. By default, the cgroup limit or the machine's memory.
     #[arg(long, env = "TRISTREAM_MEMORY_LIMIT_MIB", value_name = "MIB")]
     memory_limit_mib: Option<u32>,
-    /// Number of nodes that share the default memory limit. Also applies with --config.
+    /// Number of nodes that share the default memory limit.
     #[arg(long, env = "TRISTREAM_NODES_ON_MACHINE", value_name = "N", default_value = "1")]
     nodes_on_machine: NonZeroU64,
     /// Also deduplicate the calls of the C++ SDK, and the resends of Kotlin before 1.8.17. Both can
     /// repeat their call IDs after a fork or a snapshot, and a new call with the same body is then
-    /// acknowledged but not stored. Also applies with --config.
+    /// acknowledged but not stored.
     #[arg(long, env = "TRISTREAM_DEDUPE_ALL_SDKS", value_parser = clap::builder::BoolishValueParser::new())]
     dedupe_all_sdks: bool,
     #[command(flatten)]

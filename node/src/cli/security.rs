@@ -22,7 +22,7 @@ const SECRETS_VARIABLE: &str = "TRISTREAM_SECRETS";
 /// The flags.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct SecurityFlags {
-    /// Secure the cluster for good, once all nodes have the secret. Also applies with --config.
+    /// Secure the cluster for good, once all nodes have the secret.
     #[arg(long, env = SECURE_VARIABLE, value_parser = FalseyValueParser::new())]
     secure: bool,
     /// File with the cluster secret. The node reloads it when it changes. By default, `secret` in
@@ -35,17 +35,17 @@ pub(super) struct SecurityFlags {
     // The type must be that of the flag of `node remove`, whose value clap copies here.
     secrets: Option<OsString>,
     /// File with the storage key, with which a cluster without a secret encrypts streams. By
-    /// default, `storage-key` in --secrets or beside the secret file. Also applies with --config.
+    /// default, `storage-key` in --secrets or beside the secret file.
     #[arg(long, env = storage_key::VARIABLE, value_name = "FILE")]
     storage_key_file: Option<PathBuf>,
     /// Proxy (address or CIDR block) whose X-Forwarded-For and X-Forwarded-Proto count. Repeat the
-    /// flag, or separate proxies with commas. Also applies with --config.
+    /// flag, or separate proxies with commas.
     #[arg(long, env = "TRISTREAM_TRUSTED_PROXIES", value_name = "CIDR", value_delimiter = ',')]
     trusted_proxy: Vec<String>,
-    /// Also audit puts, reads and the calls of monitors. Also applies with --config.
+    /// Also audit puts, reads and the calls of monitors.
     #[arg(long, env = "TRISTREAM_AUDIT_DATA_CALLS", value_parser = FalseyValueParser::new())]
     audit_data_calls: bool,
-    /// Copy the audit log into this stream. Also applies with --config.
+    /// Copy the audit log into this stream.
     #[arg(long, env = "TRISTREAM_AUDIT_STREAM", value_name = "STREAM")]
     audit_stream: Option<StreamName>,
 }

@@ -19,12 +19,11 @@ pub(super) const VARIABLE: &str = "TRISTREAM_STREAMS";
 pub(super) struct StreamFlag {
     /// Create this stream if it is missing, before reporting ready: NAME (4 shards), NAME:SHARDS or
     /// NAME:on-demand. It belongs to --account and --region, unless NAME is ACCOUNT/REGION/NAME.
-    /// Repeat the flag, or separate streams with commas. It is not saved, and also
-    /// applies to a node with a settings file.
+    /// Repeat the flag, or separate streams with commas. It is not saved.
     #[arg(long, env = VARIABLE, value_name = "NAME[:SHARDS]")]
     stream: Vec<InitialStreams>,
     /// Let CreateStream and DeleteStream respond only when they have finished, for tests that do
-    /// not wait for a stream. It is not saved, and also applies to a node with a settings file.
+    /// not wait for a stream. It is not saved.
     #[arg(long, env = "TRISTREAM_WAIT_FOR_STREAMS", value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) wait_for_streams: bool,
 }

@@ -116,8 +116,9 @@ pub(super) struct Args {
     /// in the data directory.
     #[arg(long, value_name = "Q", value_parser = clap::value_parser!(u16).range(1..))]
     peer_port: Option<u16>,
-    /// First of the nodes' ports for the Kinesis and admin APIs over TLS. By default 6567, or the
-    /// value saved in the data directory; if such a port is in use, TLS is skipped.
+    /// First of the nodes' ports for the Kinesis and admin APIs over TLS. By default the value
+    /// saved in the data directory, or --port plus 2,000, such as 6567; if such a port is in use,
+    /// TLS is skipped.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     tls_port: Option<u16>,
     /// Port of the endpoint for all nodes, which survives the loss of one; 0 for none. By default

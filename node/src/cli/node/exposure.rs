@@ -15,19 +15,17 @@ use crate::cli::security;
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct ExposureFlags {
     /// Let other machines use a cluster that has no secret, so that anyone who reaches the node can
-    /// read, write and delete streams. Also applies with --config.
+    /// read, write and delete streams.
     #[arg(long, env = "TRISTREAM_OPEN", value_parser = FalseyValueParser::new())]
     open: bool,
     /// Serve AWS calls from other machines without TLS, although the cluster was founded secured.
-    /// Also applies with --config.
     #[arg(long, env = "TRISTREAM_ALLOW_PLAIN_HTTP", value_parser = FalseyValueParser::new())]
     pub(super) allow_plain_http: bool,
     /// URL at which clients reach the cluster. An open node shows /metrics and /admin under its
-    /// host name. Also applies with --config.
+    /// host name.
     #[arg(long, env = "TRISTREAM_PUBLIC_URL", value_name = "URL")]
     public_url: Option<String>,
-    /// A further host name for those pages. Repeat the flag, or separate names with commas. Also
-    /// applies with --config.
+    /// A further host name for those pages. Repeat the flag, or separate names with commas.
     #[arg(long, env = "TRISTREAM_PUBLIC_NAMES", value_name = "NAME", value_delimiter = ',')]
     public_name: Vec<String>,
 }

@@ -16,8 +16,7 @@ pub(in crate::cli) const KEY_FILE: &str = "endpoint.key";
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct ProxyFlags {
     /// Address (host:port) to listen on for a TCP load balancer. The port requires the PROXY
-    /// protocol, and serves the Kinesis and admin APIs with and without TLS. Also applies with
-    /// --config.
+    /// protocol, and serves the Kinesis and admin APIs with and without TLS.
     #[arg(long, env = "TRISTREAM_PROXY_LISTEN", value_name = "ADDRESS")]
     proxy_listen: Option<String>,
     /// The load balancers that may connect to that port: IP addresses, CIDR blocks or host names,
