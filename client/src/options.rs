@@ -9,8 +9,8 @@ use crate::connector::Connector;
 /// Settings of a client. `Options::default()` suits a cluster in one region.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Deadline of a call, with all its attempts. After a stale description, the other nodes get one
-    /// further attempt.
+    /// Deadline of a call, with all its attempts. After a stale description, the other nodes get
+    /// one further attempt.
     pub deadline: Duration,
     /// The timeout of one attempt. It applies to calls that can be retried: reads, and puts with
     /// `retry_unknown`.

@@ -52,7 +52,8 @@ pub(crate) struct Gone<'a> {
     /// All that was seen of it, and the part of that which was read.
     pub(crate) seen: &'a Fingerprint,
     pub(crate) read: Fingerprint,
-    /// The longest copy that was compared with it. It may have grown beyond that copy before it went.
+    /// The longest copy that was compared with it. It may have grown beyond that copy before it
+    /// went.
     pub(crate) copied: Option<Fingerprint>,
     pub(crate) is_archive: bool,
     pub(crate) is_recent: bool,
@@ -198,8 +199,8 @@ fn shared_bytes(
         return Ok(None);
     }
 
-    // A candidate that was seen to be a copy may lack some of the read bytes. It then sends nothing,
-    // and the gone content can still have a successor.
+    // A candidate that was seen to be a copy may lack some of the read bytes. It then sends
+    // nothing, and the gone content can still have a successor.
     if let Some(copied) = &gone.copied
         && !candidate.has_same_inode
         && candidate.path != gone.path

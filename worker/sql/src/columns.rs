@@ -74,8 +74,8 @@ impl Columns {
     }
 
     /// Appends the members for an object to its line: `cN` for the column N, and the object itself
-    /// as `data` if a value does not fit, or as `spare` if only DuckDB can tell. `missing` lists the
-    /// columns whose values are left out. Returns whether each of its fields has a column.
+    /// as `data` if a value does not fit, or as `spare` if only DuckDB can tell. `missing` lists
+    /// the columns whose values are left out. Returns whether each of its fields has a column.
     pub(crate) fn write(
         &mut self,
         object: Json<'_>,

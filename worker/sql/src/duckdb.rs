@@ -42,7 +42,8 @@ pub(crate) struct DuckDb {
 #[error("{0}")]
 pub(crate) struct UnknownColumn(String);
 
-/// Kills a process group when it is dropped. The `duckdb` of pip is a script that starts the binary.
+/// Kills a process group when it is dropped. The `duckdb` of pip is a script that starts the
+/// binary.
 struct Group(Option<Pid>);
 
 impl DuckDb {

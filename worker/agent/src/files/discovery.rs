@@ -92,7 +92,8 @@ impl Files {
         (!self.is_stale || scan.is_last_round).then_some(tails)
     }
 
-    /// The gzip files of any name beside the plain files that have just gone, unless they are older.
+    /// The gzip files of any name beside the plain files that have just gone, unless they are
+    /// older.
     fn open_unlisted_archives(&self, scan: &mut Scan) -> Vec<Tail> {
         let mut oldest = BTreeMap::new();
         let gone = scan.gone.iter().filter_map(|rank| self.cursor(*rank));

@@ -365,8 +365,8 @@ impl Files {
         role == Some(Role::Text) || claim.merit.is_exact
     }
 
-    /// Lets a successor skip what was read of gone content. Returns whether it should be read in the
-    /// turn of that content.
+    /// Lets a successor skip what was read of gone content. Returns whether it should be read in
+    /// the turn of that content.
     fn take_over(&mut self, claim: &Claim, scan: &mut Scan) -> io::Result<bool> {
         let Some(departure) = self.departure(claim.gone) else { return Ok(false) };
         let Some(old) = self.cursor(claim.gone).cloned() else { return Ok(false) };

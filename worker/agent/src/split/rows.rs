@@ -17,7 +17,8 @@ struct Span {
 }
 
 impl Splitter {
-    /// The row that begins with a line. With `begins_quoted`, that line may continue an earlier row.
+    /// The row that begins with a line. With `begins_quoted`, that line may continue an earlier
+    /// row.
     pub(super) fn row(
         &self,
         table: &Table,

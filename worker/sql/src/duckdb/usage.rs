@@ -38,7 +38,8 @@ impl DuckDb {
             without_ending(query),
         );
 
-        // There is no plan of several statements, or of a query that a column of JSON makes invalid.
+        // There is no plan of several statements, or of a query that a column of JSON makes
+        // invalid.
         let plan = File::create(&plan_path).context("cannot create a file")?;
         let planned = self.run(spool, &statements, plan.into()).await;
         let plan = if planned.is_ok() { Some(fs::read_to_string(&plan_path)?) } else { None };

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::inode::Inode;
 
-/// Installs a checkpoint that was written for files in `/tmp/app`, and returns it. A test can choose
-/// neither the inodes nor the directory, so they are replaced.
+/// Installs a checkpoint that was written for files in `/tmp/app`, and returns it. A test can
+/// choose neither the inodes nor the directory, so they are replaced.
 fn adopt(world: &World, fixture: &str) -> String {
     let members = |it: &Value| format!(r#""origin":{},"inode":{}"#, it["origin"], it["inode"]);
     let snapshot: Value = serde_json::from_str(fixture.lines().next().unwrap()).unwrap();

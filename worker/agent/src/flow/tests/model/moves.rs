@@ -52,7 +52,8 @@ impl Model {
     }
 
     fn recompress(&mut self, log: usize) {
-        // The reference lists the repeats after `zcat a.gz b.gz | gzip`, which this would amount to.
+        // The reference lists the repeats after `zcat a.gz b.gz | gzip`, which this would amount
+        // to.
         if self.archives_of(log).iter().any(|name| name.contains(JOINED_YEAR)) {
             self.let_agent_finish();
         }
