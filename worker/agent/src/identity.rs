@@ -14,6 +14,9 @@
 //!    Only `NAME.gz` and `NAME` are one log: the one that comes second waits for as long as the
 //!    other has all of its content. If both come at once, the archive waits.
 //!
+//! A rotation whose log has had the same content once more passes its position only to its archive,
+//! because the file that replaces it may be the next of some equal rotations.
+//!
 //! Content is compared by its [`Fingerprint`]. The reference says which files outside the pattern
 //! are looked at, and what is skipped at the first start.
 
