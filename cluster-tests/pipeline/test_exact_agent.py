@@ -299,6 +299,16 @@ def test_text_outside_a_partial_match_is_kept(c, place):
     assert [json.loads(it) for it in flow.stored()] == [{"n": "19", "_line": "n=19.99 EUR"}]
 
 
+def test_discarded_rejects_are_counted_and_stop_no_good_line(c, place):
+    flow = Flow(c, place)
+    for _ in range(70):
+        flow.append("x" * 2 * MIB + "\n")
+    flow.append("good\n")
+    said = flow.run(status=1)
+    assert flow.stored() == [b"good"]
+    assert f"discarded rejects: {70 - len(flow.rejects())};" in said
+
+
 def test_a_skipped_file_fails_the_run(c, place):
     flow = Flow(c, place)
     flow.append("one\r\ntwo\r\n".encode("utf-16-le"))

@@ -3,25 +3,21 @@
 //! Invariant: gone content has at most one successor, and the bytes that a file skips belong to at
 //! most one predecessor.
 
+mod comparison;
+mod handover;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::{Path, PathBuf};
 
-use super::discovery::Unwanted;
+pub(super) use self::comparison::beginning;
 use super::losses::is_in_new_directory;
 use super::{Files, Scan};
-use crate::cursor::{Cursor, Departure, Jump, Rank, Role, Unpacking};
-use crate::gzip::{self, Member};
-use crate::identity::{
-    self, Candidate, Cause, Digest, Fingerprint, Gone, Mark, Merit, OPENING_BYTES_MAX, Relation,
-    Verdict,
-};
+use crate::cursor::{Departure, Rank};
+use crate::identity::Merit;
 use crate::index::Index;
-use crate::source::{Plain, Source};
-use crate::split::Place;
-use crate::tail::{Presence, Tail, Wait};
-use crate::{metrics, names};
+use crate::names;
+use crate::tail::{Presence, Wait};
 
 /// A file can continue gone content.
 #[derive(Clone, Copy)]
@@ -50,14 +46,6 @@ struct Departures {
     /// The finished rotations that equal a file with the path of their log.
     recurring: BTreeSet<Rank>,
     now: u64,
-}
-
-/// What the comparison of one file with gone content has found.
-#[derive(Default)]
-struct Findings {
-    claims: Vec<Claim>,
-    /// The gone content that it may still become.
-    awaited: Vec<Rank>,
 }
 
 impl Files {
@@ -180,303 +168,6 @@ impl Files {
             None => self.departed.get(&rank)?.departure,
         }
     }
-
-    fn compare_with_gone(
-        &mut self,
-        rank: Rank,
-        departures: &Departures,
-        scan: &Scan,
-    ) -> io::Result<Findings> {
-        let mut findings = Findings::default();
-        let unwanted = scan.unwanted.get(&rank).copied();
-
-        if self.tails[&rank].cursor.needs_survey() {
-            findings.claims = self.claims_of_packed_copy(rank, departures)?;
-            let is_needed = unwanted.is_none() || self.begins_like_gone(rank, departures)?;
-            let is_known = findings.claims.iter().any(|claim| claim.merit.skipped > 0);
-            if is_known || !is_needed || !self.survey(rank, scan.now)? {
-                return Ok(findings);
-            }
-        }
-
-        // An archive without content can still continue a log without content.
-        let tail = &self.tails[&rank];
-        let replaced = departures.latest.get(&tail.cursor.name);
-        let is_new = replaced.is_none_or(|replaced| departures.recurring.contains(replaced));
-        let is_new_archive = tail.cursor.is_archive() && is_new;
-        for member in tail.open_members() {
-            let mut content = tail.content(member)?;
-            let start = beginning(tail, member, &mut *content)?;
-            let mut near = Vec::from_iter(departures.index.near(&tail.cursor, &start));
-            near.retain(|gone| *gone != rank && self.may_concern(*gone, tail, &start, unwanted));
-            // An archive is read forward.
-            near.sort_by_key(|gone| self.cursor(*gone).map(|cursor| cursor.seen.length()));
-
-            for gone_rank in near {
-                let Some(gone) = self.gone(gone_rank, departures) else { continue };
-                let mut candidate =
-                    self.candidate(tail, member, &mut *content, gone_rank, departures.now);
-                match identity::judge(&gone, &mut candidate, self.terms.header_lines)? {
-                    Verdict::Continues { shared } => {
-                        let mut claim = self.claim(rank, gone_rank, member.offset, shared);
-                        claim.merit.is_last_chance = unwanted.is_some();
-                        claim.merit.is_heir |= is_new_archive && !gone.is_archive;
-                        findings.claims.extend(self.is_fit(&claim).then_some(claim));
-                    }
-                    Verdict::Undecided => findings.awaited.push(gone_rank),
-                    Verdict::Distinct => {}
-                }
-            }
-        }
-        Ok(findings)
-    }
-
-    /// A quick look that spares most comparisons. `start` describes the beginning of the candidate.
-    fn may_concern(
-        &self,
-        gone: Rank,
-        candidate: &Tail,
-        start: &Fingerprint,
-        unwanted: Option<Unwanted>,
-    ) -> bool {
-        let Some(gone) = self.cursor(gone) else { return false };
-        let is_unverifiable = gone.seen.head.is_empty() && !gone.is_empty();
-        let head = &mut start.head.as_slice();
-        let differs = matches!(gone.seen.relate(head), Ok(Relation::Unrelated));
-
-        // An old file that the flow does not want may begin like any log.
-        let seconds = |cursor: &Cursor| cursor.stamp.modified_seconds();
-        let is_old = unwanted.is_some() && seconds(&candidate.cursor) < seconds(gone);
-        !is_unverifiable && !differs && (!is_old || gone.inode == candidate.cursor.inode)
-    }
-
-    /// Whether an archive is worth decompressing only for the sake of gone content.
-    fn begins_like_gone(&self, rank: Rank, departures: &Departures) -> io::Result<bool> {
-        let tail = &self.tails[&rank];
-        let start = gzip::glance(tail.file()?)?;
-        let mut near = departures.index.near(&tail.cursor, &start).into_iter();
-        Ok(near.any(|gone| self.may_concern(gone, tail, &start, Some(Unwanted::Ignored))))
-    }
-
-    /// The gone gzip files of which an unread one is an exact copy.
-    fn claims_of_packed_copy(&self, rank: Rank, departures: &Departures) -> io::Result<Vec<Claim>> {
-        let tail = &self.tails[&rank];
-        let bytes = tail.cursor.on_disk();
-        let mut claims = Vec::new();
-        if !tail.cursor.is_unread() {
-            return Ok(claims);
-        }
-
-        let mut source = Plain { file: tail.file()?, length: bytes.length() };
-        for gone_rank in departures.index.near(&tail.cursor, bytes) {
-            let Some(gone) = self.gone(gone_rank, departures) else { continue };
-            let Some(packed) = self.cursor(gone_rank).and_then(|it| it.packed.as_ref()) else {
-                continue;
-            };
-
-            let member = Member::default();
-            let candidate = self.candidate(tail, member, &mut source, gone_rank, departures.now);
-            let is_possible = gone_rank != rank
-                && packed.bytes.length() == bytes.length()
-                && identity::can_have_moved(&gone, &candidate);
-            if is_possible && packed.bytes.relate(&mut source)? == Relation::Same {
-                let mut claim = self.claim(rank, gone_rank, 0, gone.seen.length());
-                claim.merit.is_exact = true;
-                claims.push(Claim { is_packed_copy: true, ..claim });
-            }
-        }
-        Ok(claims)
-    }
-
-    fn gone(&self, rank: Rank, departures: &Departures) -> Option<Gone<'_>> {
-        let departure = self.departure(rank)?;
-        let cursor = self.cursor(rank)?;
-        Some(Gone {
-            path: Path::new(&cursor.name),
-            cause: departure.cause,
-            seen: &cursor.seen,
-            read: cursor.read(),
-            copied: cursor.copied.as_ref().map(|end| cursor.seen.up_to(end)),
-            is_archive: cursor.is_archive(),
-            is_recent: departure.is_recent(departures.now),
-            may_exist: departure.may_exist,
-            is_readable: self.tails.contains_key(&rank),
-            is_latest: departures.latest.get(&cursor.name).is_none_or(|latest| *latest <= rank),
-            recurs: departures.recurring.contains(&rank),
-            ends_within_line: cursor.place.is_unended(),
-        })
-    }
-
-    fn candidate<'a>(
-        &self,
-        tail: &'a Tail,
-        member: Member,
-        content: &'a mut dyn Source,
-        gone: Rank,
-        now: u64,
-    ) -> Candidate<'a> {
-        let own = &tail.cursor;
-        let gone = self.cursor(gone).unwrap_or(own);
-        Candidate {
-            path: Path::new(&own.name),
-            content,
-            is_archive: own.is_archive(),
-            has_same_inode: own.inode == gone.inode,
-            has_same_time: own.stamp.modified_nanos == gone.stamp.modified_nanos,
-            is_joined: tail.has_member_ending_at(member.offset + gone.seen.length()),
-            // A later member is only known once it is complete.
-            may_grow: tail.may_grow(now) && member.offset == 0,
-        }
-    }
-
-    fn claim(&self, successor: Rank, gone: Rank, offset: u64, shared: u64) -> Claim {
-        let tail = &self.tails[&successor];
-        let old = self.cursor(gone).unwrap_or(&tail.cursor);
-        let old_path = Path::new(&old.name);
-        let end = offset + shared;
-
-        // Content that is not sent uses up its successor as read content does.
-        let is_unwanted = matches!(old.role, Role::Binary | Role::Ignored);
-        let is_passed_over = matches!(old.unpacking(), Some(Unpacking::PassedOver { .. }));
-        let skipped = if is_unwanted || is_passed_over {
-            shared.max(1)
-        } else {
-            old.place.offset.min(shared)
-        };
-
-        let merit = Merit {
-            skipped,
-            shared,
-            is_present: self.departure(successor).is_none(),
-            is_last_chance: false,
-            is_heir: tail.path == old_path && old.inode != tail.cursor.inode,
-            is_exact: end == tail.cursor.seen.length() || tail.has_member_ending_at(end),
-            has_same_inode: old.inode == tail.cursor.inode,
-            keeps_name: names::keeps_name(&tail.path, old_path),
-            is_named_after: names::is_named_after(&tail.path, old_path),
-            rank: Reverse(successor),
-        };
-        Claim { merit, gone, successor, offset, is_packed_copy: false }
-    }
-
-    /// Content that was never to be sent must not keep further lines from being sent.
-    fn is_fit(&self, claim: &Claim) -> bool {
-        let role = self.cursor(claim.gone).map(|cursor| cursor.role);
-        role == Some(Role::Text) || claim.merit.is_exact
-    }
-
-    /// Lets a successor skip what was read of gone content. Returns whether it should be read in
-    /// the turn of that content.
-    fn take_over(&mut self, claim: &Claim, scan: &mut Scan) -> io::Result<bool> {
-        let Some(departure) = self.departure(claim.gone) else { return Ok(false) };
-        let Some(old) = self.cursor(claim.gone).cloned() else { return Ok(false) };
-        let Some(tail) = self.tails.get_mut(&claim.successor) else { return Ok(false) };
-        let is_outside = !self.listing.has_matched(tail.cursor.inode);
-        let is_in_place = tail.cursor.name == old.name;
-
-        inherit_place(tail, &old, claim)?;
-        if claim.offset == 0 {
-            tail.cursor.role = match old.role {
-                Role::Ignored if !is_outside => Role::Text,
-                Role::Spare | Role::Doubtful => tail.cursor.role,
-                role => role,
-            };
-            if old.role == Role::Text {
-                tail.cursor.header.clone_from(&old.header);
-            }
-        }
-
-        if old.role == Role::Text && tail.cursor.role == Role::Doubtful {
-            tail.cursor.role = Role::Text;
-        }
-
-        if !is_in_place {
-            tail.rotate(scan.now);
-        } else if departure.was_current {
-            // rsync has renamed its temporary file, which is no rotation.
-            tail.rotated = None;
-            tail.cursor.is_rotated = false;
-            tail.cursor.has_grown |= old.has_grown || tail.cursor.seen.length() > old.seen.length();
-        }
-        if !tail.cursor.is_unread() {
-            tail.wait = Wait::Nothing;
-            tail.cursor.original = None;
-        }
-
-        let is_plain = !tail.cursor.is_archive() && !old.is_archive();
-        let was_read = old.role == Role::Text && old.place.offset > 0;
-        let has_returned = tail.cursor.inode == old.inode && departure.cause != Cause::Truncated;
-        let is_rotation = departure.cause == Cause::Truncated && !is_in_place;
-        if is_plain && was_read && !has_returned && !is_rotation {
-            let what = "it has the lines of a file that is gone, so only the rest is sent";
-            metrics::report(&self.metrics.replaced_files, &tail.path, what);
-        } else if is_outside && was_read {
-            self.metrics.rotated_files.inc();
-        }
-
-        // A file that is ignored is remembered only if it is in the listing.
-        let is_forgotten = scan.unwanted.get(&claim.successor) == Some(&Unwanted::Forgotten);
-        if old.role == Role::Text || (claim.offset == 0 && !is_forgotten) {
-            scan.unwanted.remove(&claim.successor);
-        }
-        // Its other members may be copies of files that are about to go too.
-        self.unexamined.insert(claim.successor);
-        self.active.insert(claim.successor);
-        self.touched.insert(claim.gone);
-        scan.succeeded.insert(old.inode);
-
-        // An earlier copy has only lines that were sent, and does not show what became of the rest.
-        // After a truncation, there is nothing else to find.
-        let is_earlier_copy = claim.merit.shared < old.place.offset;
-        let is_explained = !is_earlier_copy || departure.cause == Cause::Truncated;
-        if is_explained && !departure.is_reported {
-            self.lose(&old, claim.merit.shared, "was truncated or replaced");
-        }
-        if is_earlier_copy && let Some(cursor) = self.departed.get_mut(&claim.gone) {
-            let is_reported = departure.is_reported || is_explained;
-            cursor.departure = Some(Departure { is_reported, ..departure });
-            cursor.copied = None;
-            return Ok(false);
-        }
-
-        // A writer may still have a file open that was moved to another directory.
-        if let Some(moved) = self.tails.get_mut(&claim.gone).filter(|it| !it.is_deleted()) {
-            moved.presence = Presence::Succeeded { since: departure.since };
-            return Ok(false);
-        }
-        self.tails.remove(&claim.gone);
-        self.departed.remove(&claim.gone);
-        scan.gone.remove(&claim.gone);
-        Ok(!is_in_place && old.role == Role::Text && !old.is_empty())
-    }
-
-    /// Gives a file the earlier rank of the content that it continues.
-    fn move_up(&mut self, rank: Rank, earlier: Rank, scan: &mut Scan) {
-        if earlier < rank
-            && let Some(tail) = self.tails.remove(&rank)
-        {
-            if self.unexamined.remove(&rank) {
-                self.unexamined.insert(earlier);
-            }
-            if let Some(unwanted) = scan.unwanted.remove(&rank) {
-                scan.unwanted.insert(earlier, unwanted);
-            }
-            self.touched.insert(rank);
-            self.insert(earlier, tail);
-        }
-    }
-}
-
-/// The fingerprint of a file's content, or that of the first bytes of one of its members.
-pub(super) fn beginning(
-    tail: &Tail,
-    member: Member,
-    content: &mut dyn Source,
-) -> io::Result<Fingerprint> {
-    if member.offset == 0 {
-        return Ok(tail.cursor.seen.clone());
-    }
-    Fingerprint::of(&mut content.read(0..OPENING_BYTES_MAX)?.as_slice())
 }
 
 /// The claims that are granted, best first. Pure.
@@ -504,45 +195,4 @@ fn choose(mut claims: Vec<Claim>) -> Vec<Claim> {
         }
     }
     granted
-}
-
-fn inherit_place(tail: &mut Tail, old: &Cursor, claim: &Claim) -> io::Result<()> {
-    let cursor = &mut tail.cursor;
-    if claim.is_packed_copy {
-        if claim.merit.skipped > 0 {
-            cursor.seen.clone_from(&old.seen);
-            cursor.place = old.place;
-            cursor.before.clone_from(&old.before);
-            cursor.jumps.clone_from(&old.jumps);
-            cursor.packed.clone_from(&old.packed);
-        }
-        return Ok(());
-    }
-
-    let moved = |mut place: Place| {
-        place.offset = claim.offset + place.offset.min(claim.merit.shared);
-        place
-    };
-    for jump in old.jumps.iter().filter(|jump| jump.offset < claim.merit.shared) {
-        cursor.add_jump(Jump { offset: claim.offset + jump.offset, to: moved(jump.to) });
-    }
-
-    let place = moved(old.place);
-    if claim.offset > 0 {
-        // Unread content has its header still to be skipped.
-        cursor.add_jump(Jump { offset: claim.offset, to: place });
-        return Ok(());
-    } else if place.offset <= cursor.place.offset {
-        return Ok(());
-    }
-
-    tail.cursor.before = if place.offset == cursor.seen.length() {
-        cursor.seen.end.before.clone()
-    } else if place.offset == old.place.offset && matches!(old.before, Digest::Hash(_)) {
-        old.before.clone()
-    } else {
-        Mark::at(&mut *tail.content(Member::default())?, place.offset)?.before
-    };
-    tail.cursor.place = place;
-    Ok(())
 }
