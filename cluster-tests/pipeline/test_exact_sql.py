@@ -1,10 +1,12 @@
 """A query gives the exact result, or fails and names the flag that decides."""
 
 import json
+import os
 import re
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
@@ -143,13 +145,23 @@ def test_a_signal_ends_the_duckdb_that_pip_has_installed(c, tmp_path):
             found += [process] if script.is_relative_to(tmp_path) else []
         return found
 
+    def is_at_work():
+        """The queries that prepare the endless one end by themselves, and sooner."""
+        for process in engines():
+            with suppress(OSError):
+                ticks = int((process / "stat").read_text().rpartition(")")[2].split()[11])
+                if ticks > 2 * os.sysconf("SC_CLK_TCK"):
+                    return True
+        return False
+
     fill(c, "endless", [{"v": 1}])
     launcher = Path(sys.executable).with_name("duckdb")
     text = "SELECT sum(hash(range)) FROM range(100_000_000_000)"
     words = [BINARY, "sql", "endless", text, "--duckdb", launcher]
     with subprocess.Popen(words, env=c.env | {"TMPDIR": str(tmp_path)}) as child:
         try:
-            wait("the launcher and DuckDB", lambda: len(engines()) == 2)
+            wait("the query", is_at_work)
+            assert len(engines()) == 2, "the launcher and DuckDB"
             child.terminate()
             wait("their end", lambda: not engines(), 10)
         finally:
