@@ -25,11 +25,12 @@ mod succession;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) use self::passes::Pass;
 use crate::config::{self, Position};
 use crate::cursor::{Cursor, Rank, Role, Unpacking};
+use crate::identity::Fingerprint;
 use crate::inode::{Inode, Stamp};
 use crate::listing::{Directories, Listing};
 use crate::metrics::Metrics;
@@ -113,6 +114,8 @@ struct Scan {
     directories: Directories,
     /// The content that it has found gone.
     gone: BTreeSet<Rank>,
+    /// The current logs that it has found changed, moved or gone, with what was last seen of them.
+    changed_logs: Vec<(PathBuf, Fingerprint)>,
     /// The gone content that a growing file may still continue.
     awaited: BTreeSet<Rank>,
     /// The files whose content has found a successor.
@@ -261,6 +264,7 @@ impl Files {
                 self.is_stale = false;
                 self.find_successors(&mut scan);
                 self.settle_unwanted(&mut scan);
+                self.note_ranks();
                 self.find_originals(&scan);
             }
             if !self.is_stale {
@@ -273,11 +277,15 @@ impl Files {
         self.forget(now);
 
         self.scanned = now;
-        self.ranks = self.tails.iter().map(|(rank, tail)| (tail.cursor.inode, *rank)).collect();
+        self.note_ranks();
         self.active.retain(|rank| self.tails.contains_key(rank));
         self.unexamined.retain(|rank| self.tails.contains_key(rank));
         self.metrics.files.set(self.cursors().count() as i64);
         self.keep_open();
+    }
+
+    fn note_ranks(&mut self) {
+        self.ranks = self.tails.iter().map(|(rank, tail)| (tail.cursor.inode, *rank)).collect();
     }
 
     fn list(&mut self, scan: &mut Scan) {

@@ -14,8 +14,10 @@
 //!    Only `NAME.gz` and `NAME` are one log: the one that comes second waits for as long as the
 //!    other has all of its content. If both come at once, the archive waits.
 //!
-//! A rotation whose log has had the same content once more passes its position only to its archive,
-//! because the file that replaces it may be the next of some equal rotations.
+//! A job may write the same lines after each rotation of its log, say `app.log`. A gone *rotation*
+//! such as `app.log.2.gz` then *recurs*: the log has its content now, or the log has changed, and a
+//! new `app.log.1` begins like the log and has that content. An equal file may be a later rotation,
+//! so only its own archive continues it.
 //!
 //! Content is compared by its [`Fingerprint`]. The reference says which files outside the pattern
 //! are looked at, and what is skipped at the first start.
@@ -155,11 +157,13 @@ pub(crate) fn judge(
 pub(crate) fn can_have_moved(gone: &Gone, candidate: &Candidate) -> bool {
     let has_returned = candidate.has_same_inode && gone.cause != Cause::Truncated;
     let is_compressed = candidate.is_archive && !gone.is_archive;
+    let is_its_archive =
+        is_compressed && (candidate.has_same_time || names::are_twins(candidate.path, gone.path));
     let is_in_place = candidate.has_same_inode || candidate.path == gone.path;
 
     if has_returned {
         true
-    } else if gone.recurs && !is_compressed && !candidate.is_joined {
+    } else if gone.recurs && !is_its_archive && !candidate.is_joined {
         // logrotate has deleted the oldest of some equal files.
         false
     } else if !gone.is_recent {
@@ -184,7 +188,8 @@ fn shows_origin(gone: &Gone, candidate: &Candidate) -> bool {
         keeps_name || candidate.has_same_time || candidate.is_joined
     } else {
         let is_beside = candidate.path.parent() == gone.path.parent();
-        (keeps_name && is_beside) || candidate.has_same_inode
+        let has_ending = candidate.path.file_name() != gone.path.file_name();
+        (keeps_name && (is_beside || has_ending)) || candidate.has_same_inode
     }
 }
 
@@ -245,6 +250,7 @@ pub(crate) struct Merit {
     /// It has no more than the shared bytes.
     pub(crate) is_exact: bool,
     pub(crate) has_same_inode: bool,
+    pub(crate) has_same_time: bool,
     pub(crate) keeps_name: bool,
     pub(crate) is_named_after: bool,
     /// The oldest comes first.

@@ -243,9 +243,14 @@ impl Files {
             }
         }
 
-        let is_outside = !self.listing.has_matched(self.tails[&rank].cursor.inode);
-        let is_wanted = !is_outside || self.is_log_refilled(&self.tails[&rank]);
-        let is_spare = best.as_ref().is_some_and(|it| it.is_twin || (it.has_all && !is_wanted));
+        let tail = &self.tails[&rank];
+        let is_outside = !self.listing.has_matched(tail.cursor.inode);
+        let is_wanted = !is_outside || self.is_log_refilled(tail);
+        let is_backup = |likeness: &Likeness| {
+            let original = &self.tails[&likeness.original];
+            likeness.has_all && !is_wanted && self.may_be_backup(tail, original)
+        };
+        let is_spare = best.as_ref().is_some_and(|it| it.is_twin || is_backup(it));
         let role = self.role_of(rank, is_spare, is_wanted)?;
         let Some(tail) = self.tails.get_mut(&rank) else { return Ok(()) };
 
@@ -268,6 +273,16 @@ impl Files {
             self.unexamined.insert(rank);
         }
         Ok(())
+    }
+
+    /// Whether a file outside the pattern can have been copied from its log. One that equals
+    /// another rotation, or a log that is younger than itself, is a rotation with the same lines.
+    fn may_be_backup(&self, copy: &Tail, original: &Tail) -> bool {
+        let inode = original.cursor.inode;
+        let is_its_log = self.log_of(copy).is_some_and(|log| log.cursor.inode == inode);
+        let is_log_younger = Some(copy.cursor.stamp.modified_millis()) < inode.created();
+        let was_its_backup = copy.cursor.role == Role::Spare && copy.cursor.original == Some(inode);
+        was_its_backup || (is_its_log && !is_log_younger)
     }
 
     /// Whether the log of a new rotation was written later, and yet has no more than that rotation.

@@ -29,6 +29,7 @@ impl Files {
         let mut surroundings = None;
         for rank in Vec::from_iter(self.tails.keys().copied()) {
             let Some(tail) = self.tails.get_mut(&rank) else { continue };
+            let as_log = tail.rotated.is_none().then(|| (tail.path.clone(), tail.cursor.stamp));
             if tail.presence == Presence::Truncated {
                 // It is ended below.
             } else if let Some(entry) = self.listing.files.get(&tail.cursor.inode) {
@@ -52,6 +53,13 @@ impl Files {
 
             if self.tails.get(&rank).is_some_and(|tail| tail.presence == Presence::Truncated) {
                 self.end_truncated(rank, scan);
+            }
+
+            if let Some((path, stamp)) = as_log
+                && let Some(cursor) = self.cursor(rank)
+                && (cursor.stamp != stamp || cursor.is_rotated || cursor.departure.is_some())
+            {
+                scan.changed_logs.push((path, cursor.seen.clone()));
             }
         }
     }

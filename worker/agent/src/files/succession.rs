@@ -5,18 +5,16 @@
 
 mod comparison;
 mod handover;
+mod recurrence;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 
 pub(super) use self::comparison::beginning;
-use super::losses::is_in_new_directory;
 use super::{Files, Scan};
 use crate::cursor::{Departure, Rank};
 use crate::identity::Merit;
 use crate::index::Index;
-use crate::names;
 use crate::tail::{Presence, Wait};
 
 /// A file can continue gone content.
@@ -43,7 +41,7 @@ struct Departures {
     index: Index,
     /// For each path, the newest file that was read there.
     latest: BTreeMap<String, Rank>,
-    /// The finished rotations that equal a file with the path of their log.
+    /// The finished rotations whose log has had the same content once more.
     recurring: BTreeSet<Rank>,
     now: u64,
 }
@@ -54,7 +52,7 @@ impl Files {
         if candidates.is_empty() {
             return;
         }
-        let Some(departures) = self.departures(scan.now) else { return };
+        let Some(departures) = self.departures(scan) else { return };
 
         let mut claims = Vec::new();
         let mut undecided = Vec::new();
@@ -122,7 +120,8 @@ impl Files {
     }
 
     /// `None` if nothing is gone.
-    fn departures(&self, now: u64) -> Option<Departures> {
+    fn departures(&mut self, scan: &Scan) -> Option<Departures> {
+        let recurring = self.recurring(scan);
         let mut gone = self.known().filter(|(rank, _)| self.departure(*rank).is_some()).peekable();
         gone.peek()?;
 
@@ -134,31 +133,7 @@ impl Files {
             let newest = latest.entry(cursor.name.clone()).or_insert(rank);
             *newest = rank.max(*newest);
         }
-        Some(Departures { index, latest, recurring: self.recurring(), now })
-    }
-
-    /// In a copy of the directory, all files are new without any rotation.
-    fn recurring(&self) -> BTreeSet<Rank> {
-        // A truncated log is remembered beside its own copy.
-        let logs = self.known().filter(|(_, cursor)| !cursor.is_truncated());
-        let contents = logs.map(|(_, cursor)| (Path::new(&cursor.name), &cursor.seen.end));
-        let contents = BTreeSet::from_iter(contents);
-
-        let mut recurring = BTreeSet::new();
-        for (rank, cursor) in self.known().filter(|(rank, _)| self.departure(*rank).is_some()) {
-            let path = Path::new(&cursor.name);
-            let is_equal = |log: &PathBuf| {
-                !names::are_twins(path, log) && contents.contains(&(log, &cursor.seen.end))
-            };
-            if names::rotated_from(path).iter().any(is_equal)
-                && !cursor.is_unread()
-                && cursor.unread() == 0
-                && !is_in_new_directory(cursor)
-            {
-                recurring.insert(rank);
-            }
-        }
-        recurring
+        Some(Departures { index, latest, recurring, now: scan.now })
     }
 
     pub(super) fn departure(&self, rank: Rank) -> Option<Departure> {

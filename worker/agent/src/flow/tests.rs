@@ -4,6 +4,7 @@
 mod archives;
 mod checkpoints;
 mod dialect;
+mod equal_lines;
 mod examples;
 mod formats;
 mod inheritance;

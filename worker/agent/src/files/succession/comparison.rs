@@ -199,6 +199,7 @@ impl Files {
             is_heir: tail.path == old_path && old.inode != tail.cursor.inode,
             is_exact: end == tail.cursor.seen.length() || tail.has_member_ending_at(end),
             has_same_inode: old.inode == tail.cursor.inode,
+            has_same_time: old.stamp.modified_nanos == tail.cursor.stamp.modified_nanos,
             keeps_name: names::keeps_name(&tail.path, old_path),
             is_named_after: names::is_named_after(&tail.path, old_path),
             rank: Reverse(successor),
