@@ -120,6 +120,11 @@ def test_correct_programs_of_different_styles_pass(tmp_path):
     assert wrong_verdicts(tmp_path, CORRECT, is_right) == []
 
 
+def test_a_consumer_that_is_slow_to_fetch_is_still_stopped_at_work(tmp_path):
+    status, result = trial(tmp_path, consumer("saved_fetched_position"), env={"RESUMES_SLOWLY": "1"})
+    assert (status, found(result)) == (1, {"saved_fetched_position"}), result
+
+
 def test_the_example_of_the_guide_has_its_mistake(tmp_path):
     status, result = trial(tmp_path, f"--consumer={PYTHON} {EXAMPLES / 'billing.py'}")
     assert (status, found(result)) == (1, {"ignored_last_page"}), result

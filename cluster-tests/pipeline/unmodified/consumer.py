@@ -105,6 +105,8 @@ def read(shard: dict[str, Any]) -> bool:
 
 if MISTAKE == "saved_fetched_position":
     signal.signal(signal.SIGTERM, shut_down)
+if "RESUMES_SLOWLY" in os.environ:
+    signal.signal(signal.SIGCONT, lambda *_: time.sleep(6))
 
 finished: set[str] = set()
 while True:

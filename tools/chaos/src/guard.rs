@@ -14,11 +14,14 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, wait};
+use rustix::termios::{Action, tcflow};
 use tristream_cli::own_binary;
 
 /// The exit status of a process that a signal has ended is this plus its number, as in a shell.
 pub(crate) const SIGNALED: i32 = 128;
 const KILL_PAUSE: Duration = Duration::from_millis(10);
+/// A runtime gets this long to pass a signal to its handler.
+const SIGNAL_TIME: Duration = Duration::from_millis(50);
 
 /// Set once the processes are told to shut down. They may then outlive the first of them.
 static IS_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
@@ -29,6 +32,7 @@ static IS_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
 pub(crate) enum Order {
     Pause = b'p',
     Resume = b'r',
+    /// It also ends a hold of their output.
     Terminate = b't',
 }
 
@@ -105,6 +109,10 @@ fn obey(first: Pid) -> ! {
             IS_SHUTTING_DOWN.store(true, Ordering::SeqCst);
             signal(first, &descendants(), Signal::TERM);
             signal_all(first, Signal::CONT);
+
+            // The trial may hold the output, so that the signal arrives in the middle of the work.
+            std::thread::sleep(SIGNAL_TIME);
+            let _ = tcflow(std::io::stdout(), Action::OOn);
         }
     }
     kill_all(first)

@@ -72,10 +72,20 @@ impl Stage<'_> {
     async fn catch_at_first_line(&mut self) -> Result<usize, Stop> {
         let notebook = self.notebook.clone();
         let pages = notebook.lock().pages;
-        self.consumers.iter().for_each(|consumer| consumer.hold_output(true));
-        self.set_consumers_paused(false);
+        let opened = CancellationToken::new();
+        notebook.lock().gate = Some(Gate { pages, opened: opened.clone() });
+        let opener = opened.drop_guard();
 
-        self.within(2 * NEXT_PAGE, |_| notebook.lock().pages > pages).await?;
+        // A subscriber has got its page during the pause. Any other consumer must be able to print
+        // until it has one, however long that takes.
+        let has_page = self.has_unprinted_page()?;
+        self.consumers.iter().for_each(|consumer| consumer.hold_output(has_page));
+        self.set_consumers_paused(false);
+        let limit = if has_page { 2 * NEXT_PAGE } else { RETRIES_MAX };
+        self.within(limit, |_| notebook.lock().pages > pages).await?;
+        self.consumers.iter().for_each(|consumer| consumer.hold_output(true));
+        drop(opener);
+
         let place = self.busy_consumer();
         let delivery = last_delivery(&notebook.lock());
         let reads_on = || delivery.as_ref().is_none_or(|call| has_read_on(&notebook.lock(), call));
@@ -89,6 +99,13 @@ impl Stage<'_> {
             self.wait(NEXT_PAGE / 5).await?;
         }
         Ok(place)
+    }
+
+    fn has_unprinted_page(&mut self) -> Result<bool, Stop> {
+        self.look()?;
+        let delivery = last_delivery(&self.notebook.lock());
+        let last = delivery.and_then(|call| Some(*call.records()?.end()));
+        Ok(last.is_some_and(|at| !self.tally().has_reached(at)))
     }
 
     fn busy_consumer(&self) -> usize {

@@ -124,11 +124,7 @@ impl Program {
             return Ok(());
         }
 
-        // The signal must arrive while it is still in the middle of its work.
         self.order(Order::Terminate);
-        sleep(10 * POLL_PAUSE).await;
-        self.hold_output(false);
-
         let Some(status) = self.wait(GRACE).await else { return self.kill().await };
         let by_signal = [Signal::TERM, Signal::INT].map(|signal| SIGNALED + signal.as_raw());
         self.finish(match status.code() {

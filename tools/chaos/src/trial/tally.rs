@@ -96,6 +96,11 @@ impl Tally {
         self.overtaken.len()
     }
 
+    /// Whether a consumer has come as far as this record.
+    pub(super) fn has_reached(&self, at: Position) -> bool {
+        self.last_processed.get(&at.shard) >= Some(&at)
+    }
+
     pub(super) fn has_processed(&self, shard: Name) -> bool {
         self.last_processed.contains_key(&shard)
     }
@@ -128,7 +133,7 @@ impl Tally {
         self.waiting.insert(at, call);
 
         // The line of the consumer may come first.
-        if self.last_processed.get(&at.shard) >= Some(&at) {
+        if self.has_reached(at) {
             self.pass(at);
         }
     }
