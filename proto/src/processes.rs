@@ -20,6 +20,15 @@ pub enum Halt {
     Kill,
 }
 
+/// A halt that is in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Halted {
+    /// Which.
+    pub how: Halt,
+    /// When it ends by itself, if it does.
+    pub heals_in: Option<Duration>,
+}
+
 /// The processes of the three nodes. Calls with the same `order`, which must be a valid file name,
 /// take effect once, whichever nodes make them.
 pub trait Processes: Send + Sync + 'static {
@@ -27,7 +36,7 @@ pub trait Processes: Send + Sync + 'static {
     fn folder(&self) -> &Path;
 
     /// What keeps the node of a zone from running, if anything.
-    fn halted(&self, zone: &str) -> Option<Halt>;
+    fn halted(&self, zone: &str) -> Option<Halted>;
 
     /// Halts the node of a zone, for a time or until it is healed.
     fn halt<'a>(

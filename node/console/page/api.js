@@ -12,11 +12,15 @@ const GATEWAY_ERRORS = [502, 503, 504];
 
 /**
  * @typedef {{kind: string, node?: string, stream?: string}} Cause See `error.rs`. The page adds the kind `silence`.
- * @typedef {Error & {cause: Cause, status?: number}} Failure It has a `status` if a node responded.
+ * @typedef {Error & {cause: Cause, reason: string, status?: number, wasSent?: boolean}} Failure It has a `status` if a
+ *   node responded. Its `reason` is its message without the consequence.
  */
 
-/** @type {(message: string, kind: string) => Failure} */
-export const failure = (message, kind) => new Error(message, { cause: { kind } });
+/** @type {(reason: string, kind: string, consequence?: string) => Failure} */
+export const failure = (reason, kind, consequence) => Object.assign(new Error(consequence ? `${reason}. ${consequence}` : reason, { cause: { kind } }), { reason });
+
+/** @type {(error: Failure) => boolean} */
+export const mayHaveEffect = ({ wasSent, status }) => Boolean(wasSent) || status >= 500;
 
 /** @type {(time: number) => Promise<void>} */
 export const sleep = (time) => new Promise((resolve) => { setTimeout(resolve, time); });
@@ -26,13 +30,13 @@ async function send(path, options, limit) {
   const response = await fetch(`api/${path}`, { ...options, headers, signal: AbortSignal.timeout(limit) }).catch(() => null);
   const body = await response?.json().catch(() => undefined);
   const isSilence = !response || (body === undefined && (response.ok || GATEWAY_ERRORS.includes(response.status)));
-  if (isSilence) throw failure('the node does not respond', 'silence');
+  if (isSilence) throw failure('this page gets no response', 'silence');
   if (response.ok) return body;
 
   const { status } = response;
   const message = response.headers.has('www-authenticate') ? ADVICE : body?.error ?? `HTTP status ${status}`;
   const cause = body?.cause ?? { kind: status < 500 ? 'request' : 'trouble' };
-  throw Object.assign(new Error(message, { cause }), { status });
+  throw Object.assign(new Error(message, { cause }), { status, reason: body?.reason ?? message });
 }
 
 /** A query without the values that are absent. An array repeats its name. */
@@ -78,5 +82,5 @@ export async function order(path, body, { faultToken, mayResend = () => true } =
   } while (Date.now() < end && mayResend());
 
   const consequence = wasSent ? 'The order may have taken effect: check before you try again.' : 'Nothing was changed, so you can try again.';
-  throw Object.assign(failure(`No node responded. ${consequence}`, 'silence'), { wasSent });
+  throw Object.assign(failure('This page got no response from the cluster', 'silence', consequence), { wasSent });
 }

@@ -38,7 +38,8 @@ function faultsLink({ id, name, halted, faults }) {
 }
 
 export function draw() {
-  fill('condition', ...condition(), ' ', cluster.streams.length ? '' : link(address('new'), 'Create a stream'));
+  const [state, ...remarks] = condition();
+  fill('condition', state, ...(cluster.streams.length ? [] : [' ', link(address('new'), 'Create a stream'), '.']), ...remarks);
   drawLanes($('cluster-lanes'));
   fill('node-faults', make('span', 'Show or inject the faults of'), ...cluster.lanes.map(faultsLink));
   drawHour();

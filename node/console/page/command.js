@@ -1,9 +1,11 @@
 // Buttons that change something: the command that does the same, and what came of a click.
 
+import { failure } from './api.js';
 import { fill, make, theirs } from './dom.js';
 import { Notice } from './errors.js';
 import { cluster, place, refresh } from './model.js';
 
+const SHARDS_MAX = 2 ** 32 - 1;
 const DEFAULT_PEER = /^127\.0\.0\.1:556[789]$/;
 
 export const quoted = (word) => (/^[\w.,:/=%@+-]+$/.test(word) ? String(word) : `'${word.replaceAll("'", "'\\''")}'`);
@@ -22,6 +24,15 @@ export function tristream(command, values, ...flags) {
   const [words, options] = [values.map(quoted), [...flags, ...endpoint()]];
   const looksLikeFlag = values.some((value) => /^-./.test(value));
   return [`${program()} ${command}`, ...(looksLikeFlag ? [...options, '--', ...words] : [...words, ...options])];
+}
+
+/**
+ * The number in a field. The cluster checks it against its own limit, unless no order can carry it.
+ * @type {(field: HTMLInputElement) => number}
+ */
+export function shardCount({ value, valueAsNumber }) {
+  if (valueAsNumber > SHARDS_MAX) throw failure(`No cluster can have ${value} shards`, 'request', 'Nothing was changed: use fewer.');
+  return valueAsNumber;
 }
 
 /** Shows a command line at the end of an element. Lines break between its parts. */
@@ -49,7 +60,7 @@ export function showCommand(parent, parts) {
  * @returns {Notice}
  */
 export function onSend(form, action) {
-  const notice = new Notice(make('output.trouble'));
+  const notice = new Notice(form.querySelector('output') ?? form.appendChild(make('output.trouble')));
   addEventListener('hashchange', () => notice.clear());
   form.addEventListener('input', () => notice.clearRefusal());
 
@@ -57,7 +68,6 @@ export function onSend(form, action) {
     event.preventDefault();
     if (form.ariaBusy) return;
     form.ariaBusy = 'true';
-    form.append(notice.element);
     notice.clear();
 
     const { name } = place();

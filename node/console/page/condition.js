@@ -2,7 +2,7 @@
 
 import { make } from './dom.js';
 import { cluster } from './model.js';
-import { SECOND, bytes, count, lasting, listed, millis, received, several, visible } from './words.js';
+import { HALTS, SECOND, bytes, count, lasting, listed, millis, received, several, visible } from './words.js';
 
 const RISKS = {
   'quorum-memory': 'two zones have it in memory. A power failure can lose acknowledged records',
@@ -56,7 +56,7 @@ export function troubles() {
   const deaf = heard.flatMap((zone) => each((other) => other.index > zone.index && (isDeaf(zone, other) || isDeaf(other, zone)), (other) => [zone, other]));
   return [
     ...each(({ health }) => health?.is_disk_low, ({ name }) => [`The disk of ${name} is nearly full;`, 'puts to its shards need room in both other zones.']),
-    ...silent.map((zone) => [`${zone.name} has not responded for ${lasting(zone.silent_ms)};`, without(zone)]),
+    ...silent.map((zone) => [`${zone.name} ${zone.halted ? `is ${HALTS[zone.halted]} and ` : ''}has not responded for ${lasting(zone.silent_ms)};`, without(zone)]),
     ...zones.filter(({ moves }) => moves).map(ofMoves),
     ...deaf.map(([one, other]) => [`${one.name} and ${other.name} cannot reach each other;`, 'the groups that they lead have two copies.']),
     ...each(({ health }) => health?.damaged, ({ name, health }) => [`${name} has ${several(health.damaged, 'damaged entry', 'damaged entries')};`, 'it is repairing its log from the other nodes.']),

@@ -2,7 +2,7 @@
 
 import { ask } from './api.js';
 import { flag, showCommand, tristream } from './command.js';
-import { $, bar, fill, link, make, theirs } from './dom.js';
+import { $, bar, fill, isPointedAt, link, make, theirs } from './dom.js';
 import { address, place } from './model.js';
 import { SECOND, count, lasting, listed, millis, percent, several } from './words.js';
 
@@ -20,9 +20,20 @@ const tone = (one, group) => (share(one, group) > SHARE_MAX ? '.trouble' : '');
 const titled = (title, node) => Object.assign(node, { title });
 const isTroubled = ({ job }) => job && !['running', 'disabled'].includes(job.state);
 
+/**
+ * New groups come last.
+ * @type {(groups: object[]) => object[]}
+ */
+function inShownOrder(groups) {
+  const places = new Map(survey.groups.map((group, at) => [keyOf(group), at]));
+  const placeOf = (group) => places.get(keyOf(group)) ?? places.size;
+  return groups.toSorted((one, other) => placeOf(one) - placeOf(other));
+}
+
 export async function load() {
   const asked = place().group;
-  survey = { ...await ask('consumers', { selected: asked }), asked };
+  const told = await ask('consumers', { selected: asked });
+  survey = { ...told, groups: isPointedAt('lag-groups') ? inShownOrder(told.groups) : told.groups, asked };
 }
 
 function headline({ groups, group_count }) {

@@ -1,7 +1,7 @@
 // The form for a new stream. It also stands in for the views of a stream or shard that does not exist.
 
 import { order } from './api.js';
-import { flag, onSend, showCommand, tristream } from './command.js';
+import { flag, onSend, shardCount, showCommand, tristream } from './command.js';
 import { $, fill, link, offer, theirs } from './dom.js';
 import { address, cluster, place, usableStreams } from './model.js';
 
@@ -53,7 +53,7 @@ $('other-stream').oninput = ({ target }) => {
 onSend($('create'), async () => {
   const name = nameField.value;
   const { view } = place();
-  await order('change', { do: 'create', stream: name, shards: shardsField.valueAsNumber });
+  await order('change', { do: 'create', stream: name, shards: shardCount(shardsField) });
 
   awaited = name;
   if (place().view === view) location.hash = address(view === 'new' ? 'stream' : view, { stream: name });

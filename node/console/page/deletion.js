@@ -1,30 +1,22 @@
-// The deletion of a stream, after a confirmation that names it.
+// The deletion of a stream.
 
 import { order } from './api.js';
-import { onSend, showCommand, tristream } from './command.js';
+import { tristream } from './command.js';
+import { askFirst } from './confirmation.js';
 import { noteDeletion } from './create.js';
-import { $, fill } from './dom.js';
+import { $ } from './dom.js';
 import { place, referenceTo } from './model.js';
 
-const dialog = $('deletion');
-
-/** The stream for which the confirmation was opened. */
-let doomed = null;
-
-const notice = onSend($('delete'), async () => {
-  const confirmed = doomed;
-  await order('change', { do: 'delete', ...confirmed });
-  noteDeletion(confirmed.stream);
-  dialog.close();
-});
-
 $('ask-delete').onclick = () => {
-  doomed = referenceTo(place().stream);
-  notice.clear();
-  fill('doomed', doomed.stream);
-  showCommand($('delete'), tristream('stream delete', [doomed.stream]));
-  dialog.showModal();
+  const doomed = referenceTo(place().stream);
+  askFirst({
+    question: `Delete the stream ${doomed.stream}?`,
+    consequence: 'All its records and its registered consumers are deleted with it.',
+    verb: 'Delete',
+    command: tristream('stream delete', [doomed.stream]),
+    action: async () => {
+      await order('change', { do: 'delete', ...doomed });
+      noteDeletion(doomed.stream);
+    },
+  });
 };
-
-$('keep').onclick = () => dialog.close();
-addEventListener('hashchange', () => dialog.close());

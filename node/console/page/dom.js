@@ -69,9 +69,19 @@ export function enable(button, isEnabled) {
   button.ariaDisabled = isEnabled ? null : 'true';
 }
 
+/**
+ * A list of links or buttons keeps its rows in their places while this is true of it.
+ * @type {(id: string) => boolean}
+ */
+export const isPointedAt = (id) => $(id).matches(':hover');
+
 // Enter in a field also arrives here, as a click of its form's button.
 addEventListener('click', (event) => {
-  if (!event.target.closest?.('[aria-disabled=true]')) return;
+  const isDisabled = event.target.closest?.('[aria-disabled=true]');
+  // The second half of a double click may even hit a button that the first has revealed.
+  const isSecondHalf = event.detail > 1 && event.target.closest?.('button:not([data-repeats])');
+  if (!isDisabled && !isSecondHalf) return;
+
   event.preventDefault();
   event.stopImmediatePropagation();
 }, true);

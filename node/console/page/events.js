@@ -1,12 +1,17 @@
 // What happened within the hour. What goes on from one point to the next is one event.
 
 import { STEP, cluster, hour } from './model.js';
-import { listed, several, visible } from './words.js';
+import { HALTS, listed, several, visible } from './words.js';
 
 /** Of one point: kind, subject, number, and the words for the sum of such numbers. */
-function* happenings({ elected, returned, faults, silent, throttled, busy }) {
+function* happenings({ elected, returned, faults, silent, halts, throttled, busy }) {
   for (const words of faults) yield ['fault', words, 1, () => visible(words)];
-  for (const zone of silent) yield ['fault', zone, 1, () => `${cluster.zones[zone]?.name ?? 'A node'} did not respond`];
+  for (const zone of silent) {
+    const { id, name = 'A node' } = cluster.zones[zone] ?? {};
+    const state = HALTS[halts?.[id]];
+    const words = state ? `${name} was ${state}` : `${name} did not respond`;
+    yield ['fault', words, 1, () => words];
+  }
   if (elected) yield ['elected', '', elected, (sum) => `${several(sum, 'group')} elected a new leader`];
   if (returned) yield ['returned', '', returned, (sum) => `leadership of ${several(sum, 'group')} returned to the preferred leader`];
   if (throttled) yield ['throttled', '', (throttled * STEP) / 1000, (sum) => `${several(Math.round(sum), 'put')} throttled`];

@@ -3,12 +3,13 @@
 import { FAULTS } from './catalog.js';
 import { endpoint, flag, onSend, program, quoted, showCommand } from './command.js';
 import { condition, troubles } from './condition.js';
+import { askFirst } from './confirmation.js';
 import { $, enable, fill, make, offer, offerSteadily, theirs } from './dom.js';
-import { heal, inject, isOfProcess } from './injection.js';
+import { heal, inject, isOfProcess, whyUnhealed } from './injection.js';
 import { drawLanes } from './lanes.js';
-import { HALTS, drawLinks, pinTarget, target, titleOf } from './links.js';
+import { drawLinks, pinTarget, target, titleOf } from './links.js';
 import { cluster, isDirect, usableStreams } from './model.js';
-import { SECOND, lasting } from './words.js';
+import { HALTS, SECOND, haltOf, lasting } from './words.js';
 
 const { kind, disk, calls, more, stream, delay, loss, amount, seconds, go } = $('impose').elements;
 const healed = $('heal').elements.zone;
@@ -59,13 +60,20 @@ function plan() {
   return { body: { do: 'inject', az: isOfCalls ? null : az, order: wanted }, command: [...command, ...endpoint()] };
 }
 
+const verb = () => (chosen() === kind.value ? [...kind].find(({ checked }) => checked).parentNode.textContent.trim() : 'Inject');
 const haltsThisNode = () => isOfProcess(chosen()) && isDirect() && target()[0] === cluster.me;
+
+/** @type {() => string | undefined} What the chosen fault destroys, if anything. */
+const destruction = () => ({
+  wipe: `This deletes the data of ${target()[0].name}. After 10 s, a new node replaces it and copies the data from the other two.`,
+  flip_bit: `This corrupts a record on the disk of ${target()[0].name}, which repairs it from another zone.`,
+})[chosen()];
 
 function drawForm() {
   $('impose').hidden = !target();
+  $('no-target').hidden = Boolean(target());
   if (!target()) {
     fill('target', 'No node is selected');
-    fill('caution', 'The address names a node that is not in this cluster. Select one in the picture.');
     return;
   }
 
@@ -82,21 +90,21 @@ function drawForm() {
   const shown = [kind.value, ...settings().map(({ field }) => field.name)];
   for (const select of [disk, calls, more, stream, delay, loss, amount, seconds]) select.parentNode.hidden = !shown.includes(select.name);
   fill('target', kind.value === 'calls' ? 'All nodes' : titleOf(target()));
-  fill(go, chosen() === kind.value ? [...kind].find(({ checked }) => checked).parentNode.textContent.trim() : 'Inject');
+  fill(go, verb(), destruction() ? '…' : '');
   const lacksStream = shown.includes('stream') && !hasStream;
   enable(go, !lacksStream);
   showCommand($('impose'), plan().command);
   if (haltsThisNode()) fill('caution', `${cluster.me.name} serves this page, which will not update until the node is back.`);
-  else if (kind.value === 'wipe') fill('caution', `This deletes the data of ${target()[0].name}. After 10 s, a new node replaces it and copies the data from the other two.`);
   else if (lacksStream) fill('caution', 'This fault needs a stream. Select or create one first.');
-  else if (chosen() === 'flip_bit') fill('caution', `This corrupts a record on the disk of ${target()[0].name}, which repairs it from another zone.`);
+  else if (destruction()) fill('caution', destruction());
   else if (kind.value === 'calls') fill('caution', 'This affects the Kinesis API, but not native clients.');
   else fill('caution', chosen() === kind.value ? '' : FAULTS[chosen()].about);
 }
 
-function imposedOn({ name, halted, faults }) {
+function imposedOn(zone) {
+  const { name, halted, faults } = zone;
   const lines = faults.map(({ words, heals_in_ms }) => make('li', `${name}: `, theirs(words), make('p.soft', `ends automatically in ${lasting(heals_in_ms)}`)));
-  return halted ? [make('li', `${name} is ${HALTS[halted]}`), ...lines] : lines;
+  return halted ? [make('li', `${name} is ${haltOf(zone)}`), ...lines] : lines;
 }
 
 export function draw() {
@@ -111,6 +119,7 @@ export function draw() {
   drawForm();
   fill('imposed-title', imposed.length ? 'Active faults' : 'No active faults');
   fill('imposed', ...imposed);
+  fill('unhealed', whyUnhealed());
   const isKnown = offerSteadily(healed, [['everything', ''], ...cluster.zones.map(({ name, id }) => [name, id])]);
   enable($('heal').elements[0], isKnown);
   showCommand($('heal'), [`${program()} fault heal`, ...(healed.value ? [flag('az', healed.value)] : []), ...endpoint(), ...folder()]);
@@ -123,8 +132,17 @@ function askForToken(error) {
   throw error;
 }
 
+function impose() {
+  const { body, command } = plan();
+  const action = () => inject(body).catch(askForToken);
+  if (!destruction()) return action();
+
+  const question = `${chosen() === 'wipe' ? 'Wipe' : 'Corrupt a record on'} ${target()[0].name}?`;
+  return askFirst({ question, consequence: destruction(), verb: verb(), command, action });
+}
+
 const notices = [
-  onSend($('impose'), () => inject(plan().body).catch(askForToken)),
+  onSend($('impose'), impose),
   onSend($('heal'), () => heal(healed.value || null).catch(askForToken)),
 ];
 $('token').addEventListener('input', () => notices.forEach((notice) => notice.clearRefusal()));

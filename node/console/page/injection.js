@@ -4,9 +4,12 @@ import { order } from './api.js';
 import { FAULTS } from './catalog.js';
 import { cluster, isDirect } from './model.js';
 import { faultToken } from './token.js';
+import { listed } from './words.js';
 
 /** How often the user has pressed a button that heals. */
 let healings = 0;
+/** @type {?string} The node that the user has healed, while faults of others still affect its links. */
+let healedNode = null;
 /** @type {Set<Promise<unknown>>} */
 const pending = new Set();
 
@@ -27,6 +30,7 @@ export const isOfProcess = (fault) => ['down', 'paused'].includes(FAULTS[fault]?
  * @type {(body: object, path?: string) => Promise<void>}
  */
 export async function inject(body, path = 'fault') {
+  healedNode = null;
   const haltsItself = isOfProcess(body.order?.fault);
   const isHalt = haltsItself || ['halt', 'wipe'].includes(body.do);
   const silencesPage = isHalt && isDirect() && body.az === cluster.me.id;
@@ -61,4 +65,21 @@ export async function heal(az) {
   healings += 1;
   await Promise.allSettled(pending);
   await endFaults(az);
+  healedNode = az ?? null;
+}
+
+/**
+ * Why healing a node has not restored its links, or nothing. A fault of a link belongs to one of its ends.
+ * @returns {string}
+ */
+export function whyUnhealed() {
+  const healed = cluster.zones.find(({ id }) => id === healedNode);
+  const owners = cluster.zones.filter(({ faults }) => faults.some(({ az }) => az?.includes(healed?.az)));
+  if (!healed || !owners.length) {
+    healedNode = null;
+    return '';
+  }
+
+  const names = listed(owners.map(({ name }) => name));
+  return `Healing ${healed.name} ends only its own faults. A fault of ${names} still affects its links, so heal ${names}.`;
 }

@@ -3,7 +3,7 @@
 import { $, badge, fill, make } from './dom.js';
 import { address, cluster } from './model.js';
 import { Sheet, clamp } from './sheet.js';
-import { count, lasting, ledBy, received, several } from './words.js';
+import { HALTS, count, lasting, ledBy, received, several } from './words.js';
 
 /** Heights of the streams' names, and of the squares of a lane unless there are very many. */
 const HEAD = 22;
@@ -83,7 +83,8 @@ function paint() {
   if (isMoving) frame = requestAnimationFrame(paint);
 }
 
-function state({ isSilent, silent_ms, health, copies, lacks, moves, arriving, is_leaving }) {
+function state({ halted, isSilent, silent_ms, health, copies, lacks, moves, arriving, is_leaving }) {
+  if (halted) return HALTS[halted];
   if (isSilent) return `unreachable for ${lasting(silent_ms)}`;
   if (moves) return `has ${received(moves)}`;
   if (is_leaving) return 'being removed';

@@ -2,12 +2,11 @@
 
 import { $, all, badge, fill, make } from './dom.js';
 import { address, cluster, isDirect, pin, place } from './model.js';
-import { count, millis, percent } from './words.js';
+import { HALTS, count, millis, percent } from './words.js';
 
 /** In percent of the picture, as the lines of index.html have them. */
 const CORNERS = [[50, 15], [15, 85], [85, 85]];
 const LINKS = [[0, 1], [0, 2], [1, 2]];
-export const HALTS = { pause: 'paused', kill: 'dead' };
 
 /** The last target, for an address that names none. */
 let chosen = null;
@@ -45,16 +44,44 @@ const buttons = [[0], [1], [2], ...LINKS].map((ends) => {
   return [ends, button];
 });
 
+/**
+ * The faults that a message from one node to another meets, at both ends.
+ * @type {(from: object, to: object) => object[]}
+ */
+function faultsOnWay(from, to) {
+  const at = (end, far, excluded) => end.faults.filter(({ az, direction }) => az?.includes(far.az) && direction !== excluded);
+  return [...at(from, to, 'from'), ...at(to, from, 'to')];
+}
+
+/**
+ * What some faults do together: delays add up, and each loss takes its share of what is left.
+ * @type {(faults: object[]) => {note: string, trouble: string}[]}
+ */
+function effectsOf(faults) {
+  const of = (kind) => faults.filter(({ fault }) => fault === kind);
+  if (of('partition').length) return [{ note: 'cut', trouble: 'partition' }];
+
+  const least = of('delay').reduce((sum, { delay_ms }) => sum + delay_ms, 0);
+  const most = of('delay').reduce((sum, { random_ms }) => sum + random_ms, least);
+  const passing = of('loss').reduce((rest, { share }) => rest * (1 - (share ?? 1)), 1);
+  const kbits = Math.min(...of('narrow_link').map((fault) => fault.kbits));
+  return [
+    { kind: 'gray_link', note: 'gray', trouble: 'loss' },
+    { kind: 'narrow_link', note: `${kbits / 1000} Mbit/s`, trouble: 'delay' },
+    { kind: 'delay', note: `+${least < most ? `${count(least)} to ` : ''}${millis(most)}`, trouble: 'delay' },
+    { kind: 'loss', note: `${percent(100 * (1 - passing))} lost`, trouble: 'loss' },
+  ].filter(({ kind }) => of(kind).length);
+}
+
 /** A note, and the kind of trouble if there is any. */
 function ofLink(one, other) {
   const ways = [[one, other], [other, one]];
-  const faults = ways.flatMap(([from, to]) => from.faults.filter(({ az }) => az.includes(to.az)));
-  const [cut, slow, lossy, gray, narrow] = ['partition', 'delay', 'loss', 'gray_link', 'narrow_link'].map((kind) => faults.find(({ fault }) => fault === kind));
-  if (cut) return ['cut', 'partition'];
-  if (gray) return ['gray', 'loss'];
-  if (narrow) return [`${narrow.kbits / 1000} Mbit/s`, 'delay'];
-  if (slow) return [`+${millis(slow.delay_ms)}`, 'delay'];
-  if (lossy) return [`${percent(100 * lossy.share)} lost`, 'loss'];
+  const effects = ways.map((way) => effectsOf(faultsOnWay(...way)));
+  const [there, back] = effects.map((ofWay) => ofWay.map(({ note }) => note).join(', '));
+  const trouble = effects.flat()[0]?.trouble;
+  if (there && there === back) return [there, trouble];
+  if (there || back) return [[there && `${there} to ${other.letter}`, back && `${back} to ${one.letter}`].filter(Boolean).join('; '), trouble];
+
   const links = ways.flatMap(([from, to]) => from.health?.links[to.index] ?? []);
   if (links.some((link) => 'silent_ms' in link)) return ['unreachable', 'partition'];
   return [millis(links.length ? Math.min(...links.map((link) => link.round_trip_ms)) : null)];

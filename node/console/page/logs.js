@@ -1,7 +1,7 @@
 // The view of a shard's three logs, live or at an earlier frame. It asks only while it can be seen.
 
 import { sleep } from './api.js';
-import { $, enable, fill, make, offer, theirs } from './dom.js';
+import { $, enable, fill, isPointedAt, make, offer, theirs } from './dom.js';
 import { complain, drawControls, press } from './logs/controls.js';
 import { headline } from './logs/headline.js';
 import { showSameShards } from './logs/history.js';
@@ -30,6 +30,8 @@ let isSampling = false;
  * @type {?{frames: Frame[], at: number}}
  */
 let paused = null;
+/** @type {Frame[]} Those whose events are listed. */
+let listedFrames = [];
 
 /** @type {() => Frame[]} */
 const frames = () => paused?.frames ?? watch?.history.frames ?? [];
@@ -68,9 +70,12 @@ async function sample() {
 
 /** @param {Frame} shown */
 function drawEvents(shown) {
-  const events = frames().flatMap((frame) => frame.events.map((event) => ({ ...event, frame })));
-  fill('log-events', ...events.slice(-EVENTS_MAX).reverse().map(({ text, isBad, isStep, frame }) => {
-    const button = Object.assign(make('button.quiet', stamp(frame.time).slice(0, -2)), { value: frame.serial, title: 'Show this moment' });
+  if (!isPointedAt('log-events')) listedFrames = frames();
+  const events = listedFrames.flatMap((frame) => frame.events.map((event) => ({ ...event, time: event.time ?? frame.time, frame })));
+  events.sort((one, other) => one.time - other.time);
+
+  fill('log-events', ...events.slice(-EVENTS_MAX).reverse().map(({ text, isBad, isStep, time, frame }) => {
+    const button = Object.assign(make('button.quiet', stamp(time).slice(0, -2)), { value: frame.serial, title: 'Show this moment' });
     const tag = frame.serial > shown.serial ? 'li.soft' : paused && frame === shown ? 'li.chosen' : 'li';
     return make(tag, button, make(isBad ? 'span.trouble' : isStep ? 'b' : 'span', theirs(text)));
   }));
@@ -93,7 +98,7 @@ function drawFrame() {
   if (!frame) return fill('log-words', 'Waiting for the replicas.');
   const lost = frame.puts.filter(isLost);
   fill('log-words', visible(headline(frame)), ' ', make('span.trouble', lost.length ? `P${lossOf(lost).slice(1)}.` : ''));
-  watch.unlabeled = drawLogs(frame, watch.history, paused ? frame.time : Date.now());
+  watch.unlabeled = drawLogs(frame, watch, Boolean(paused));
   drawPanels(frame, frames());
   drawEvents(frame);
   drawControls(producer);
@@ -112,6 +117,7 @@ function choose() {
     // The newest shard is always open.
     watch = new Watch(stream.name, shard ?? [...stream.shards.keys()].at(-1));
     paused = null;
+    listedFrames = [];
     replaceProducer();
     complain(null);
   }
@@ -154,6 +160,11 @@ $('log-pause').onclick = () => show(paused ? null : position());
 $('log-back').onclick = () => show(position() - 1);
 $('log-forward').onclick = () => show(position() + 1);
 $('log-time').oninput = ({ target }) => show(target.valueAsNumber);
+$('log-fold').onclick = ({ target }) => {
+  const isOpen = target.ariaExpanded === 'true';
+  target.ariaExpanded = String(!isOpen);
+  fill(target, isOpen ? 'Steps' : 'Hide');
+};
 $('log-steps').onclick = ({ target }) => {
   // The last moment of a step has all its consequences, such as the put that waits.
   const shown = frames()[position()];

@@ -13,11 +13,12 @@ import { address, cluster, fetchCluster, isDirect, pin, place, usableStreams } f
 import * as queues from './queues.js';
 import * as records from './records.js';
 import * as stream from './stream.js';
+import './theme.js';
 import { SECOND, clock } from './words.js';
 
 const VIEWS = { cluster: clusterView, stream, records, logs, consumers, queues, faults };
 const STREAM_VIEWS = ['stream', 'records', 'logs'];
-/** These report the cluster's troubles themselves. A banner would also move the buttons of the logs. */
+/** These report the cluster's troubles themselves. */
 const VIEWS_WITHOUT_BANNER = ['cluster', 'logs', 'faults'];
 /** A larger cluster is asked less often than once a second, so that looking costs it no more. */
 const GROUPS_PER_SECOND = 2_500;
@@ -44,7 +45,7 @@ function shown() {
 function drawLost() {
   document.querySelector('main').classList.toggle('stale', Boolean(lost));
   if (!lost || !cluster) return fill('lost', lost ? `Nothing to show yet: ${lost.message}.${lost.status === 401 ? '' : ' Retrying.'}` : '');
-  const text = `This view was last updated at ${clock(cluster.now)}. It comes from ${cluster.me.name}, and ${lost.message}.`;
+  const text = `This view was last updated at ${clock(cluster.now)}. It came from ${cluster.me.name}, and now ${lost.message}.`;
   // Behind a proxy or a published port, the browser may not reach the nodes' own addresses.
   if (!isDirect()) return fill('lost', `${text} Retrying.`);
   const [one, other] = cluster.zones.filter((zone) => zone !== cluster.me).map(({ name, kinesis }) => link(`http://${kinesis}/console/${location.hash}`, name));
@@ -61,7 +62,7 @@ function draw() {
   fill('durability', durability());
   fill('zone-delay', zoneDelay());
   const alerts = [VIEWS_WITHOUT_BANNER.includes(name) ? '' : worst, failure && failedAt === location.hash ? `This view cannot be updated: ${failure.message}.` : ''];
-  fill('alert', alerts.filter(Boolean).join(' '));
+  fill('alert', lost ? '' : alerts.filter(Boolean).join(' '));
   // Without the figures, which would have it read aloud every second.
   fill('news', worst.replace(/ for \d+\s\w+|^[\d,.]+ /, '').replace(/ has [\d,]+ of .*/, ' is receiving its replicas.'));
   Object.keys(VIEWS).forEach((key, at) => Object.assign(all('nav a')[at], { href: address(key), ariaCurrent: key === tab ? 'page' : null }));
@@ -99,17 +100,7 @@ async function beat() {
   }
 }
 
-const system = matchMedia('(prefers-color-scheme: dark)');
-function setTheme(isDark) {
-  document.documentElement.style.colorScheme = isDark ? 'dark' : 'light';
-  fill('theme', isDark ? 'Light' : 'Dark');
-  $('theme').onclick = () => setTheme(!isDark);
-  draw();
-}
-
 for (const select of all('.streams')) select.oninput = () => { location.hash = address(shown().tab, { stream: select.value }); };
 for (const event of ['redraw', 'resize', 'input', 'hashchange']) addEventListener(event, draw);
 for (const event of ['refresh', 'visibilitychange', 'hashchange']) addEventListener(event, () => wake());
-system.onchange = () => setTheme(system.matches);
-setTheme(system.matches);
 beat();

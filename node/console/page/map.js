@@ -36,10 +36,11 @@ function drawLoads(sheet, boxes, x) {
 }
 
 function drawLabels(sheet, { shard: { id, closed, group }, left, right, top, height }) {
-  const width = 8 * String(id).length + 6;
-  if (height > 21 && right - left > width + 8) {
-    sheet.box('load-0', left + 4, top + 4, width, 15);
-    sheet.text('ink', id, left + 7, top + 16);
+  const widthOf = (text) => 7 * text.length + 7;
+  const label = [closed ? `${id} closed` : `${id}`, `${id}`].find((text) => right - left > widthOf(text) + 8);
+  if (height > 21 && label) {
+    sheet.box('load-0', left + 4, top + 4, widthOf(label), 15);
+    sheet.text('ink', label, left + 7, top + 16);
   }
   if (closed || height < 16) return;
   const middle = Math.round(top + height / 2);
@@ -83,6 +84,7 @@ export function drawMap(shards, open, chosen, choose) {
   drawLoads(sheet, boxes, x);
   for (const box of boxes.values()) {
     const { left, right, top, height } = box;
+    if (box.shard.closed && height > 5) sheet.hatch('soft', left, top, right - left, height);
     if (height > 5) sheet.frame('soft', left, top, right - left + 1, height + 1);
     else sheet.box('soft', left, top, 1, height);
     drawLabels(sheet, box);

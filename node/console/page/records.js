@@ -1,12 +1,16 @@
 // The view of records: the newest flow by, a search stands still, and one can be put by hand.
 
-import { ask, order } from './api.js';
+import { ask, failure, mayHaveEffect, order } from './api.js';
 import { flag, onSend, showCommand, tristream } from './command.js';
-import { $, badge, enable, fill, link, make, theirs } from './dom.js';
+import { $, badge, enable, fill, isPointedAt, link, make, theirs } from './dom.js';
 import { address, place, redraw, referenceTo, refresh } from './model.js';
 import { complete, drawRecord } from './receipt.js';
 import { completed, endingOf, meaning, remember } from './search.js';
 import { clock, count, day, several, stamp } from './words.js';
+
+/** The limit of an order in `mod.rs` of the console's API leaves room for this. */
+const DATA_BYTES_MAX = 64 * 1024;
+const BAD_REQUEST = 400;
 
 const rows = $('rows');
 /**
@@ -28,10 +32,16 @@ function current() {
 /** A stored record, followed by its user records if the KPL aggregated them. */
 const unpacked = ({ aggregate, ...stored }) => [{ ...stored, aggregate }, ...(aggregate?.records ?? []).map((user) => ({ ...stored, ...user }))];
 
+/** @type {(own: object) => boolean} */
+const isPaused = ({ isLive, isHeld, found }) => Boolean(isLive && found) && (isHeld || (isPointedAt('rows') && !found.problem));
+
+/** @type {(error: import('./api.js').Failure) => object} */
+const failed = ({ message, status }) => ({ records: [], problem: message, isRefused: status === BAD_REQUEST });
+
 async function fetchPage(own) {
   own.isDue = false;
-  const found = await ask('records', { stream: own.stream, ...own.values, ...own.page }).catch(({ message }) => ({ records: [], failure: message }));
-  if (own.found && own.isLive && own.isHeld) return;
+  const found = await ask('records', { stream: own.stream, ...own.values, ...own.page }).catch(failed);
+  if (isPaused(own)) return;
 
   remember(found.records);
   own.found = { ...found, records: found.records.flatMap(unpacked) };
@@ -41,7 +51,8 @@ async function fetchPage(own) {
 
 export async function load() {
   const own = current();
-  const isDue = !own.found || own.found.failure || own.isDue || (own.isLive && !own.isHeld);
+  const mayWorkNow = own.found?.problem && !own.found.isRefused;
+  const isDue = !own.found || mayWorkNow || own.isDue || (own.isLive && !isPaused(own));
   if (own.values && isDue) await fetchPage(own);
   if (own.choice) await complete(own.stream, own.choice);
 }
@@ -88,8 +99,10 @@ function outcome({ values, found }) {
   if (!values) return '';
   if (!found) return 'Searching…';
 
-  const { records, failure, reached, next, next_shards: nextShards } = found;
-  if (failure) return make('span.trouble', theirs(`The search has failed, and is being repeated: ${failure}.`));
+  const { records, problem, isRefused, reached, next, next_shards: nextShards } = found;
+  if (isRefused && 'number' in values) return make('span.trouble', 'No record can have this number: check it for a typing error.');
+  if (isRefused) return make('span.trouble', theirs(`The search was refused: ${problem}.`));
+  if (problem) return make('span.trouble', theirs(`The search has failed, and is being repeated: ${problem}.`));
   if (reached) return `${records.length ? 'Searched' : 'None'} back to ${day(reached)}, ${clock(reached)}.`;
   if (!records.length) return 'None found.';
   if (nextShards || search.page.skip) return 'These are from only some of the shards.';
@@ -115,9 +128,9 @@ function drawPaging({ values, found, isLive, isHeld, page, earlierPages }) {
 }
 
 export function draw() {
-  const { stream, words, command, found, choice, isLive, isHeld } = current();
+  const { stream, words, command, found, choice, isHeld } = current();
   fill('flow', `receives ${count(place().stream.rate)} records/s.`);
-  fill('meaning', ...words, ' ', outcome(search), isLive && isHeld ? ' The list is paused.' : '');
+  fill('meaning', ...words, ' ', outcome(search), isPaused(search) ? ` The list is paused${isHeld ? '' : ' while you point at it'}.` : '');
   const unpacks = command[0].endsWith('tristream tail') && found?.records.some(({ aggregate }) => aggregate);
   showCommand($('search'), unpacks ? command.toSpliced(1, 0, '--unpack') : command);
   drawRows(found?.records ?? []);
@@ -162,12 +175,16 @@ onSend($('put'), async ({ key, data }) => {
   own.choice = null;
   redraw();
 
+  const size = new TextEncoder().encode(data.value).length;
+  if (size > DATA_BYTES_MAX) {
+    throw failure(`The console puts at most ${count(DATA_BYTES_MAX)} bytes, and this has ${count(size)}`, 'request', 'Nothing was stored: use tristream put.');
+  }
+
   try {
     const { number } = await order('change', { do: 'put', ...own.reference, key: key.value, data: data.value });
     Object.assign(own, { choice: { number, isOwn: true }, isHeld: false, isDue: true });
   } catch (error) {
-    const mayBeStored = error.wasSent || error.status >= 500;
-    if (mayBeStored) error.remainder = 'The last put may have been stored. Search for its key before you put it again.';
+    if (mayHaveEffect(error)) error.remainder = 'The last put may have been stored. Search for its key before you put it again.';
     throw error;
   }
 });

@@ -8,6 +8,10 @@ import { HOUR, MINUTE, SECOND, day, moment, stamp } from './words.js';
 const UNITS = { s: SECOND, m: MINUTE, h: HOUR, d: 24 * HOUR };
 const MONTHS = ['jan', 'feb', 'mar', 'apr', 'may', 'jun', 'jul', 'aug', 'sep', 'oct', 'nov', 'dec'];
 const TIME_OF_DAY = /^(?:(?<date>\d\d?) (?<month>[a-z]{3})[a-z]* (?<year>\d{4}),? )?(?<hours>[01]?\d|2[0-3]):(?<minutes>[0-5]\d)(?::(?<seconds>[0-5]\d)(?:\.(?<fraction>\d{1,3}))?)?$/i;
+const ISO_DATE = /^(?<year>\d{4})-(?<month>\d\d)-(?<date>\d\d)[T ]\d/;
+const NUMBER_DIGITS = 56;
+/** So many digits are more likely a mistyped sequence number than a key. */
+const NEARLY_A_NUMBER = /^\d{50,62}$/;
 /** A leader whose clock is wrong dates its records in the future. */
 const AHEAD_MS_MAX = 5 * MINUTE;
 const ENDING_DIGITS = 14;
@@ -35,10 +39,7 @@ export function remember(records) {
 /** The last `14:30:05.123`, or that time on a day such as `6 Jan 2027`. */
 function timeOfDay({ date, month, year, hours, minutes, seconds = 0, fraction = '' }) {
   const clock = [hours, minutes, seconds, fraction.padEnd(3, '0')].map(Number);
-  if (year) {
-    const monthIndex = MONTHS.indexOf(month.toLowerCase());
-    return monthIndex < 0 ? NaN : new Date(year, monthIndex, date, ...clock).getTime();
-  }
+  if (year) return new Date(year, MONTHS.indexOf(month.toLowerCase()), date, ...clock).getTime();
 
   const latest = cluster.now + AHEAD_MS_MAX;
   const time = new Date(latest);
@@ -54,7 +55,19 @@ function timeOf(text) {
 
   const parts = TIME_OF_DAY.exec(text)?.groups;
   if (parts) return timeOfDay(parts);
-  return /^\d{4}-\d\d-\d\d[T ]\d/.test(text) ? Date.parse(text) : NaN;
+  return ISO_DATE.test(text) ? Date.parse(text) : NaN;
+}
+
+/**
+ * Whether a text names a day that no calendar has, which `Date` would take for one of the next month.
+ * @type {(text: string) => boolean}
+ */
+function hasImpossibleDate(text) {
+  const { year, month, date } = (TIME_OF_DAY.exec(text) ?? ISO_DATE.exec(text))?.groups ?? {};
+  if (!year) return false;
+
+  const monthIndex = Number(month) ? month - 1 : MONTHS.indexOf(month.toLowerCase());
+  return new Date(year, monthIndex, date).getMonth() !== monthIndex;
 }
 
 /** Completes what the table abbreviates: the end of a number, and a time of an earlier day. */
@@ -75,13 +88,13 @@ export function meaning({ find, shard, name }) {
   if (!find) return { values: { shard }, isLive: true, words: [`The newest records${ofShard || ' of each shard'}.`], command: tail(...only) };
 
   const text = find.trim();
-  if (/^\d{56}$/.test(text)) {
+  const refusal = (...words) => ({ values: null, words, command: tail(...only) });
+  if (NEARLY_A_NUMBER.test(text) && text.length === NUMBER_DIGITS) {
     return { values: { number: text }, words: ['The record with this sequence number.'], command: tristream('stream record', [name, text]) };
   }
-  if (ELLIPSIS.test(text)) {
-    const words = ['This is only the end of a sequence number, and this page has not shown its record. Enter all 56 digits.'];
-    return { values: null, words, command: tail(...only) };
-  }
+  if (NEARLY_A_NUMBER.test(text)) return refusal(`A sequence number has ${NUMBER_DIGITS} digits, and this has ${text.length}. If it is a key, put key: before it.`);
+  if (ELLIPSIS.test(text)) return refusal(`This is only the end of a sequence number, and this page has not shown its record. Enter all ${NUMBER_DIGITS} digits.`);
+  if (hasImpossibleDate(text)) return refusal('There is no such date. If it is a key, put key: before it.');
 
   const from = Math.max(0, timeOf(text));
   if (!Number.isNaN(from)) {

@@ -1,5 +1,7 @@
 // A canvas, cleared and sharp, with pens that take the names of the colours in tokens.css.
 
+const HATCH_PX = 9;
+
 export const clamp = (value, least, most) => Math.min(most, Math.max(least, value));
 
 export class Sheet {
@@ -32,6 +34,17 @@ export class Sheet {
   frame(colour, x, y, width, height, line = 1) {
     Object.assign(this.#pen, { strokeStyle: this.#colour(colour), lineWidth: line });
     this.#pen.strokeRect(x + line / 2, y + line / 2, width - line, height - line);
+  }
+
+  /** Diagonal lines across a box. */
+  hatch(colour, x, y, width, height) {
+    const pen = this.#pen;
+    pen.save();
+    pen.beginPath();
+    pen.rect(x, y, width, height);
+    pen.clip();
+    for (let left = x - height; left < x + width; left += HATCH_PX) this.line(colour, [[left, y + height], [left + height, y]], 0.5);
+    pen.restore();
   }
 
   line(colour, points, lineWidth = 1.5, dashes = []) {

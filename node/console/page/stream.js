@@ -1,8 +1,9 @@
 // The view of a stream: its map, the chosen shard, and the buttons that split, merge and scale.
 
 import { ask, order } from './api.js';
-import { flag, onSend, showCommand, tristream } from './command.js';
-import { $, bar, enable, fill, link, make, offerSteadily, theirs } from './dom.js';
+import { flag, onSend, shardCount, showCommand, tristream } from './command.js';
+import { askFirst } from './confirmation.js';
+import { $, bar, enable, fill, isPointedAt, link, make, offerSteadily, theirs } from './dom.js';
 import { drawMap } from './map.js';
 import { STEP, address, cluster, fetchHour, pin, place, referenceTo } from './model.js';
 import { clock, count, day, hex, listed, percent, several } from './words.js';
@@ -57,7 +58,8 @@ export async function load() {
   const { chosen } = seen();
   if (chosen && place().name === name && (keys.group !== chosen.group.id || Math.abs(cluster.now - keys.time) >= STEP)) {
     const found = await ask('keys', { stream: name, shard: chosen.id });
-    keys = { group: chosen.group.id, time: cluster.now, ...found };
+    const isHeld = keys.group === chosen.group.id && isPointedAt('keys');
+    if (!isHeld) keys = { group: chosen.group.id, time: cluster.now, ...found };
   }
 }
 
@@ -117,7 +119,7 @@ function drawChanges({ stream, open, chosen }) {
 
   showCommand($('split'), tristream('stream split', [stream.name, chosen.id]));
   showCommand($('merge'), tristream('stream merge', [stream.name, ...toMerge(open, chosen)]));
-  $('merge').querySelector('.command').hidden = !hasNeighbour;
+  $('merge').querySelector('.command').style.visibility = hasNeighbour ? '' : 'hidden';
   showCommand($('scale'), tristream('stream scale', [stream.name], flag('shards', shards.value)));
 }
 
@@ -134,22 +136,53 @@ export function draw() {
   fill('shard-words', describe(chosen, shards));
   $('shard-records').href = address('records', { shard: chosen.id });
   const busiest = busy.slice(0, 3).map(({ id }) => link(address('stream', { shard: id }), `shard ${id}`));
-  fill('busiest', ...(busiest.length > 0 && open.length > 1 ? [make('span.soft', 'Busiest'), ...busiest] : []));
+  if (!isPointedAt('busiest')) fill('busiest', ...(busiest.length > 0 && open.length > 1 ? [make('span.soft', 'Busiest'), ...busiest] : []));
   drawKeys(chosen);
   drawChanges({ stream, open, chosen });
   drawMap(shards, open, chosen, choose);
 }
 
-async function change(what) {
+/**
+ * Asks before a change of the stream as it is shown now.
+ * @type {(what: object, words: {question: string, consequence: string, verb: string, command: string[]}) => void}
+ */
+function offerChange(what, words) {
   const { stream, shard } = place();
-  await order('change', { ...referenceTo(stream), ...what });
-  resharded = { incarnation: stream.incarnation, version: stream.version, shard };
+  const action = async () => {
+    await order('change', { ...referenceTo(stream), ...what });
+    resharded = { incarnation: stream.incarnation, version: stream.version, shard };
+  };
+  askFirst({ ...words, action });
 }
 
-onSend($('split'), () => change({ do: 'split', shard: seen().chosen.id }));
-onSend($('merge'), () => {
-  const { open, chosen } = seen();
-  const [shard, adjacent] = toMerge(open, chosen);
-  return change({ do: 'merge', shard, adjacent });
+onSend($('split'), () => {
+  const { stream, chosen } = seen();
+  offerChange({ do: 'split', shard: chosen.id }, {
+    question: `Split shard ${chosen.id} of ${stream.name}?`,
+    consequence: 'It closes, and two new shards take over its keys.',
+    verb: 'Split',
+    command: tristream('stream split', [stream.name, chosen.id]),
+  });
 });
-onSend($('scale'), ({ shards }) => change({ do: 'scale', shards: shards.valueAsNumber }));
+
+onSend($('merge'), () => {
+  const { stream, open, chosen } = seen();
+  const [shard, adjacent] = toMerge(open, chosen);
+  offerChange({ do: 'merge', shard, adjacent }, {
+    question: `Merge shards ${shard} and ${adjacent} of ${stream.name}?`,
+    consequence: 'Both close, and a new shard takes over their keys.',
+    verb: 'Merge',
+    command: tristream('stream merge', [stream.name, shard, adjacent]),
+  });
+});
+
+onSend($('scale'), (fields) => {
+  const { stream } = seen();
+  const shards = shardCount(fields.shards);
+  offerChange({ do: 'scale', shards }, {
+    question: `Scale ${stream.name} to ${several(shards, 'shard')}?`,
+    consequence: 'The cluster splits and merges shards, which closes them.',
+    verb: 'Scale',
+    command: tristream('stream scale', [stream.name], flag('shards', shards)),
+  });
+});

@@ -4,6 +4,8 @@ export const SECOND = 1_000;
 export const MINUTE = 60 * SECOND;
 export const HOUR = 60 * MINUTE;
 
+export const HALTS = { pause: 'paused', kill: 'dead' };
+
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const list = new Intl.ListFormat('en-GB');
 
@@ -24,6 +26,12 @@ export function lasting(time) {
   const [unit, name] = time < 2 * MINUTE ? [SECOND, 's'] : time < 2 * HOUR ? [MINUTE, 'min'] : [HOUR, 'h'];
   return `${Math.max(1, Math.round(time / unit))}\u00a0${name}`;
 }
+
+/**
+ * What keeps a node from running, and for how much longer.
+ * @type {(zone: {halted: string, heals_in_ms?: ?number}) => string}
+ */
+export const haltOf = ({ halted, heals_in_ms: left }) => `${HALTS[halted]}${left ? ` for another ${lasting(left)}` : ''}`;
 
 export function bytes(value) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, value)) / 10));

@@ -54,6 +54,8 @@ struct Zone {
     /// For how long it has answered no other zone.
     silent_ms: Option<u64>,
     halted: Option<Halt>,
+    /// When that ends by itself, if it does.
+    heals_in_ms: Option<u64>,
     /// `None` without its report.
     health: Option<Health>,
 }
@@ -89,6 +91,7 @@ impl Console {
         let reports: Vec<Option<&Report>> = (0..members.len()).map(report).collect();
 
         let processes = self.parts.processes.get();
+        let halt = |zone: usize| halts.get(zone).copied().flatten();
         let zones = members.iter().enumerate().map(|(zone, member)| Zone {
             az: member.az.clone(),
             name: member.name.clone(),
@@ -96,7 +99,8 @@ impl Console {
             kinesis: member.kinesis.clone(),
             peer: member.peer.clone(),
             silent_ms: silent_ms(&reports, zone),
-            halted: halts.get(zone).copied().flatten(),
+            halted: halt(zone).map(|halted| halted.how),
+            heals_in_ms: halt(zone).and_then(|halted| Some(halted.heals_in?.as_millis() as u64)),
             health: reports[zone].map(|report| report.health.clone()),
         });
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use serde::Deserialize;
-use tristream_base::faults::Halt;
+use tristream_base::faults::{Halt, Halted};
 use tristream_boxed::boxed;
 use tristream_faults::Kind;
 use tristream_proto::recording::FaultKind as Effect;
@@ -50,9 +50,9 @@ impl Console {
         by_node.concat()
     }
 
-    async fn hindrances_of(self: &Arc<Self>, place: usize, halt: Option<Halt>) -> Vec<String> {
+    async fn hindrances_of(self: &Arc<Self>, place: usize, halt: Option<Halted>) -> Vec<String> {
         let name = self.member(place).name;
-        let health = match halt {
+        let health = match halt.map(|halted| halted.how) {
             Some(Halt::Pause) => return vec![format!("{name} is paused")],
             Some(Halt::Kill) => return vec![format!("{name} is dead")],
             None if place == self.me() => Some(self.report().await.health),

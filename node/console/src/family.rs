@@ -4,8 +4,10 @@
 //! Fields are only added. Must not compare nodes: the page does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tristream_base::faults::Halt;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId, Shard, ShardId, StreamName};
 use tristream_raft::Ballot;
@@ -75,13 +77,29 @@ fn with_parents(shard: &Shard) -> impl Iterator<Item = ShardId> {
 impl Console {
     /// The account of the named node, or of this one. It is `{"absent": REASON}` if there is none.
     #[boxed]
-    pub async fn family(&self, family: Family, node: Option<String>) -> Result<Value, Error> {
+    pub async fn family(
+        self: &Arc<Self>,
+        family: Family,
+        node: Option<String>,
+    ) -> Result<Value, Error> {
         let place = node.map(|name| self.place_of(&name)).transpose()?;
         let Some(place) = place.filter(|place| *place != self.me()) else {
             return Ok(self.family_here(&family));
         };
 
-        Ok(self.account_at(place, family.path()).await.unwrap_or_else(Value::from))
+        Ok(match self.account_at(place, family.path()).await {
+            Ok(account) => account,
+            Err(Absence::Silent) => self.why_silent(place).await.into(),
+            Err(absence) => absence.into(),
+        })
+    }
+
+    async fn why_silent(self: &Arc<Self>, place: usize) -> Absence {
+        match self.halt_of(place).await.map(|halted| halted.how) {
+            Some(Halt::Pause) => Absence::Paused,
+            Some(Halt::Kill) => Absence::Dead,
+            None => Absence::Silent,
+        }
     }
 
     fn family_here(&self, family: &Family) -> Value {
@@ -176,6 +194,7 @@ impl Console {
             "term": ballot.term,
             "candidate": candidate.unwrap_or_else(|| format!("node {}", ballot.candidate)),
             "is_pre_vote": ballot.is_pre_vote,
+            "is_invited": ballot.is_invited,
             "candidate_last": ballot.candidate_last.map(Entry::from),
             "own_last": ballot.own_last.map(Entry::from),
             // 1 if this replica's log is ahead of the candidate's, and -1 if it is behind.

@@ -13,10 +13,11 @@ use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, StatusCode, request};
 use serde::Deserialize;
 use serde_json::Value;
-use tristream_base::faults::{Declined, Halt, Host, Processes};
+use tristream_base::faults::{Declined, Halt, Halted, Host, Processes};
 use tristream_boxed::boxed;
 use tristream_faults::LAST_MAX;
 
+use super::report::PATIENCE;
 use super::{Cause, Click, Console, Error, FaultChange};
 
 const PATH: &str = "/admin/v1/faults";
@@ -93,21 +94,23 @@ impl Console {
         self.parts.faults.as_ref()?.host()
     }
 
-    /// What keeps each node from running, as far as this one can tell without waiting.
-    pub(super) async fn halts(self: &Arc<Self>) -> Vec<Option<Halt>> {
-        let halt = |zone: usize| async move {
-            let console = self.clone();
-            let member = self.member(zone);
-            if let Some(processes) = self.parts.processes.get() {
-                return processes.halted(&member.name);
-            }
-            if self.host().is_none() || zone == self.me() {
-                return None;
-            }
-            let ask = async move { console.host()?.halted(&member.peer).await };
-            self.halts[zone].get(&self.parts.tasks, Duration::ZERO, ask).await?
-        };
-        join_all((0..self.members().len()).map(halt)).await
+    /// What keeps each node from running, as far as this one can tell at once.
+    pub(super) async fn halts(self: &Arc<Self>) -> Vec<Option<Halted>> {
+        join_all((0..self.members().len()).map(|place| self.halt_of(place))).await
+    }
+
+    pub(super) async fn halt_of(self: &Arc<Self>, place: usize) -> Option<Halted> {
+        let member = self.member(place);
+        if let Some(processes) = self.parts.processes.get() {
+            return processes.halted(&member.name);
+        }
+        if self.host().is_none() || place == self.me() {
+            return None;
+        }
+
+        let console = self.clone();
+        let ask = async move { console.host()?.halted(&member.peer).await };
+        self.halts[place].get(&self.parts.tasks, PATIENCE, ask).await?
     }
 
     /// Carries out the order of somebody who may change this node's faults.
@@ -191,7 +194,7 @@ impl Console {
         let Err(error) = processes.halt(click.as_str(), &node, how, last).await else {
             return Ok(());
         };
-        let state = match processes.halted(&node) {
+        let state = match processes.halted(&node).map(|halted| halted.how) {
             Some(Halt::Pause) => "paused",
             Some(Halt::Kill) => "dead",
             None => return Err(failed(error)),
@@ -212,7 +215,7 @@ impl Console {
             let peer = self.member(zone).peer;
             let is_entitled = !matches!(right, FaultRight::Token(None));
             // A node that restarts has no other faults.
-            if let Some(how) = host.halted(&peer).await
+            if let Some(Halted { how, .. }) = host.halted(&peer).await
                 && host.end_halt(&peer, is_entitled).await
                 && how == Halt::Kill
             {

@@ -47,7 +47,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, MutexGuard};
 use tristream_base::clock::Clock;
-use tristream_base::faults::{Faults, Halt, Processes};
+use tristream_base::faults::{Faults, Halted, Processes};
 use tristream_base::members::{Member, NODES_MAX};
 use tristream_base::metrics::Metrics;
 use tristream_base::net::Net;
@@ -105,7 +105,7 @@ pub struct Console {
     own_faults: Option<Arc<OwnFaults>>,
     labels: Arc<labels::Labels>,
     archive: latest::Latest<Option<ArchiveStatus>>,
-    halts: [latest::Latest<Option<Halt>>; NODES_MAX],
+    halts: [latest::Latest<Option<Halted>>; NODES_MAX],
     pings: [latest::Latest<report::Ping>; NODES_MAX],
     reports: [latest::Latest<Option<Arc<report::Report>>>; NODES_MAX],
 }

@@ -44,6 +44,10 @@ pub(super) enum Absence {
     NotOpen,
     #[error("does not respond")]
     Silent,
+    #[error("is paused")]
+    Paused,
+    #[error("is dead")]
+    Dead,
     #[error("is starting or busy")]
     Busy,
     #[error("refuses to show its log")]

@@ -5,6 +5,7 @@
 //! cut off. Must not know who may order it.
 
 mod recent;
+mod stored;
 mod verdict;
 
 use std::pin::pin;
@@ -30,6 +31,8 @@ use super::{Cause, Click, Console, Error, FaultChange, FaultRight};
 use recent::Outcome;
 pub(super) use recent::Recent;
 
+/// The partition key of every sample record.
+const KEY: &str = "console";
 const DEADLINE: Duration = Duration::from_secs(10);
 /// A leader appends no more entries than this beyond its commit point.
 const PUTS_AFTER_CUT: usize = 2;
@@ -53,6 +56,13 @@ pub struct Probe {
     /// By default the shard's first. A series keeps its key when it moves on to a child.
     #[serde(skip_serializing_if = "Option::is_none")]
     hash_key: Option<HashKey>,
+}
+
+/// The data of a sample record.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Data {
+    put: u64,
 }
 
 /// One put of a probe.
@@ -192,8 +202,7 @@ impl Console {
         let record = Record {
             explicit_hash_key: Some(hash_key),
             origin: Some(Origin::new(call, 0)),
-            ..Record::new("console", json!({ "put": number }).to_string())
-                .expect("the key is valid")
+            ..Record::new(KEY, json!(Data { put: number }).to_string()).expect("the key is valid")
         };
         replica.append(vec![record], DEADLINE).await.map(drop)
     }

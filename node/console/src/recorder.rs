@@ -1,7 +1,7 @@
 //! Takes this node's samples: all that the console does while nobody looks.
 //!
-//! Invariant: it sends nothing, and visits the shards only after a put or an election. Must not
-//! know the other nodes' samples.
+//! Invariant: it asks only nodes that are absent whether a fault has halted them, and visits the
+//! shards only after a put or an election. Must not know the other nodes' samples.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -38,7 +38,13 @@ pub(super) async fn run(console: Arc<Console>) {
     loop {
         let now = clock.now().0;
         sleep(Duration::from_millis(nearest(now) + STEP_MS - now)).await;
-        let sample = Sample { time: nearest(clock.now().0), ..recorder.sample(&console) };
+
+        let mut sample = Sample { time: nearest(clock.now().0), ..recorder.sample(&console) };
+        for &place in &sample.absent {
+            if let Some(halted) = console.halt_of(place).await {
+                sample.halts.insert(console.member(place).name, halted.how);
+            }
+        }
         console.samples().add(console.me(), vec![sample], clock.now());
     }
 }
@@ -55,7 +61,6 @@ impl Recorder {
         let acks = now.acks.iter().zip(&before.acks).map(|(now, before)| (now - before) as u32);
         let faults = parts.faults.iter().flat_map(|faults| faults.list_all());
         let name = console.member(console.me()).name;
-        let absent = parts.handles.router.absent();
         let busy = busiest(&loads);
         *console.loads.lock() = loads;
         Sample {
@@ -70,7 +75,8 @@ impl Recorder {
             faults: faults
                 .filter_map(|it| Some(format!("{name}: {}", it["words"].as_str()?)))
                 .collect(),
-            absent: absent.iter().filter_map(|absent| console.zone_named(&absent.name)).collect(),
+            absent: absent(console),
+            halts: BTreeMap::new(),
         }
     }
 
@@ -115,6 +121,15 @@ impl Recorder {
         }
         (elected, returned)
     }
+}
+
+/// The places of the nodes that do not respond. This is the judgment that starts elections, so no
+/// election is in an earlier sample than the silence that has caused it.
+fn absent(console: &Console) -> Vec<usize> {
+    let members = console.parts.handles.router.members();
+    let liveness = console.parts.groups.liveness();
+    let silent = members.others().filter(|member| !liveness.responds(member.node));
+    silent.filter_map(|member| console.zone_named(&member.name)).collect()
 }
 
 /// Per second, to a tenth.

@@ -131,7 +131,7 @@ impl Console {
     }
 
     /// The replicas of those shards that may have records from the time `from` on.
-    async fn replicas(
+    pub(super) async fn replicas(
         &self,
         stream: &Stream,
         Shards { only, skip }: Shards,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tristream_base::faults::Halt;
 use tristream_base::metrics::Totals;
 use tristream_proto::domain::GroupId;
 use tristream_proto::domain::limits::{SHARD_BYTES_PER_SECOND, SHARD_RECORDS_PER_SECOND};
@@ -34,6 +35,8 @@ pub(super) struct Sample {
     pub(super) faults: Vec<String>,
     /// The zones that do not answer it.
     pub(super) absent: Vec<usize>,
+    /// Those of them that are known to be paused or dead, by name.
+    pub(super) halts: BTreeMap<String, Halt>,
 }
 
 /// What comes into a shard.
@@ -69,6 +72,7 @@ pub(super) struct Point {
     faults: Vec<String>,
     /// Zones that answered no other.
     silent: Vec<usize>,
+    halts: BTreeMap<String, Halt>,
     /// Zones that may have acked puts which are not counted here.
     missing: Vec<usize>,
 }
@@ -84,6 +88,7 @@ impl Point {
             point.elected += sample.elected;
             point.returned += sample.returned;
             point.faults.extend(sample.faults.iter().cloned());
+            point.halts.extend(sample.halts.clone());
             for &(step, count) in &sample.acks {
                 *acks.entry(step).or_default() += u64::from(count);
             }

@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
-use tristream_base::faults::{Declined, Faults, Halt, Host};
+use tristream_base::faults::{Declined, Faults, Halted, Host};
 use tristream_cli::own_halt::{self, Life, OwnProcess};
 use tristream_cli::stop_signals::StopSignals;
 use tristream_cli::{FaultToken, Siblings, pid_file};
@@ -151,7 +151,7 @@ impl Host for Halts {
         json!(Life::own())
     }
 
-    fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halt>> {
+    fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halted>> {
         Box::pin(tristream_cli::halt_of(peer, self.config.fault_token.as_deref()))
     }
 

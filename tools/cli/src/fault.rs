@@ -6,6 +6,7 @@
 
 mod admin;
 mod for_console;
+mod halt_end;
 mod heal;
 mod injection;
 mod order_record;

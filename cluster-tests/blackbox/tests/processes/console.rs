@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout)]
 
 mod aggregates;
+mod answers;
 mod api;
 mod browser;
 mod choices;
@@ -11,6 +12,7 @@ mod compose;
 mod controls;
 mod endpoint;
 mod errors;
+mod knowledge;
 mod logs;
 mod proof_page;
 mod proxy;
@@ -18,6 +20,8 @@ mod reshards;
 mod rights;
 mod search;
 mod shown;
+mod six_nodes;
+mod stillness;
 mod under_chaos;
 
 use std::time::Duration;
@@ -85,7 +89,7 @@ async fn reshard(page: &mut Browser) -> anyhow::Result<()> {
     page.click("#create button").await?;
     page.sees("#shape", "has 4 open shards").await?;
     page.sees("#split", "tristream stream split playground 0").await?;
-    page.click("#split button").await?;
+    page.confirm("#split button").await?;
     page.sees("#shape", "has 5 open shards").await?;
     page.sees("#shard-words", "created from 0").await?;
     // The keyboard leads to the other child, whose neighbour has the lower keys.
@@ -93,7 +97,7 @@ async fn reshard(page: &mut Browser) -> anyhow::Result<()> {
         .await?;
     page.sees("#shard", "Shard 5").await?;
     page.wait("#merge select", "it.value = 4, true").await?;
-    page.click("#merge button").await?;
+    page.confirm("#merge button").await?;
     page.sees("#shard-words", "created from 4 and 5").await
 }
 
@@ -158,7 +162,7 @@ async fn faults(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
         page.sees("#impose", &format!("tristream fault {fault} --az az-b --for 600s")).await?;
         page.click("#impose button").await?;
         page.sees("#imposed", told).await?;
-        page.sees("#fault-words", "az-b has not responded for").await?;
+        page.sees("#fault-words", "has not responded for").await?;
         page.sees("#fault-words", "puts continue with two copies").await?;
         page.sees("#fault-words", "All 5 groups have a leader").await?;
         page.sees(".lane.b", "az-b leads 0").await?;
@@ -238,7 +242,7 @@ async fn wipe(cluster: &Cluster, page: &mut Browser) -> anyhow::Result<()> {
     run("moves --rate 1MiB --wait").await?;
     page.click("[value=wipe]").await?;
     page.sees("#impose", "tristream fault wipe az-b").await?;
-    page.click("#impose button").await?;
+    page.confirm("#impose button").await?;
     page.sees("#fault-words", "The new node in az-b has").await?;
     page.sees("#fault-words", "MiB left, about").await?;
     page.sees(".lane.b", " of 8 groups").await?;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
-use tristream_base::faults::{Declined, Faults, Halt, Host};
+use tristream_base::faults::{Declined, Faults, Halted, Host};
 use tristream_faults::{Fault, Kind};
 
 use crate::cluster::Cluster;
@@ -96,7 +96,7 @@ impl Host for Process {
     }
 
     // Only the console asks about other processes, and simulated nodes have none.
-    fn halted<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<Halt>> {
+    fn halted<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<Halted>> {
         Box::pin(async { None })
     }
 

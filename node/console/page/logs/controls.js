@@ -1,9 +1,10 @@
 // The buttons of the view: what each does, when it can be pressed, and what went wrong.
 
 import { program } from '../command.js';
+import { askFirst } from '../confirmation.js';
 import { $, all, enable, fill, link } from '../dom.js';
 import { Notice } from '../errors.js';
-import { heal } from '../injection.js';
+import { heal, whyUnhealed } from '../injection.js';
 import { address, cluster, refresh } from '../model.js';
 import { faultToken } from '../token.js';
 import { listed } from '../words.js';
@@ -32,8 +33,6 @@ const ACTIONS = {
   },
   isolate: (producer) => producer.putAtIsolatedLeader(),
   elect: electUnequally,
-  split: (producer) => reshard(producer, { do: 'split' }, $('log-slow').checked),
-  merge: (producer) => reshard(producer, { do: 'merge', adjacent: producer.watch.family.siblingOf(producer.shard).id }, $('log-slow').checked),
   cut: (_, node) => cut(node),
   slow: (_, node) => slow(node),
   kill: (_, node) => kill(node),
@@ -52,13 +51,34 @@ export function complain(error) {
   else notice.clear();
 }
 
-/** @type {(producer: Producer, button: HTMLButtonElement) => Promise<void>} */
-export async function press(producer, button) {
+/** @type {(producer: Producer, button: HTMLButtonElement) => void} */
+export function press(producer, button) {
+  const { action } = button.dataset;
+  if (action === 'split' || action === 'merge') offerReshard(producer, button);
+  else run(button, () => ACTIONS[action](producer, button.closest('[data-node]')?.dataset.node));
+}
+
+/** @type {(producer: Producer, button: HTMLButtonElement) => void} */
+function offerReshard(producer, button) {
+  const { shard, watch: { stream, family } } = producer;
+  const isMerge = button.dataset.action === 'merge';
+  const change = { do: button.dataset.action, shard: shard.id, adjacent: isMerge ? family.siblingOf(shard).id : undefined };
+  askFirst({
+    question: isMerge ? `Merge shards ${shard.id} and ${change.adjacent} of ${stream}?` : `Split shard ${shard.id} of ${stream}?`,
+    consequence: 'The page puts records meanwhile, and a parent shard never opens again.',
+    verb: isMerge ? 'Merge' : 'Split',
+    // The dialog closes at once, so that the user can watch.
+    action: () => { run(button, () => reshard(producer, change, $('log-slow').checked)); },
+  });
+}
+
+/** @type {(button: HTMLButtonElement, work: () => unknown) => Promise<void>} */
+async function run(button, work) {
   complain(null);
   button.ariaBusy = 'true';
   enable(button, false);
   try {
-    await ACTIONS[button.dataset.action](producer, button.closest('[data-node]')?.dataset.node);
+    await work();
   } catch (error) {
     complain(error);
   }
@@ -118,5 +138,6 @@ export function drawControls(producer) {
   fill('log-denied', denied.length ? `Some buttons are disabled, because you lack ${listed(denied)}.` : '');
   fill('log-series', producer.hasSeries ? 'Stop the series' : 'Put one per second');
   fill('log-token-command', `${program()} fault token`);
+  fill('log-unhealed', whyUnhealed());
   fill('log-closed', ...closedHint(producer));
 }

@@ -9,6 +9,7 @@ import { leaderOf } from './replica.js';
  * @property {number} term
  * @property {string} candidate
  * @property {boolean} is_pre_vote
+ * @property {boolean} [is_invited] In the candidate's own ballot: whether it stood because the leader asked it to.
  * @property {?Entry} candidate_last
  * @property {?Entry} own_last
  * @property {-1 | 0 | 1} comparison Whether the voter's log is behind the candidate's, or ahead of it.
@@ -64,8 +65,10 @@ export function candidacies(ballots, replicas) {
   const current = leaderOf(replicas)?.log.term;
   return [...found.values()].map((one) => {
     const hasLed = replicas.some(({ log }) => log?.terms.some(({ last, leader }) => last.term === one.term && leader === one.candidate));
+    // A leader's request may never arrive, or only after the election.
+    const wasInvited = one.ballots.some(({ is_invited }) => is_invited);
     const invitation = ballots.find(({ decision, term, candidate }) => decision === 'handed_over' && term === one.term && candidate === one.candidate);
-    return { ...one, hasWon: hasLed && one.ballots.some(({ is_pre_vote }) => !is_pre_vote), invitedBy: invitation?.voter };
+    return { ...one, hasWon: hasLed && one.ballots.some(({ is_pre_vote }) => !is_pre_vote), invitedBy: wasInvited ? invitation?.voter : undefined };
   }).sort((one, other) => (other.term === current) - (one.term === current) || other.term - one.term || other.hasWon - one.hasWon);
 }
 

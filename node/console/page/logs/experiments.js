@@ -1,12 +1,13 @@
 // The faults of a node, and the experiments that take several orders: a reshard under load, and an unequal election.
 
-import { check, order, sleep } from '../api.js';
+import { check, mayHaveEffect, order, sleep } from '../api.js';
 import { endFaults, inject, untilHealed } from '../injection.js';
 import { cluster } from '../model.js';
 import { MINUTE, SECOND } from '../words.js';
 import { FAULT_MS } from './producer.js';
 import { isCutOff, leaderOf } from './replica.js';
 
+/** @import { Failure } from '../api.js' */
 /** @import { Producer } from './producer.js' */
 
 /** Short, because no node is left to heal the others if all three are killed. */
@@ -49,12 +50,23 @@ async function slowDown(producer) {
 }
 
 /**
+ * The error of one step would say that nothing was changed, although the steps before it have had their effect.
+ * @type {(name: string, error: Failure) => Failure}
+ */
+function stopped(name, error) {
+  const effect = mayHaveEffect(error) ? 'may have taken effect' : 'had no effect';
+  error.message = `The ${name} has stopped (${error.reason ?? error.message}). That step ${effect}, but the records that this page has put stay in the stream.`;
+  return error;
+}
+
+/**
  * Splits or merges the key's shard, with puts before, during and after that.
- * @type {(producer: Producer, action: {do: string, adjacent?: number}, isSlow: boolean) => Promise<void>}
+ * @type {(producer: Producer, action: {do: string, shard: number, adjacent?: number}, isSlow: boolean) => Promise<void>}
  */
 export async function reshard(producer, action, isSlow) {
-  const { shard: { id: shard }, watch, hasSeries: hadSeries } = producer;
-  const change = { ...action, stream: watch.stream, incarnation: Number(watch.family.incarnation), shard };
+  const { watch, hasSeries: hadSeries } = producer;
+  const { shard } = action;
+  const change = { ...action, stream: watch.stream, incarnation: Number(watch.family.incarnation) };
   const isUnhealed = untilHealed();
 
   await check(change);
@@ -67,6 +79,8 @@ export async function reshard(producer, action, isSlow) {
   try {
     await order('change', change);
     await producer.until(() => producer.shard?.id !== shard, FAULT_MS);
+  } catch (error) {
+    throw stopped(action.do, error);
   } finally {
     if (hadSeries && producer.hasSeries) producer.startSeries();
     else producer.stopSeries();
@@ -102,6 +116,8 @@ export async function electUnequally(producer) {
     await producer.until(() => isLaggardCut() || !isUnhealed(), REPORT_MS);
     while (steps.length && goesOn()) await steps.shift()();
     isComplete = goesOn();
+  } catch (error) {
+    throw stopped('experiment', error);
   } finally {
     // Once the user has healed something on this page, the faults that remain are the user's.
     if (isUnhealed()) await Promise.all((isComplete ? [laggard] : [laggard, leader]).map(endFaults));

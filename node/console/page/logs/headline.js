@@ -2,7 +2,7 @@
 
 import { capital } from '../words.js';
 import { ownerOf, stateOf } from './family.js';
-import { isCutOff, leaderOf } from './replica.js';
+import { areUnreachable, isCutOff, leaderOf } from './replica.js';
 import { namesOf } from './reshard.js';
 
 /** @import { Shard } from './family.js' */
@@ -12,6 +12,7 @@ import { namesOf } from './reshard.js';
 function leadership(replicas) {
   const present = replicas.filter(({ log, absent }) => log && !absent);
   const leader = leaderOf(replicas);
+  if (areUnreachable(replicas)) return 'This page cannot reach the cluster. The logs are as it last saw them.';
   if (!present.length) return 'No replica reports its log.';
   if (!leader) return 'No replica reports that it leads. An election needs two of three votes.';
 

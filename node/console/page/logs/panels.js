@@ -80,7 +80,7 @@ function drawElections({ shards }) {
 /** @type {(put: Put, replicas: Replica[]) => string} */
 function recordOf(put, replicas) {
   if (isLost(put)) return 'lost ◆';
-  if (put.met_seal) return 'not stored; it belongs in a child';
+  if (put.met_seal) return `not in shard ${put.shard}; its retry goes to a child`;
   if (put.fate === 'replaced' || put.outcome === 'refused') return 'not stored';
   if (!put.entry) return '';
   // The accounts are not simultaneous, so a commit can be seen before the second disk.

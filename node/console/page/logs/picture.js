@@ -3,7 +3,7 @@
 import { $, badge, fill, make, theirs } from '../dom.js';
 import { cluster } from '../model.js';
 import { clamp } from '../sheet.js';
-import { lasting, listed, several } from '../words.js';
+import { haltOf, lasting, listed, several } from '../words.js';
 import { decisionOf } from './elections.js';
 import { isGone, stateOf } from './family.js';
 import { columns, entryAt, fateOf, hasOnDisk, hasWaited, isCutOff, isSame, leaderOf, letterOf, retryOf } from './replica.js';
@@ -12,6 +12,7 @@ import { isLost } from './story.js';
 
 /** @import { Entry, Log, Replica } from './replica.js' */
 /** @import { Frame, History, SeenShard } from './history.js' */
+/** @import { Watch } from './watch.js' */
 /** @typedef {{shard: SeenShard, indexes: number[], count: number, frame: Frame, history: History}} Section One shard's columns. */
 
 const COLUMN_PX = 62;
@@ -123,8 +124,9 @@ function replicaPart(node, section) {
 function headPart(section) {
   const { shard, frame: { shards, puts } } = section;
   const kinship = shards.length === 1 ? 'Shard' : shard.isChild ? 'Child' : 'Parent';
-  // A put that is still left once the parent is dormant has lost its producer.
-  const isRecent = ['sealed', 'closed'].includes(stateOf(shard));
+  // A put that is still left once the parent is dormant has lost its producer. One that a child has refused goes to a
+  // shard which is not shown.
+  const isRecent = !shard.isChild && ['sealed', 'closed'].includes(stateOf(shard));
   const waiting = puts.filter((put) => isRecent && put.shard === shard.id && put.met_seal && !retryOf(put, puts));
   const keyNote = shard.isChild ? make('span.soft', shard.hasKey ? ', for our key' : ', for other keys') : '';
   const note = waiting.length ? make('ins', `put ${listed(waiting.map(letterOf))} waits`) : keyNote;
@@ -132,12 +134,19 @@ function headPart(section) {
   return part(section, 'div.part', title, strip(section, (index, isAfterGap) => [`${isAfterGap ? '… ' : ''}${index}`]));
 }
 
-/** @type {(node: string, frame: Frame, now: number) => HTMLElement[]} */
-function heading(node, frame, now) {
+/** @type {(node: string, frame: Frame, isPast: boolean) => string[]} */
+function troublesOf(node, frame, isPast) {
   const log = presentLog(frame, node);
-  const { absent, seen } = replicasAt(frame, node)[0];
-  const faults = new Set(log?.faults?.filter(({ fault }) => fault !== 'partition').map(({ fault }) => fault.replace('_', ' ')));
-  const trouble = log ? [...faults] : [absent, seen && `seen ${lasting(now - seen)} ago`].filter(Boolean);
+  if (log) return [...new Set(log.faults?.filter(({ fault }) => fault !== 'partition').map(({ fault }) => fault.replace('_', ' ')))];
+
+  const { absent, seen } = replicasAt(frame, node)[0] ?? {};
+  if (absent && !isPast && zoneOf(node)?.halted) return [haltOf(zoneOf(node))];
+  return [absent, seen && `seen ${lasting((isPast ? frame.time : Date.now()) - seen)} ago`].filter(Boolean);
+}
+
+/** @type {(node: string, frame: Frame, isPast: boolean) => HTMLElement[]} */
+function heading(node, frame, isPast) {
+  const trouble = troublesOf(node, frame, isPast);
   return [make('p', zoneOf(node) ? badge(zoneOf(node)) : '', ' ', make('b', theirs(node))), make('small.trouble', trouble.join(', '))];
 }
 
@@ -186,18 +195,19 @@ function sectionOf(shard, frame, history) {
 
 /**
  * Returns the indexes of the entries whose kind is not known.
- * @type {(frame: Frame, history: History, now: number) => number[]}
+ * @type {(frame: Frame, watch: Watch, isPast: boolean) => number[]}
  */
-export function drawLogs(frame, history, now) {
+export function drawLogs(frame, { history, rows }, isPast) {
   const sections = frame.shards.map((shard) => sectionOf(shard, frame, history));
-  const nodes = cluster.lanes.map(({ id }) => id).filter((node) => replicasAt(frame, node).length);
+  const nodes = [...rows];
   fill('log-indexes', ...sections.map(headPart));
   rowsFor(nodes.length).forEach((row, at) => {
     const node = nodes[at];
     const cut = cutBelow(nodes, at, frame);
     row.dataset.node = row.ariaLabel = node;
+    row.querySelector('.parts').dataset.name = node;
     row.classList.toggle('isolated', isCutOff(presentLog(frame, node)));
-    fill(row.querySelector('.who'), ...heading(node, frame, now));
+    fill(row.querySelector('.who'), ...heading(node, frame, isPast));
     fill(row.querySelector('.parts'), ...sections.map((section) => replicaPart(node, section)));
     fill(row.querySelector('.cut'), cut && theirs(cut));
   });

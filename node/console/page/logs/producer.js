@@ -1,12 +1,12 @@
 // The page as a producer of one key. A series sends each put only when the one before has ended, and sends a put that a
 // sealed shard has refused to the child. No other put is retried.
 
-import { failure, order, sleep } from '../api.js';
+import { failure, mayHaveEffect, order, sleep } from '../api.js';
 import { inject } from '../injection.js';
-import { MINUTE, SECOND } from '../words.js';
+import { MINUTE, SECOND, capital } from '../words.js';
 import { ownerOf } from './family.js';
 import { returnNumbers, takeNumbers } from './numbers.js';
-import { leaderOf, letterOf } from './replica.js';
+import { areUnreachable, leaderOf, letterOf } from './replica.js';
 
 /** @import { Shard } from './family.js' */
 /** @import { Put } from './replica.js' */
@@ -19,6 +19,9 @@ const CHECK_MS = 30;
 const OUTCOME_MS = 12 * SECOND;
 const ELECTION_MS = 3 * SECOND;
 
+const NOT_PUT = 'Nothing was put, so you can try again.';
+const unreachable = () => failure('This page cannot reach the cluster', 'silence', NOT_PUT);
+
 export class Producer {
   /** Set for good when the user leaves the view or the shard. */
   isStopped = false;
@@ -28,6 +31,8 @@ export class Producer {
   #waiting = 0;
   /** @type {Promise<unknown>} */
   #lastPut = Promise.resolve();
+  /** @type {?Promise<void>} The search for the last number in the stream. */
+  #search = null;
 
   /**
    * @param {Watch} watch
@@ -77,9 +82,11 @@ export class Producer {
     return put;
   }
 
-  /** The node puts twice, right after it has cut itself off. */
+  /** The node puts twice, right after it has cut itself off. Ends when the page has seen that. */
   async putAtIsolatedLeader() {
-    await this.#send(this.#newPut(PUTS_AFTER_CUT), true);
+    await this.#learnLastNumber();
+    const { id } = await this.#send(this.#newPut(PUTS_AFTER_CUT), true);
+    await this.until(() => this.watch.now.puts.some((put) => put.id === id && (put.entry || put.outcome !== 'waiting')), OUTCOME_MS);
   }
 
   /** @param {number} interval The least time from one put to the next. */
@@ -103,6 +110,17 @@ export class Producer {
     this.#series = null;
   }
 
+  /** Before the first put. */
+  async #learnLastNumber() {
+    this.#search ??= this.watch.findLastPut();
+    try {
+      await this.#search;
+    } catch (error) {
+      this.#search = null;
+      throw error.status ? failure(capital(error.reason), error.cause.kind, NOT_PUT) : unreachable();
+    }
+  }
+
   /** @type {(count: number) => {id: number, number: number}} */
   #newPut(count) {
     const number = takeNumbers(this.watch, count);
@@ -121,6 +139,7 @@ export class Producer {
 
   /** @returns {Promise<Put | undefined>} */
   async #deliver() {
+    await this.#learnLastNumber();
     await this.until(() => this.#hasLeader(), ELECTION_MS);
     let attempt = null;
     while (!this.isStopped) {
@@ -143,11 +162,12 @@ export class Producer {
    * @type {(cutsOff: boolean) => string}
    */
   #target(cutsOff) {
-    if (!this.shard) throw failure('This shard accepts no more records. Nothing was put: select an open shard.', 'request');
+    if (!this.shard) throw failure('This shard accepts no more records', 'request', 'Nothing was put: select an open shard.');
+    if (areUnreachable(this.shard.replicas)) throw unreachable();
 
     const informed = this.shard.replicas.filter(({ absent, awaitsMap }) => !absent && !awaitsMap);
     const target = leaderOf(informed) ?? (cutsOff ? null : informed[0]);
-    if (!target) throw failure('The shard has no leader. Nothing was put: wait for the election, or heal the nodes.', 'majority');
+    if (!target) throw failure('No replica reports that it leads', 'majority', 'Nothing was put: wait for the election, or heal the nodes.');
     return target.node;
   }
 
@@ -165,7 +185,7 @@ export class Producer {
     const error = await request.then(() => null, (reason) => reason);
     if (error?.cause.kind === 'number_taken') return this.#send(this.#newPut(count), cutsOff);
 
-    const mayBeSent = !error || error.wasSent || error.status >= 500;
+    const mayBeSent = !error || mayHaveEffect(error);
     if (mayBeSent) for (let later = 0; later < count; later++) history.expect({ ...put, number: number + later, seen: Date.now() });
     else returnNumbers(this.watch, number, count);
     if (error) throw error;

@@ -49,6 +49,7 @@
  * @property {?Log} log Its last account.
  * @property {number} seen When the page asked for that account.
  * @property {?string} absent Why there is no newer one.
+ * @property {number} [since] When the page first asked in vain.
  * @property {(Entry & {time: number})[]} [discarded] The entries that it discarded last.
  * @property {boolean} [awaitsMap] Whether its node has yet to learn that this child is in the shard map.
  * @property {boolean} [isAway] Whether it was absent or cut off, and has not caught up since.
@@ -58,6 +59,12 @@
 const TAIL_MAX = 64;
 /** How long discarded entries stay in sight while the logs grow. */
 const DISCARD_SHOWN_MS = 20_000;
+
+/** The reason for an absence that says nothing about the node. */
+export const UNREACHABLE = 'cannot be reached from this page';
+
+/** @type {(replicas: Replica[]) => boolean} */
+export const areUnreachable = (replicas) => replicas.length > 0 && replicas.every(({ absent }) => absent === UNREACHABLE);
 
 /** @type {(log: Log) => number} */
 export const lastIndex = (log) => log.terms.at(-1)?.last.index ?? log.first - 1;

@@ -7,7 +7,8 @@ import { hasWaited, isCutOff, isSame, letterOf, unheardOf } from './replica.js';
 
 /** @import { Entry, Log, Put, Replica } from './replica.js' */
 /** @import { Frame, SeenShard } from './history.js' */
-/** @typedef {{text: string, isBad?: boolean, isStep?: boolean, routine?: string}} Sentence Those of the same `routine` are not repeated. */
+/** @typedef {{text: string, isBad?: boolean, isStep?: boolean, routine?: string, time?: number}} Sentence
+ *   Those of the same `routine` are not repeated. One has a `time` if it happened before the page could tell. */
 
 /** @type {(from: number, to: number) => string} */
 const span = (from, to) => (from === to ? `entry ${from}` : `entries ${from} ${to === from + 1 ? 'and' : 'to'} ${to}`);
@@ -34,10 +35,18 @@ export function ofDiscard(node, before, entries, puts) {
 /** @type {(node: string, entries: Entry[], isKept: boolean) => Sentence} */
 export const ofForgetting = (node, entries, isKept) => ({ text: `${node} no longer has ${named(entries)}${isKept ? ', but another node does' : ''}.` });
 
+/**
+ * It takes the page longer to give up on a node than the others to replace it, so this is dated from its beginning.
+ * @type {(before: Replica, now: Replica) => Generator<Sentence>}
+ */
+function* ofAbsence(before, { node, log, absent, since }) {
+  if (log && before.log && absent && !before.absent) yield { text: `${node} ${absent}.`, time: since };
+}
+
 /** @type {(before: Replica, now: Replica) => Generator<string>} */
 function* ofFaults(before, { node, log, absent }) {
   if (!log || !before.log) return;
-  if (absent && !before.absent) yield `${node} ${absent}.`;
+  if (absent && before.absent && absent !== before.absent) yield `${node} ${absent}.`;
   if (!absent && before.absent) yield `${node} responds again.`;
   const [old, faults] = [before.log.faults ?? [], log.faults ?? []];
   if (isCutOff(log) && !isCutOff(before.log)) yield `${node} is cut off from the other two zones.`;
@@ -66,7 +75,7 @@ export const ofUnheard = (put, replicas) => `Put ${letterOf(put)} is on ${put.di
 function stageOf(put, replicas, { puts }) {
   const { node, entry, outcome, fate, reason } = put;
   const letter = letterOf(put);
-  if (put.met_seal) return { stage: 'sealed', text: `Put ${letter} came after the seal and was not stored, so it has to wait for a child.` };
+  if (put.met_seal) return { stage: 'sealed', text: `Put ${letter} came after the seal, so this shard did not store it, and it has to wait for a child.` };
   if (outcome === 'refused') return { stage: outcome, routine: outcome, text: `${node} refused put ${letter}: ${reason}.` };
   if (!entry) return outcome === 'unknown' ? { stage: outcome, text: `The outcome of put ${letter} is unknown: ${reason}.` } : null;
   if (isLost(put)) return { stage: 'lost', isBad: true, text: `Put ${letter} was acknowledged and is lost: the majority went on without its entry ${entry.index}.` };
@@ -83,7 +92,7 @@ function stageOf(put, replicas, { puts }) {
   return { stage: 'waiting', text: `${node} appended put ${letter} as entry ${entry.index}, and cannot commit it until it knows that two disks have it.` };
 }
 
-/** @type {(before: {replicas: Replica[]}, now: {replicas: Replica[]}, tell: (before: Replica, now: Replica) => Generator<string>) => string[]} */
+/** @type {<T>(before: {replicas: Replica[]}, now: {replicas: Replica[]}, tell: (before: Replica, now: Replica) => Generator<T>) => T[]} */
 const ofReplicas = (before, now, tell) => now.replicas.flatMap((one) => [...tell(before.replicas.find(({ node }) => node === one.node) ?? one, one)]);
 
 /**
@@ -122,5 +131,5 @@ export function story(before, now, losses) {
     const sentences = [...ofElections.map(plain), ...ofPuts, ...losses.get(shard.id), ...ofReplicas(old, shard, ofCatchingUp).map(plain)];
     return now.shards.length > 1 ? sentences.map((one) => ({ ...one, text: `Shard ${shard.id}: ${one.text}` })) : sentences;
   });
-  return [...[...general].map(plain), ...ofShards];
+  return [...ofReplicas(nodesOf(before), nodesOf(now), ofAbsence), ...[...general].map(plain), ...ofShards];
 }

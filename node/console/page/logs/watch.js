@@ -3,6 +3,7 @@
 import { ask, sleep } from '../api.js';
 import { Family, isGone } from './family.js';
 import { History } from './history.js';
+import { UNREACHABLE } from './replica.js';
 import { STEP } from './reshard.js';
 
 /** @import { Frame } from './history.js' */
@@ -13,6 +14,7 @@ const PATIENCE_MS = 150;
 const FIRST_PATIENCE_MS = 1_500;
 /** After so long without a response, a node's last account no longer counts as the present. */
 const SILENCE_MS = 2_000;
+const SEARCH_MS = 30_000;
 const UNLABELED_MAX = 64;
 
 export class Watch {
@@ -25,8 +27,10 @@ export class Watch {
   isObsolete = false;
   /** @type {string | undefined} */
   clusterId;
-  /** The highest number of a put that a node has reported for the stream. */
+  /** The highest number of a put that is known for the stream. */
   lastPut = 0;
+  /** @type {Set<string>} The nodes that have a row. Later ones are added below, so that no row changes its node. */
+  rows = new Set();
   /** @type {Map<string, Replica>} By shard and node. */
   #replicas = new Map();
   /** @type {Set<string>} */
@@ -53,6 +57,12 @@ export class Watch {
     this.denied = (await ask('denied', { stream: this.stream }).catch(() => this)).denied;
   }
 
+  /** The nodes forget the numbers of puts when they restart, but the stream has them. */
+  async findLastPut() {
+    const { number } = await ask('last-put', { stream: this.stream }, SEARCH_MS);
+    this.lastPut = Math.max(this.lastPut, number);
+  }
+
   /** @param {string[]} members The nodes of the cluster, in the order of their rows. */
   async sample(members) {
     if (this.now?.step === STEP.read) this.family.advance();
@@ -65,6 +75,8 @@ export class Watch {
       const holders = members.filter((node) => shard.nodes.includes(node) && !isGone(shard));
       return { ...shard, replicas: holders.map((node) => this.#replica(shard.id, node)) };
     });
+    const holdsOne = (node) => shards.some(({ replicas }) => replicas.some((replica) => replica.node === node));
+    for (const node of members.filter(holdsOne)) this.rows.add(node);
     if (shards.length) this.history.add(shards, Date.now());
   }
 
@@ -79,8 +91,8 @@ export class Watch {
   #replica(shard, node) {
     const replica = this.#replicas.get(`${shard}/${node}`) ?? { node, log: null, seen: 0, absent: null };
     // A failure of the page's own connection says nothing about that node.
-    const isOverdue = Date.now() - this.#owing.get(node) > SILENCE_MS;
-    return isOverdue ? { ...replica, absent: replica.absent ?? 'cannot be reached from this page' } : replica;
+    const since = this.#owing.get(node);
+    return Date.now() - since > SILENCE_MS ? { ...replica, absent: UNREACHABLE, since } : replica;
   }
 
   /** @param {string} node */
@@ -105,7 +117,9 @@ export class Watch {
     for (const id of ids) {
       const log = account.absent ? account : account.logs[id] ?? { absent: 'has not opened this log' };
       const awaitsMap = account.map?.stream?.shards.some((shard) => shard.id === id && shard.state === 'planned');
-      this.#replicas.set(`${id}/${node}`, log.absent ? { ...this.#replica(id, node), absent: log.absent } : { node, log, seen, absent: null, awaitsMap });
+      const known = this.#replica(id, node);
+      const since = known.absent ? known.since : seen;
+      this.#replicas.set(`${id}/${node}`, log.absent ? { ...known, absent: log.absent, since } : { node, log, seen, absent: null, awaitsMap });
     }
   }
 }

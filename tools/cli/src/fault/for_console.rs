@@ -5,8 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tristream_proto::processes::{Halt, Processes};
+use tristream_proto::processes::{Halt, Halted, Processes};
 
+use super::halt_end;
 use crate::Siblings;
 
 impl Processes for Siblings {
@@ -14,9 +15,10 @@ impl Processes for Siblings {
         Siblings::folder(self)
     }
 
-    fn halted(&self, zone: &str) -> Option<Halt> {
+    fn halted(&self, zone: &str) -> Option<Halted> {
         let is_paused = Siblings::halted(self, zone)? == crate::Halt::Pause;
-        Some(if is_paused { Halt::Pause } else { Halt::Kill })
+        let how = if is_paused { Halt::Pause } else { Halt::Kill };
+        Some(Halted { how, heals_in: halt_end::time_left(Siblings::folder(self), zone) })
     }
 
     fn halt<'a>(

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
-use super::{Done, Halt, Nodes, own_halt, unknown_node};
+use super::{Done, Halt, Nodes, halt_end, own_halt, unknown_node};
 use crate::stop_signals::StopSignals;
 use crate::{durable, pid_file, screen, shell};
 
@@ -196,8 +196,10 @@ pub(super) async fn pause(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> 
     let last = last.map(Last::begin).transpose()?;
     let pids = az.iter().filter_map(|name| directory.node(name));
     let _resumer = last.as_ref().and_then(|_| resume_if_killed(pids));
+    let mut announcements = Vec::new();
     for name in &az {
         let pid = directory.must_run(name)?;
+        announcements.push(halt_end::announce(&data_dir, name, last.as_ref().map(|it| it.time)));
         signal(name, pid, Signal::STOP)?;
         wait_until(&format!("node {name} to pause"), || may_be_stopped(pid)).await?;
         let until = match &last {
@@ -245,8 +247,10 @@ pub(super) async fn kill(nodes: Nodes, json: bool) -> anyhow::Result<ExitCode> {
     directory.check(&az)?;
     let last = last.map(Last::begin).transpose()?;
 
+    let mut announcements = Vec::new();
     for name in &az {
         let pid = directory.must_run(name)?;
+        announcements.push(halt_end::announce(&data_dir, name, last.as_ref().map(|it| it.time)));
         signal(name, pid, Signal::KILL)?;
         wait_until(&format!("node {name} to exit"), || is_gone(pid)).await?;
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::net::{UdpSocket, lookup_host};
 use tokio::time::{Instant, timeout};
-use tristream_proto::processes::Halt;
+use tristream_proto::processes::{self, Halt};
 
 use crate::screen;
 
@@ -105,8 +105,9 @@ pub(super) async fn ask(peer: &str, token: Option<&str>, heal: bool) -> Option<H
 }
 
 /// How the node at this peer address has halted itself, if it has.
-pub async fn halt_of(peer: &str, token: Option<&str>) -> Option<Halt> {
-    Some(ask(peer, token, false).await?.fault)
+pub async fn halt_of(peer: &str, token: Option<&str>) -> Option<processes::Halted> {
+    let Halted { fault, heals_in_ms, .. } = ask(peer, token, false).await?;
+    Some(processes::Halted { how: fault, heals_in: Some(Duration::from_millis(heals_in_ms)) })
 }
 
 /// Ends the pause or downtime of the node at this peer address. Returns whether the node confirmed

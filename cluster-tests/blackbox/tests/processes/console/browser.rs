@@ -133,6 +133,43 @@ impl Browser {
         self.wait(selector, click).await
     }
 
+    /// Clicks a button that asks first, and agrees.
+    pub(super) async fn confirm(&mut self, selector: &str) -> anyhow::Result<()> {
+        self.click(selector).await?;
+        self.click("#confirm [name=go]").await
+    }
+
+    /// Moves the pointer to the middle of the element that an expression gives, and returns that
+    /// place.
+    pub(super) async fn point_at(&mut self, element: &str) -> anyhow::Result<[f64; 2]> {
+        let middle = format!(
+            "({element}).scrollIntoView({{ block: 'nearest' }}), (({{ x, y, width, height }}) =>
+                [x + width / 2, y + height / 2])(({element}).getBoundingClientRect())"
+        );
+        let [x, y] = serde_json::from_value(self.value(&middle).await?)?;
+        let event = json!({ "type": "mouseMoved", "x": x, "y": y });
+        self.call("Input.dispatchMouseEvent", event).await?;
+        Ok([x, y])
+    }
+
+    /// Presses the mouse's button. `count` is 2 for the second half of a double click.
+    pub(super) async fn press_at(&mut self, [x, y]: [f64; 2], count: u32) -> anyhow::Result<()> {
+        for kind in ["mousePressed", "mouseReleased"] {
+            let event =
+                json!({"type": kind, "x": x, "y": y, "button": "left", "clickCount": count});
+            self.call("Input.dispatchMouseEvent", event).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the page take two more looks, so that whatever it was about to show is there.
+    pub(super) async fn settle(&mut self) -> anyhow::Result<()> {
+        let looks =
+            "performance.getEntriesByType('resource').filter(it => /api.cluster/.test(it.name))";
+        self.value("performance.clearResourceTimings()").await?;
+        self.wait("body", &format!("{looks}.length > 2")).await
+    }
+
     /// Types over the text of a field.
     pub(super) async fn write(&mut self, selector: &str, text: &str) -> anyhow::Result<()> {
         self.wait(selector, "it.focus(), it.select(), true").await?;
@@ -155,10 +192,11 @@ impl Browser {
         Ok(())
     }
 
-    /// Gives the page a screen of this size, as that of a phone.
+    /// Gives the page a screen of this size. A narrow one is that of a phone.
     pub(super) async fn resize(&mut self, width: u32, height: u32) -> anyhow::Result<()> {
+        let is_phone = width < 1_000;
         let screen =
-            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": true});
+            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": is_phone});
         self.call("Emulation.setDeviceMetricsOverride", screen).await.map(drop)
     }
 

@@ -56,8 +56,8 @@ async fn the_changes_of_others_move_no_selection() -> anyhow::Result<()> {
     session.run("stream delete s").await?;
     let create = async || session.run("stream create s --shards 1 --wait").await.map(Some);
     admin::wait("the name to be free", LIMIT, create).await?;
-    session.page.click("#delete [name=go]").await?;
-    session.page.sees("#delete output", "not found. Nothing was changed").await?;
+    session.page.click("#confirm [name=go]").await?;
+    session.page.sees("#confirm output", "not found. Nothing was changed").await?;
     session.run("put s alive").await?;
 
     session.run("stream create t --shards 1 --wait").await?;

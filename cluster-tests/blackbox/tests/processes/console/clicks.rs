@@ -105,11 +105,11 @@ async fn every_button_survives_the_repetition_of_its_order() -> anyhow::Result<(
 
     session.page.write("#create [name=shards]", "1").await?;
     session.submit("#create").await?;
-    session.submit("#split").await?;
+    session.confirm("#split button").await?;
     session.page.sees("#shape", "has 2 open shards").await?;
-    session.submit("#merge").await?;
+    session.confirm("#merge button").await?;
     session.page.sees("#shape", "has 1 open shard ").await?;
-    session.submit("#scale").await?;
+    session.confirm("#scale button").await?;
     session.page.sees("#shape", "has 2 open shards").await?;
 
     session.visit("records").await?;
@@ -129,10 +129,8 @@ async fn every_button_survives_the_repetition_of_its_order() -> anyhow::Result<(
     session.submit("#heal").await?;
 
     session.visit("stream").await?;
-    session.page.click("#ask-delete").await?;
-    session.page.click("#delete [name=go]").await?;
-    session.page.sees("#absence", "Stream playground has been deleted").await?;
-    session.succeeds("#delete").await
+    session.confirm("#ask-delete").await?;
+    session.page.sees("#absence", "Stream playground has been deleted").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

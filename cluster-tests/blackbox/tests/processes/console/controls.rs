@@ -21,13 +21,13 @@ async fn a_second_stream_is_created_and_deleted_after_a_confirmation() -> anyhow
     session.page.sees("#split", "tristream stream split second").await?;
 
     session.page.click("#ask-delete").await?;
-    session.page.sees("#deletion", "Delete the stream second?").await?;
+    session.page.sees("#confirmation", "Delete the stream second?").await?;
     session.page.press_enter().await?;
-    session.page.wait("body", "!it.querySelector('#deletion').open").await?;
+    session.page.wait("body", "!it.querySelector('#confirmation').open").await?;
     ensure!(session.run("stream list").await?.contains("second"), "Enter must cancel");
 
     session.page.click("#ask-delete").await?;
-    session.page.click("#delete [name=go]").await?;
+    session.page.click("#confirm [name=go]").await?;
     session.page.sees("#absence", "Stream second has been deleted").await?;
     ensure!(session.run("stream list").await?.contains("first"));
     Ok(())
@@ -40,7 +40,7 @@ async fn either_child_can_merge_and_a_closed_shard_says_so() -> anyhow::Result<(
     for (parent, child, merged) in [(0, 2, 3), (3, 4, 6)] {
         session.run(&format!("stream split s {parent} --wait")).await?;
         session.open(&format!("logs?stream=s&shard={child}")).await?;
-        session.page.click("[data-action=merge]").await?;
+        session.page.confirm("[data-action=merge]").await?;
         session.page.wait("[data-action=merge]", "!it.ariaBusy").await?;
         assert_eq!(session.page.text("#log-error").await?, "");
         session.page.sees("#log-reshard-title", &format!("into shard {merged}")).await?;
@@ -76,7 +76,7 @@ async fn the_cluster_leads_to_a_nodes_faults_and_each_view_reports_it() -> anyho
     session.run("fault kill --az az-c").await?;
     for view in ["consumers", "queues", "stream"] {
         session.visit(view).await?;
-        session.page.sees("#alert", "az-c has not responded").await?;
+        session.page.sees("#alert", "az-c is dead and has not responded").await?;
     }
 
     session.visit("cluster").await?;
@@ -88,8 +88,21 @@ async fn the_cluster_leads_to_a_nodes_faults_and_each_view_reports_it() -> anyho
 
 /// Presses Enter on a button, which must still have the focus when `done` holds for it.
 async fn press_enter(page: &mut Browser, button: &str, done: &str) -> anyhow::Result<()> {
+    enter(page, button).await?;
+    keeps_focus(page, button, done).await
+}
+
+async fn enter(page: &mut Browser, button: &str) -> anyhow::Result<()> {
     page.wait(button, "!it.disabled && !it.ariaDisabled && (it.focus(), true)").await?;
-    page.press_enter().await?;
+    page.press_enter().await
+}
+
+async fn agree_by_keyboard(page: &mut Browser, button: &str) -> anyhow::Result<()> {
+    enter(page, button).await?;
+    enter(page, "#confirm [name=go]").await
+}
+
+async fn keeps_focus(page: &mut Browser, button: &str, done: &str) -> anyhow::Result<()> {
     page.wait(button, done).await?;
 
     // A browser takes the focus from a disabled button only when it next draws.
@@ -112,8 +125,9 @@ async fn buttons_keep_the_focus_and_a_phone_shows_steps_with_their_logs() -> any
     press_enter(page, "[data-action=put]", &shows("acknowledged")).await?;
     press_enter(page, "[data-node=az-b] [data-action=slow]", &shows("slow disk")).await?;
     press_enter(page, "[data-node=az-b] [data-action=heal]", &shows("is healed")).await?;
-    press_enter(page, "[data-action=split]", &format!("!it.ariaBusy && {}", shows("must finish")))
-        .await?;
+    agree_by_keyboard(page, "[data-action=split]").await?;
+    let has_ended = format!("!it.ariaBusy && {}", shows("must finish"));
+    keeps_focus(page, "[data-action=split]", &has_ended).await?;
     press_enter(page, "#log-steps [value='3']", "!!it.ariaCurrent").await?;
 
     for node in ["az-a", "az-b", "az-c"] {
@@ -128,6 +142,17 @@ async fn buttons_keep_the_focus_and_a_phone_shows_steps_with_their_logs() -> any
         ensure!(page.value(&are_both_seen).await? == true, "{node}");
     }
 
+    // The steps can be closed, and the way back to the present is always in sight.
+    page.click("#log-fold").await?;
+    page.wait("#log-reshard", "it.offsetHeight < 50").await?;
+    let is_in_sight = "(({ x, y, width, height }) =>
+        it == document.elementFromPoint(x + width / 2, y + height / 2))(it.getBoundingClientRect())";
+    for top in [0, 600, 100_000] {
+        page.wait("#log-pause", &format!("scrollTo(0, {top}), {is_in_sight}")).await?;
+    }
+    page.sees("#log-pause", "Go live").await?;
+
     session.open("stream?stream=s&shard=1").await?;
-    press_enter(&mut session.page, "#merge button", &shows("created from 1 and 2")).await
+    agree_by_keyboard(&mut session.page, "#merge button").await?;
+    keeps_focus(&mut session.page, "#merge button", &shows("created from 1 and 2")).await
 }

@@ -55,6 +55,12 @@ impl Session {
         self.succeeds(form).await
     }
 
+    /// The same for a button that asks first.
+    pub(super) async fn confirm(&mut self, button: &str) -> anyhow::Result<()> {
+        self.page.confirm(button).await?;
+        self.succeeds("#confirm").await
+    }
+
     /// Waits for the end of a form's order, which must leave no error.
     pub(super) async fn succeeds(&mut self, form: &str) -> anyhow::Result<()> {
         self.page.wait("body", &format!("!it.querySelector('{form}').ariaBusy")).await?;

@@ -6,6 +6,7 @@ use tristream_blackbox::clusters::processes::ZONES;
 use super::Browser;
 use super::endpoint::{Session, faults_of};
 
+const AGREE: &str = "#confirm [name=go]";
 const SPLIT: &str = "[data-action=split]";
 
 async fn check_advice_to_heal(page: &mut Browser, output: &str, fault: &str) -> anyhow::Result<()> {
@@ -32,6 +33,7 @@ async fn the_slow_motions_of_two_pages_do_not_add_up() -> anyhow::Result<()> {
     }
 
     tokio::try_join!(session.page.click(SPLIT), other.click(SPLIT))?;
+    tokio::try_join!(session.page.click(AGREE), other.click(AGREE))?;
     session.page.sees("#log-puts", "acknowledged").await?;
     for zone in ZONES {
         let faults = faults_of(&session.cluster, zone).await?;
@@ -67,18 +69,19 @@ async fn without_a_majority_the_advice_is_to_heal() -> anyhow::Result<()> {
     session.page.sees("#shape", "has 1 open shard").await?;
     session.run("fault partition --az az-b,az-c --for 10m").await?;
     session.page.sees("#alert", "puts wait").await?;
-    session.page.click("#split button").await?;
-    check_advice_to_heal(&mut session.page, "#split output", "az-b: no message").await?;
+    session.page.confirm("#split button").await?;
+    check_advice_to_heal(&mut session.page, "#confirm output", "az-b: no message").await?;
 
     // One node is enough to bring the majority back.
     session.run("fault heal --az az-b").await?;
-    wait_until_gone(&mut session.page, "#split output").await?;
+    wait_until_gone(&mut session.page, "#confirm output").await?;
+    session.page.click("#cancel").await?;
     session.run("fault heal").await?;
 
     session.visit("logs").await?;
     session.page.sees("#log-words", "has committed").await?;
     session.run("fault kill --az az-b,az-c").await?;
-    session.page.click(SPLIT).await?;
+    session.page.confirm(SPLIT).await?;
     check_advice_to_heal(&mut session.page, "#log-error", "az-c is dead").await?;
     ensure!(faults_of(&session.cluster, "az-a").await?.is_empty(), "slow motion has begun");
     assert_eq!(session.page.text("#log-puts").await?, "");
@@ -105,7 +108,7 @@ async fn a_refusal_names_the_limit_and_comes_before_any_put() -> anyhow::Result<
     session.run("stream create s --mode on-demand --wait").await?;
     session.open("logs?stream=s").await?;
     session.page.sees("#log-words", "has committed").await?;
-    session.page.click(SPLIT).await?;
+    session.page.confirm(SPLIT).await?;
     session.page.sees("#log-error", "on demand").await?;
     for zone in ZONES {
         ensure!(faults_of(&session.cluster, zone).await?.is_empty(), "slow motion has begun");

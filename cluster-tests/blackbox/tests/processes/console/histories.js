@@ -2,6 +2,7 @@
 (async () => {
   const { History } = await import(`${location.origin}/console/logs/history.js`);
   const { Family } = await import(`${location.origin}/console/logs/family.js`);
+  const { candidacies } = await import(`${location.origin}/console/logs/elections.js`);
   const { columns, letterOf } = await import(`${location.origin}/console/logs/replica.js`);
 
   /**
@@ -38,7 +39,15 @@
     return family.shown()[0].state;
   }
 
+  /** @type {(isInvited: boolean) => string | undefined} At whose request b has stood, whom a has asked to. */
+  function inviter(isInvited) {
+    const stood = { voter: 'b', term: 2, candidate: 'b', decision: 'stood', is_invited: isInvited, candidate_last: { index: 1, term: 1 } };
+    return candidacies([stood, { voter: 'a', term: 2, candidate: 'b', decision: 'handed_over' }], [])[0].invitedBy;
+  }
+
   return [
+    [inviter(true), 'a'],
+    [inviter(false), undefined],
     [told([log('1|111')], [log('12|')]), 'a discarded entries 2 to 4; none was acknowledged.'],
     [told([log('1|1', { ...weak, acknowledged_early: [2] })], [log('12|')]), 'a discarded entry 2; the records of entry 2 were acknowledged and are lost.'],
     [told([log('1|1', weak)], [log('12|')]), 'a discarded entry 2; the page saw no acknowledgment, but leader-memory allows one.'],

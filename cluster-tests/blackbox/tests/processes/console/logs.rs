@@ -168,7 +168,7 @@ async fn a_series_survives_one_follower_and_ends_with_the_view() -> anyhow::Resu
     press(&mut page, followers[0], "slow").await?;
     page.sees(&format!("{row} .unsynced"), "put").await?;
     press(&mut page, followers[0], "kill").await?;
-    page.sees(&row, "does not respond, seen").await?;
+    page.sees(&row, "dead for another").await?;
     page.sees(&row, "put ").await?;
     page.sees("#log-puts tr", "acknowledgedcommitted, 2 disks").await?;
     press(&mut page, followers[1], "cut").await?;
@@ -211,6 +211,12 @@ async fn the_votes_show_why_the_shorter_log_did_not_win() -> anyhow::Result<()> 
     let vote = format!(r"/{laggard}voted for {winner}entry \d+ of term \d+, behind {winner}/");
     page.wait("#log-votes", &format!("{vote}.test(it.textContent)")).await?;
     page.sees("#log-votes", "reported no vote").await?;
+
+    // The old leader's request to take over arrives only now.
+    page.click("#log-actions [data-action=heal]").await?;
+    page.sees(EVENTS, "has caught up").await?;
+    let votes = page.text("#log-votes").await?;
+    ensure!(!votes.contains(&format!("{winner} stood and won, at the request")), "{votes}");
     check_no_errors(&mut page)
 }
 

@@ -10,7 +10,7 @@ use super::logs::{EVENTS, check_no_errors, node_with, open, press, run};
 /// Presses a button of a reshard, and cuts off the parent's leader while it is under way.
 async fn reshard(page: &mut Browser, action: &str, cut_in: Option<u32>) -> anyhow::Result<()> {
     let button = format!("[data-action={action}]");
-    page.click(&button).await?;
+    page.confirm(&button).await?;
     page.sees("#log-reshard-title", action).await?;
     if let Some(parent) = cut_in {
         let leader = node_with(page, &format!("[data-shard='{parent}'] b.role")).await?;

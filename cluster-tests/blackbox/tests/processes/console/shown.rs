@@ -21,14 +21,6 @@ const FREEZE_LOGS: &str = "window.frozen ??= (send => {
     return frozen;
 })(fetch), frozen.size == 3";
 
-/// Lets the page take two more looks, so that whatever it was about to show is there.
-async fn settle(page: &mut Browser) -> anyhow::Result<()> {
-    let looks =
-        "performance.getEntriesByType('resource').filter(it => /api.cluster/.test(it.name))";
-    page.value("performance.clearResourceTimings()").await?;
-    page.wait("body", &format!("{looks}.length > 2")).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium: .ci/run console"]
 async fn the_receipt_is_that_of_the_put_or_of_the_search() -> anyhow::Result<()> {
@@ -39,7 +31,7 @@ async fn the_receipt_is_that_of_the_put_or_of_the_search() -> anyhow::Result<()>
         session.open(&format!("records?stream=s&find={find}")).await?;
         session.page.sees("#record", "earlier").await?;
         session.submit("#put").await?;
-        settle(&mut session.page).await?;
+        session.page.settle().await?;
         let record = session.page.text("#record").await?;
         ensure!(record.contains("hello"), "after a put during the search for {find}: {record}");
     }
@@ -55,7 +47,7 @@ async fn the_receipt_is_that_of_the_put_or_of_the_search() -> anyhow::Result<()>
     session.page.write("#put [name=key]", &"k".repeat(257)).await?;
     session.page.click("#put button").await?;
     session.page.sees("#put output", "1 to 256 characters").await?;
-    settle(&mut session.page).await?;
+    session.page.settle().await?;
     assert_eq!(session.page.text("#record-title").await?, "No record selected");
     Ok(())
 }
@@ -92,12 +84,12 @@ async fn no_two_puts_of_a_stream_have_the_same_letter() -> anyhow::Result<()> {
     other.sees("#log-puts tr", "acknowledged").await?;
     drop(other);
 
-    // The browser remembers it when the nodes have forgotten.
+    // The stream has the last letter when the nodes have forgotten it.
     session.run("fault kill --az az-a,az-b,az-c").await?;
     session.run("fault heal").await?;
     admin::wait_whole(&session.cluster.kinesis("az-a")?, LIMIT).await?;
-    session.open("logs?stream=s&shard=1").await?;
-    assert_eq!(put(&mut session.page).await?, "F");
+    let mut other = session.second_browser("logs?stream=s&shard=1").await?;
+    assert_eq!(put(&mut other).await?, "F");
 
     let stored = session.run("tail s --from trim-horizon --no-follow --raw").await?;
     let mut stored: Vec<&str> = stored.lines().collect();

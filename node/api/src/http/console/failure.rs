@@ -1,6 +1,7 @@
 //! The response to a request that the console cannot serve: `{"error": TEXT, "cause": CAUSE}`.
 //!
-//! Invariant: the error of an order also says whether it has taken effect.
+//! Invariant: the error of an order also says whether it has taken effect. `reason` lacks that, for
+//! an order that is one of several steps.
 
 use std::sync::Arc;
 
@@ -21,14 +22,15 @@ pub(super) enum Intent {
 }
 
 pub(super) async fn response(console: &Arc<Console>, error: &Error, intent: Intent) -> Answer {
-    let text = match (intent, error.consequence()) {
-        (_, None) => error.to_string(),
-        (Intent::Question, _) => console.explain(error).await,
-        (Intent::Order, Some(consequence)) => {
-            format!("{}. {consequence}", console.explain(error).await)
-        }
+    let reason = match error.consequence() {
+        Some(_) => console.explain(error).await,
+        None => error.to_string(),
     };
-    told(status(error), &json!({ "error": text, "cause": error.cause() }))
+    let text = match (intent, error.consequence()) {
+        (Intent::Order, Some(consequence)) => format!("{reason}. {consequence}"),
+        _ => reason.clone(),
+    };
+    told(status(error), &json!({ "error": text, "reason": reason, "cause": error.cause() }))
 }
 
 fn status(error: &Error) -> StatusCode {

@@ -39,8 +39,8 @@ use rights::Observer;
 
 /// Requests to the API that the node works on at a time.
 const REQUESTS_MAX: usize = 32;
-/// Bytes of one order, and so of a record that is put by hand.
-const BODY_BYTES_MAX: usize = 64 << 10;
+/// Bytes of one order. The page puts records of up to 64 KiB, and JSON may take six bytes for one.
+const BODY_BYTES_MAX: usize = 512 << 10;
 const BODY_WAIT: Duration = Duration::from_secs(5);
 const SESSION_LIFE: Duration = Duration::from_secs(12 * 60 * 60);
 

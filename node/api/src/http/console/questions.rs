@@ -41,6 +41,7 @@ pub(super) async fn answer(
             let family = Family::new(stream()?, query.all("shard")?, query.all("index")?)?;
             observer.family(family, query.optional("node")?).await?
         }
+        "last-put" => observer.last_put(&stream()?).await?,
         "denied" => observer.denied(&stream()?),
         "check" => {
             let json: String = query.required("change")?;

@@ -75,6 +75,10 @@ impl<'a> Observer<'a> {
         Ok(ok(&self.console.family(family, node).await?))
     }
 
+    pub(super) async fn last_put(&self, stream: &StreamName) -> Result<Answer, Error> {
+        Ok(ok(&json!({ "number": self.console.last_stored_probe(stream).await? })))
+    }
+
     /// Which of the actions of the Logs view the caller may not do to a stream.
     pub(super) fn denied(&self, stream: &StreamName) -> Answer {
         let mut actions = vec!["kinesis:PutRecord", "kinesis:SplitShard", "kinesis:MergeShards"];

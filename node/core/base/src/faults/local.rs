@@ -20,7 +20,7 @@ use tristream_faults::{Fault, Kind};
 use tristream_proto::domain::{ShardId, StreamName};
 
 use super::width::Queues;
-use super::{FAULTS_MAX, Faults, Halt, OF_MESSAGES, Refused};
+use super::{FAULTS_MAX, Faults, Halted, OF_MESSAGES, Refused};
 use crate::tasks;
 
 /// The least time before a halt, in which the response reaches the caller.
@@ -35,7 +35,7 @@ pub trait Host: Send + Sync + 'static {
     fn halt(&self, kind: Kind, last: Duration) -> BoxFuture<'_, anyhow::Result<()>>;
 
     /// How the node with this peer address has halted itself, if it has.
-    fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halt>>;
+    fn halted<'a>(&'a self, peer: &'a str) -> BoxFuture<'a, Option<Halted>>;
 
     /// Ends that halt, and returns whether there was one. `is_entitled` allows the use of this
     /// node's token.

@@ -40,7 +40,7 @@ use crate::tasks::{self, Tasks};
 pub use faulty_net::FaultyNet;
 pub use local::{CallFault, Claim, Data, Declined, Host};
 pub use rule::Flow;
-pub use tristream_proto::processes::{Halt, Processes};
+pub use tristream_proto::processes::{Halt, Halted, Processes};
 
 /// Most faults that are active at a time.
 pub const FAULTS_MAX: usize = 32;

@@ -243,7 +243,7 @@ impl Host for Doomed {
         self.0.cancel();
         Box::pin(async { Ok(()) })
     }
-    fn halted<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<Halt>> {
+    fn halted<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<Halted>> {
         unreachable!()
     }
     fn end_halt<'a>(&'a self, _: &'a str, _: bool) -> BoxFuture<'a, bool> {

@@ -29,6 +29,8 @@ pub struct Ballot {
     pub candidate: NodeId,
     /// Whether it only asked whether it would get the vote.
     pub is_pre_vote: bool,
+    /// Whether it stood because the leader asked it to. Only its own ballot says so.
+    pub is_invited: bool,
     /// The last entry of the candidate's log.
     pub candidate_last: Option<EntryId>,
     /// The entry that this replica compared it with.
@@ -66,6 +68,7 @@ impl Ballot {
             term: candidate.term,
             candidate: NodeId(candidate.node_id),
             is_pre_vote,
+            is_invited: request.leadership_transfer_from.is_some(),
             candidate_last: last,
             own_last: last,
             decision: Decision::Stood,
@@ -78,6 +81,7 @@ impl Ballot {
             term: term + 1,
             candidate: successor,
             is_pre_vote: false,
+            is_invited: false,
             candidate_last: None,
             own_last: None,
             decision: Decision::HandedOver,
