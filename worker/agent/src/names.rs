@@ -85,6 +85,13 @@ pub(crate) fn generation(path: &Path) -> u16 {
     suffix.and_then(|it| it.parse().ok()).unwrap_or(0)
 }
 
+/// Whether two names differ only in their digits and a `.gz`, as the rotations of one log do.
+pub(crate) fn are_of_one_series(one: &Path, other: &Path) -> bool {
+    let [one, other] = [one, other].map(unpacked);
+    let form = |path| file_name(path).iter().filter(|byte| !byte.is_ascii_digit());
+    form(&one).eq(form(&other))
+}
+
 /// For a name with a date, what it has in common with the names of other days.
 pub(crate) fn undated(path: &Path) -> Option<PathBuf> {
     let name = String::from_utf8_lossy(file_name(path));

@@ -40,6 +40,8 @@ pub(crate) struct Tail {
     pub(crate) changed: u64,
     pub(crate) found: u64,
     pub(crate) rotated: Option<u64>,
+    /// It was no rotation yet when this run began.
+    is_new_rotation: bool,
     /// The earliest time at which it can have been complete, although a copy may keep an old time.
     pub(crate) appeared: u64,
     /// This run has had it in a pass.
@@ -97,6 +99,7 @@ impl Tail {
             changed: 0,
             found: now,
             rotated: cursor.is_rotated.then_some(now),
+            is_new_rotation: false,
             appeared: 0,
             has_begun: false,
             checked: None,
@@ -180,8 +183,13 @@ impl Tail {
     }
 
     pub(crate) fn rotate(&mut self, now: u64) {
+        self.is_new_rotation |= self.rotated.is_none();
         self.rotated.get_or_insert(now);
         self.cursor.is_rotated = true;
+    }
+
+    pub(crate) fn was_just_rotated(&self, now: u64) -> bool {
+        self.is_new_rotation && self.rotated.is_some_and(|at| now < at + RECENT_MILLIS)
     }
 
     /// Lets the file be read from its start.

@@ -248,7 +248,7 @@ impl Files {
         let is_wanted = !is_outside || self.is_log_refilled(tail);
         let is_backup = |likeness: &Likeness| {
             let original = &self.tails[&likeness.original];
-            likeness.has_all && !is_wanted && self.may_be_backup(tail, original)
+            likeness.has_all && !is_wanted && self.may_be_backup(tail, original, scan.now)
         };
         let is_spare = best.as_ref().is_some_and(|it| it.is_twin || is_backup(it));
         let role = self.role_of(rank, is_spare, is_wanted)?;
@@ -275,14 +275,19 @@ impl Files {
         Ok(())
     }
 
-    /// Whether a file outside the pattern can have been copied from its log. One that equals
-    /// another rotation, or a log that is younger than itself, is a rotation with the same lines.
-    fn may_be_backup(&self, copy: &Tail, original: &Tail) -> bool {
+    /// Whether a file outside the pattern can have been copied from its log, before or after a
+    /// rotation. Otherwise, it is a rotation with the same lines.
+    fn may_be_backup(&self, copy: &Tail, original: &Tail, now: u64) -> bool {
         let inode = original.cursor.inode;
+        let was_its_backup = copy.cursor.role == Role::Spare && copy.cursor.original == Some(inode);
+
         let is_its_log = self.log_of(copy).is_some_and(|log| log.cursor.inode == inode);
         let is_log_younger = Some(copy.cursor.stamp.modified_millis()) < inode.created();
-        let was_its_backup = copy.cursor.role == Role::Spare && copy.cursor.original == Some(inode);
-        was_its_backup || (is_its_log && !is_log_younger)
+        let is_of_log = is_its_log && !is_log_younger;
+
+        let is_of_rotation =
+            original.was_just_rotated(now) && !names::are_of_one_series(&copy.path, &original.path);
+        was_its_backup || is_of_log || is_of_rotation
     }
 
     /// Whether the log of a new rotation was written later, and yet has no more than that rotation.

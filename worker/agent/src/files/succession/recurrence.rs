@@ -5,7 +5,6 @@
 //! `NAME.1` that has it. It has not become that file if a different rotation has kept its number.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -19,8 +18,8 @@ use crate::names;
 /// So many logs of one name in other directories are compared with a rotation.
 const NAMESAKES_MAX: usize = 16;
 
-/// The name of a log, and the end of some content. Its rotations may be in another directory.
-type Content = (OsString, Mark);
+/// A log as [`logs_of`] gives it, and the end of some content.
+type Content = (PathBuf, Mark);
 
 impl Files {
     pub(super) fn recurring(&mut self, scan: &Scan) -> BTreeSet<Rank> {
@@ -34,7 +33,7 @@ impl Files {
         let mut contents = self.rotated_contents(scan);
         // A truncated log is remembered beside its own copy.
         for (_, log) in self.known().filter(|(_, cursor)| !cursor.is_truncated()) {
-            contents.insert((name_of(log.name.as_ref()), log.seen.end.clone()));
+            contents.extend(keys_of(log.name.as_ref()).map(|key| (key, log.seen.end.clone())));
         }
 
         let recurs = |own: &[Content]| own.iter().any(|content| contents.contains(content));
@@ -43,10 +42,11 @@ impl Files {
 
     /// What the logs that have changed had last, according to their new first rotations.
     fn rotated_contents(&mut self, scan: &Scan) -> BTreeSet<Content> {
-        let mut logs = BTreeMap::<(OsString, Option<&Path>), Vec<&Fingerprint>>::new();
+        let mut logs = BTreeMap::<PathBuf, Vec<&Fingerprint>>::new();
         for (path, seen) in &scan.changed_logs {
-            logs.entry((name_of(path), path.parent())).or_default().push(seen);
-            logs.entry((name_of(path), None)).or_default().push(seen);
+            for key in keys_of(path) {
+                logs.entry(key).or_default().push(seen);
+            }
         }
 
         let seconds = self.second_rotations();
@@ -55,8 +55,7 @@ impl Files {
         let mut contents = BTreeSet::new();
         for (rank, path) in Vec::from_iter(unread.map(|(rank, tail)| (*rank, tail.path.clone()))) {
             for name in logs_of(&path) {
-                let beside = logs.get(&(name.clone(), path.parent()));
-                let Some(seen) = beside.or(logs.get(&(name.clone(), None))) else { continue };
+                let Some(seen) = logs.get(&name) else { continue };
                 match self.is_rotation_of(rank, seen, &seconds, scan.now) {
                     Ok(true) => {
                         _ = contents.insert((name, self.tails[&rank].cursor.seen.end.clone()))
@@ -133,16 +132,22 @@ fn contents_of(rotation: &Cursor) -> Vec<Content> {
     logs.map(|log| (log, rotation.seen.end.clone())).collect()
 }
 
-/// The names of the logs of which a path may be a rotation.
-fn logs_of(path: &Path) -> Vec<OsString> {
-    let is_other = |log: &&PathBuf| !names::are_twins(path, log);
-    names::rotated_from(path).iter().filter(is_other).map(|log| name_of(log)).collect()
+/// The logs of which a path may be a rotation. One that is not beside it has only its name, because
+/// logrotate can move rotations to another directory.
+fn logs_of(path: &Path) -> Vec<PathBuf> {
+    let logs = names::rotated_from(path).into_iter().filter(|log| !names::are_twins(path, log));
+    logs.map(|log| if log.exists() { log } else { name_of(&log) }).collect()
+}
+
+/// Both ways in which [`logs_of`] may give a log.
+fn keys_of(log: &Path) -> [PathBuf; 2] {
+    [log.to_owned(), name_of(log)]
 }
 
 fn without_number(rotation: &Path) -> PathBuf {
     names::unpacked(rotation).with_extension("")
 }
 
-fn name_of(path: &Path) -> OsString {
-    path.file_name().unwrap_or_default().to_owned()
+fn name_of(path: &Path) -> PathBuf {
+    path.file_name().unwrap_or_default().into()
 }

@@ -119,3 +119,38 @@ fn the_agent_runs_after_every_second_rotation() {
 fn the_agent_never_sees_a_line_in_the_log() {
     check("wrwro", 2);
 }
+
+#[test]
+fn a_backup_that_comes_with_a_rotation_is_no_further_rotation() {
+    for (is_backup_packed, is_rotation_packed) in [(false, false), (false, true), (true, false)] {
+        let mut world = World::new("log");
+        world.append("log", "a\nb\n");
+        world.once();
+
+        std::thread::sleep(Duration::from_millis(12));
+        world.append("log-20270110", "a\nb\n");
+        world.rotate(false);
+        if is_backup_packed {
+            world.compress("log-20270110");
+        }
+        if is_rotation_packed {
+            world.compress("log.1");
+        }
+        world.append("log", "c\n");
+        assert_eq!(world.once(), sent(&["c"]), "{is_backup_packed} {is_rotation_packed}");
+    }
+}
+
+#[test]
+fn a_rotation_does_not_recur_in_the_log_of_another_directory() {
+    let mut world = World::new("[ab]/log*");
+    for (name, line) in [("a/log", "ok\n"), ("b/log.1", "ok\n"), ("b/log", "other\n")] {
+        fs::create_dir_all(world.path(&name[..1])).unwrap();
+        world.append(name, line);
+    }
+    assert_eq!(world.once().0.len(), 3);
+
+    world.append("b/draft", "ok\n");
+    fs::rename(world.path("b/draft"), world.path("b/log.1")).unwrap();
+    assert_eq!(world.once(), sent(&[]));
+}
