@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tristream_client::Client;
 use tristream_proto::domain::{Durability, GroupId, NodeId};
 use tristream_proto::status::Cluster;
@@ -58,12 +58,17 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     loop {
         let text = match client.cluster_status().await {
             Ok(mut status) => {
+                let arrival = Instant::now();
                 let (faults, jobs, cut_off) = tokio::join!(
                     faults(&client, &status),
                     jobs(&client, &status),
                     cut_off_nodes(&client, &status)
                 );
                 nodes::warn_of_cut_off(&mut status, &cut_off);
+                for change in &mut status.health_changes {
+                    change.age_ms += arrival.elapsed().as_millis() as u64;
+                }
+
                 if args.json {
                     let mut json = as_json(&status, &faults);
                     json["jobs"] =

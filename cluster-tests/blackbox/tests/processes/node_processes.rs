@@ -3,8 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
+use serde_json::json;
 use tokio::time::sleep;
+use tristream_blackbox::clients::raw_http;
 use tristream_blackbox::clusters::processes::{Cluster, Options, PROCESS_LIMIT};
 use tristream_blackbox::clusters::{admin, binary};
 use tristream_blackbox::command;
@@ -71,13 +73,72 @@ async fn a_node_does_not_log_that_all_respond_during_a_new_outage() -> anyhow::R
     cluster.resume("az-c")?;
 
     // The good news is due three seconds after the outage, and so well within the next one.
-    sleep(Duration::from_millis(1_200)).await;
+    sleep(Duration::from_millis(2_000)).await;
+    let before_outage = log()?.len();
     cluster.pause("az-b")?;
-    sleep(Duration::from_millis(1_200)).await;
-    let in_outage = logged_until(log()?.len(), &missed("az-b")?).await?;
+    let until_warning = logged_until(before_outage, &missed("az-b")?).await?;
+    let (_, in_outage) = until_warning.split_once("this node lost az-b").context("no loss")?;
     ensure!(!in_outage.contains(ALL_RESPOND), "{in_outage}");
 
     let at_the_end = log()?.len();
     cluster.resume("az-b")?;
     logged_until(at_the_end, ALL_RESPOND).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run processes"]
+async fn a_node_that_was_paused_blames_neither_its_disk_nor_another_node() -> anyhow::Result<()> {
+    let up_arguments = ["--no-worker", "--enable-faults", "--stream=s:3"].map(str::to_owned).into();
+    let cluster = Cluster::start(Options { up_arguments, ..Options::default() }).await?;
+    let slow = "fault slow-disk --az az-a,az-b,az-c --by 1s --for 5m";
+    command::stdout(&mut cluster.tristream(slow), PROCESS_LIMIT).await?;
+
+    // The pause begins during a sync, and outlasts the deadline of the put.
+    let address = cluster.kinesis("az-a")?;
+    let records =
+        Vec::from_iter((0..30).map(|key| json!({"PartitionKey": key.to_string(), "Data": ""})));
+    let input = json!({"StreamName": "s", "Records": records});
+    let pause = async {
+        sleep(Duration::from_millis(500)).await;
+        cluster.pause("az-a")?;
+        sleep(Duration::from_secs(12)).await;
+        cluster.resume("az-a")
+    };
+    let put = raw_http::kinesis(&address, "PutRecords", &input, PROCESS_LIMIT);
+    let (response, ()) = tokio::try_join!(put, pause)?;
+
+    cluster.wait_ready("az-a").await?;
+    let log = fs::read_to_string(cluster.data_dir().join("az-a/node.log"))?;
+    let response = response.json()?.to_string();
+    ensure!(!response.contains("does not respond"), "{response}");
+    for text in [response, log] {
+        ensure!(!text.contains("completes no write"), "{text}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_age_of_a_change_includes_the_wait_for_a_paused_node() -> anyhow::Result<()> {
+    // The collecting node waits a second for the paused one, and the command half a second.
+    const WAITS_MS: u64 = 1_400;
+
+    let cluster = start().await?;
+    let log = || fs::read_to_string(cluster.data_dir().join("az-b/node.log"));
+    let before_pause = log()?.len();
+    cluster.pause("az-c")?;
+    admin::wait("the loss of az-c", PROCESS_LIMIT, async || {
+        Ok(log()?[before_pause..].contains("this node lost az-c").then_some(()))
+    })
+    .await?;
+
+    let status = command::stdout(&mut cluster.tristream("status --json"), PROCESS_LIMIT).await?;
+    let status: serde_json::Value = serde_json::from_str(&status)?;
+    let changes = status["health_changes"].as_array().context("no changes")?;
+    let is_the_loss = |change: &&serde_json::Value| {
+        let text = change["text"].as_str().unwrap_or_default();
+        change["node"] == "az-b" && text.starts_with("lost az-c")
+    };
+    let loss = changes.iter().rfind(is_the_loss).context("the loss is not shown")?;
+    ensure!(loss["age_ms"].as_u64() >= Some(WAITS_MS), "{loss}");
+    cluster.resume("az-c")
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::time::Instant;
 use tristream_boxed::boxed;
 use tristream_proto::domain::{GroupId, NodeId};
 use tristream_proto::wire;
@@ -28,18 +29,26 @@ pub async fn all_groups(
     let members = router.members();
     let ask = members.others().map(|member| async move {
         let answer = led_groups_of(router.forward(), member.node, ANSWER_TIME).await;
-        (member.node, answer.ok())
+        (member.node, answer.ok(), Instant::now())
     });
     let mut answers = BTreeMap::new();
     let mut told = vec![];
-    for (node, answer) in join_all(ask).await {
+    for (node, answer, arrival) in join_all(ask).await {
         let Some(mut answer) = answer else { continue };
+        add_to_ages(&mut answer.health_changes, arrival.elapsed());
         let groups = std::mem::take(&mut answer.groups);
         answers.insert(node, answer);
         // A node reports only the groups that it leads.
         told.extend(groups.into_iter().filter(|group| group.leader == node.0));
     }
     (answers, merge(known_groups(router), told.into_iter()))
+}
+
+/// Makes `changes` as old as they are after a wait for something else.
+pub fn add_to_ages(changes: &mut [wire::HealthChange], waited: Duration) {
+    for change in changes {
+        change.age_ms += waited.as_millis() as u64;
+    }
 }
 
 /// Every group of the view, as this node sees it.

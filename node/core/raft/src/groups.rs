@@ -508,7 +508,10 @@ impl Groups {
 
     /// Whether this node's disk hangs, so that it could not save a vote.
     pub fn is_stalled(&self) -> bool {
-        self.inner.log.stalled_for() >= self.liveness().monitor.limits.stalled
+        let liveness = self.liveness();
+        let limit = liveness.monitor.limits.stalled;
+        let wait = self.inner.log.stalled_for();
+        wait >= limit && liveness.without_pause(wait) >= limit
     }
 
     /// Whether this node's links to the other two zones are much worse than the link between those.

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tristream_base::clock::steps::in_words;
 use tristream_base::members::Member;
 use tristream_boxed::boxed;
-use tristream_control::group_status::{all_groups, known_groups};
+use tristream_control::group_status::{add_to_ages, all_groups, known_groups};
 use tristream_control::shard_load::{CLIENT_KEYS_MAX, thin_all};
 use tristream_proto::domain::{Durability, GroupId, NodeId, Shard};
 use tristream_proto::wire;
@@ -29,6 +30,7 @@ impl Monitoring {
         let before = self.router.now().0;
         let (answers, mut groups) = all_groups(&self.router).await;
         let after = self.router.now().0;
+        let collected = Instant::now();
 
         let set = self.router.groups().ack_tracker().levels().set;
         let agree = answers.values().all(|answer| Durability::from_wire(&answer.durability) == set);
@@ -115,10 +117,14 @@ impl Monitoring {
         let archive = self.archive_status().await;
         let is_planning =
             self.moves.is_planning() || answers.values().any(|answer| answer.is_planning);
-        let mut health_changes = self.router.groups().liveness().changes();
-        health_changes.extend(answers.values().flat_map(|it| it.health_changes.clone()));
+
+        let mut health_changes =
+            Vec::from_iter(answers.values().flat_map(|it| it.health_changes.clone()));
+        add_to_ages(&mut health_changes, collected.elapsed());
+        health_changes.extend(self.router.groups().liveness().changes());
         health_changes.sort_by_cached_key(|change| change.age_ms);
         health_changes.reverse();
+
         let own = self.moves.driven_moves();
         let moves = own.or_else(|| answers.into_values().find_map(|answer| answer.moves));
 

@@ -161,13 +161,13 @@ impl Watcher {
             // Writing to a log file on a stalled disk would block the node, which then could not
             // report that disk.
             if !self.groups.is_stalled() {
-                if let Some(lasted) = news.look(self.trouble(is_unled, lags), now) {
-                    self.log(&news.told, lasted);
+                if news.look(self.trouble(is_unled, lags), now) {
+                    self.log(&news.told);
                 }
                 if news.has_warned {
                     self.warn(news.standing());
                 }
-                if news.is_over(is_all_well) {
+                if news.is_over(is_all_well && peers.are_all_prompt()) {
                     tracing::info!("all nodes are responding again, and all groups have a leader");
                 }
             }
@@ -266,10 +266,10 @@ impl Watcher {
         }
     }
 
-    fn log(&self, trouble: &Trouble, lasted: Duration) {
+    fn log(&self, trouble: &Trouble) {
         let texts = self.texts(trouble);
         if !texts.is_empty() {
-            tracing::warn!(for_s = lasted.as_secs(), "{}", texts.join("; "))
+            tracing::warn!("{}", texts.join("; "))
         }
     }
 
@@ -330,19 +330,19 @@ struct News {
 }
 
 impl News {
-    /// How long `seen` has lasted, if it is to be told now.
-    fn look(&mut self, seen: Trouble, now: Instant) -> Option<Duration> {
+    /// Whether `seen` is to be told now.
+    fn look(&mut self, seen: Trouble, now: Instant) -> bool {
         if seen != self.seen || self.since.is_none() {
             self.seen = seen;
             self.since = Some(now);
         }
-        let lasted = now - self.since?;
-        if self.seen == self.told || lasted < GRACE {
-            return None;
+        let has_lasted = self.since.is_some_and(|since| now - since >= GRACE);
+        if self.seen == self.told || !has_lasted {
+            return false;
         }
         self.told = self.seen.clone();
         self.has_warned |= self.told != Trouble::default();
-        Some(lasted)
+        true
     }
 
     /// What has been told, and is still so. A warning waits for `GRACE`, but its end does not.
@@ -461,7 +461,7 @@ mod tests {
             (50, well()),
         ] {
             let now = start + Duration::from_secs(second);
-            if news.look(seen, now).is_some() {
+            if news.look(seen, now) {
                 told.push((second, news.told.absent.iter().map(|(az, _)| az.as_str()).collect()));
             }
         }

@@ -179,7 +179,7 @@ impl Balance {
         let node = transfer.to;
         let times = self.nodes.failed(node, now);
         self.failed_at.insert(node, now);
-        tracing::info!(%group, %node, times, "the target of a leader transfer did not get or keep the lead: delaying the next transfer to it");
+        tracing::info!(%group, %node, times, "delaying the next leader transfer to a node, because it was not seen to keep the lead after the last one");
     }
 
     /// Whether the transfer began before its target's last failure was counted. The transfers of a

@@ -43,7 +43,7 @@ impl Driver {
 
         loop {
             let members = self.transport.roster.now();
-            let disk_wait = self.log.stalled_for();
+            let disk_wait = self.transport.liveness.without_pause(self.log.stalled_for());
             for peer in members.others() {
                 self.observe_traffic(peer.node);
             }

@@ -128,6 +128,11 @@ impl Machine {
         !self.process.was_just_paused(&self.limits, now)
     }
 
+    /// The length of this process's last pause, if that has ended within `time`.
+    pub(crate) fn pause_within(&self, time: Duration, now: Instant) -> Duration {
+        self.process.pause_within(time, &self.limits, now)
+    }
+
     pub(crate) fn is_starved(&self) -> bool {
         self.process.is_starved()
     }

@@ -95,6 +95,24 @@ impl Liveness {
         self.monitor.observe(Observation::MetadataLags(lags));
     }
 
+    /// For how long this process has just been paused, if that was long enough for calls to fail.
+    pub fn recent_pause(&self) -> Option<Duration> {
+        let stalled = self.monitor.limits.stalled;
+        let pause = self.monitor.machine().pause_within(stalled, Instant::now());
+        (pause >= stalled).then_some(pause)
+    }
+
+    /// The part of a wait until now in which this process was running. Only that can be held
+    /// against what it waits for.
+    pub(crate) fn without_pause(&self, wait: Duration) -> Duration {
+        wait.saturating_sub(self.monitor.machine().pause_within(wait, Instant::now()))
+    }
+
+    /// Whether every peer responds, and none is late.
+    pub fn are_all_prompt(&self) -> bool {
+        self.iter().all(|(node, _)| self.responds(node) && !self.is_changing(node))
+    }
+
     /// Without this check, pausing a machine that hosts all nodes would depose every leader.
     pub(crate) fn can_detect_failures(&self) -> bool {
         self.monitor.machine().can_detect_failures(Instant::now())

@@ -103,8 +103,9 @@ pub(crate) async fn check_for_death(groups: &Groups, node: NodeId) {
         return;
     }
 
-    if peer.last_response().is_some() {
-        tracing::info!(%node, "a node's process died: taking over the groups that it led");
+    // The address of a node that was cut off earlier may now be another container's.
+    if groups.liveness().responds(node) {
+        tracing::info!(%node, "a node's port refuses connections: taking over the groups that it led");
     }
     peer.died();
     groups.events().wake();

@@ -36,6 +36,14 @@ impl Router {
         ))
     }
 
+    /// A sentence about a pause of this node that has just ended. Its calls have timed out through
+    /// no fault of the others.
+    fn own_pause(&self) -> Option<String> {
+        let seconds = self.inner.groups.liveness().recent_pause()?.as_secs();
+        let name = self.members().name_of(self.inner.me);
+        Some(format!("{name} did not run for {seconds} s (it was paused, or got no CPU time)"))
+    }
+
     /// Why the metadata group has no majority; `None` while enough nodes respond.
     pub fn no_majority(&self) -> Option<String> {
         self.no_majority_in(GroupId::META)
@@ -62,6 +70,7 @@ impl Router {
     /// says whether the request may have taken effect.
     pub fn fate_in(&self, group: GroupId, effect: Effect, done: &str) -> Option<String> {
         let why = self.no_majority_in(group).or_else(|| self.stalled_disk());
+        let why = why.or_else(|| self.own_pause());
         let why = why.or_else(|| self.no_room_in(group)).or_else(|| {
             let name =
                 self.inner.groups.is_slow().then(|| self.members().name_of(self.inner.me))?;

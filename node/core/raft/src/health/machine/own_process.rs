@@ -14,6 +14,8 @@ pub(super) struct OwnProcess {
     last_tick: Instant,
     /// When the last pause ended.
     resumed: Option<Instant>,
+    /// How long it lasted.
+    pause: Duration,
     /// The moving average of how late the ticks are.
     lateness: Duration,
     starvation: Option<Starvation>,
@@ -28,7 +30,13 @@ struct Starvation {
 
 impl OwnProcess {
     pub(super) fn new(now: Instant) -> OwnProcess {
-        OwnProcess { last_tick: now, resumed: None, lateness: Duration::ZERO, starvation: None }
+        OwnProcess {
+            last_tick: now,
+            resumed: None,
+            pause: Duration::ZERO,
+            lateness: Duration::ZERO,
+            starvation: None,
+        }
     }
 
     pub(super) fn note_tick(&mut self, limits: &Thresholds, now: Instant) {
@@ -36,6 +44,7 @@ impl OwnProcess {
         self.last_tick = now;
         if gap > limits.paused {
             self.resumed = Some(now);
+            self.pause = gap;
         }
 
         // The gap is capped, because one pause, however long, is no starvation.
@@ -57,11 +66,49 @@ impl OwnProcess {
         is_tick_overdue || is_within(self.resumed, limits.late, now)
     }
 
+    /// The length of the last pause if it has ended within `time`, whether or not the process has
+    /// had a tick since.
+    pub(super) fn pause_within(
+        &self,
+        time: Duration,
+        limits: &Thresholds,
+        now: Instant,
+    ) -> Duration {
+        let since_tick = now - self.last_tick;
+        if since_tick > limits.paused {
+            since_tick
+        } else if is_within(self.resumed, time, now) {
+            self.pause
+        } else {
+            Duration::ZERO
+        }
+    }
+
     pub(super) fn is_starved(&self) -> bool {
         self.starvation.is_some()
     }
 
     pub(super) fn has_starved_for(&self, time: Duration) -> bool {
         self.starvation.is_some_and(|starvation| starvation.last - starvation.first >= time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_is_known_before_the_next_tick_and_for_as_long_as_it_matters() {
+        let limits = Thresholds::usual();
+        let start = Instant::now();
+        let pause = Duration::from_secs(5);
+        let resumed = start + pause;
+        let mut process = OwnProcess::new(start);
+        assert_eq!(process.pause_within(pause, &limits, resumed), pause);
+
+        process.note_tick(&limits, resumed);
+        let later = resumed + limits.pulse;
+        assert_eq!(process.pause_within(pause, &limits, later), pause);
+        assert_eq!(process.pause_within(limits.pulse / 2, &limits, later), Duration::ZERO);
     }
 }
