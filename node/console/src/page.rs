@@ -57,6 +57,7 @@ const FILES: &[(&str, &str)] = files![
     "logs/headline.js",
     "logs/numbers.js",
     "logs/producer.js",
+    "logs/zones.js",
     "logs/experiments.js",
     "logs/panels.js",
 ];

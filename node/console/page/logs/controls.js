@@ -4,12 +4,13 @@ import { program } from '../command.js';
 import { askFirst } from '../confirmation.js';
 import { $, all, enable, fill, link } from '../dom.js';
 import { Notice } from '../errors.js';
-import { heal, whyUnhealed } from '../injection.js';
+import { whyUnhealed } from '../injection.js';
 import { address, cluster, refresh } from '../model.js';
 import { faultToken } from '../token.js';
 import { listed } from '../words.js';
-import { cut, electUnequally, kill, reshard, slow } from './experiments.js';
+import { electUnequally, kill, reshard, slow } from './experiments.js';
 import { isCutOff, leaderOf } from './replica.js';
+import { cut, healZone } from './zones.js';
 
 /** @import { Producer } from './producer.js' */
 
@@ -36,7 +37,7 @@ const ACTIONS = {
   cut: (_, node) => cut(node),
   slow: (_, node) => slow(node),
   kill: (_, node) => kill(node),
-  heal: (_, node) => heal(node),
+  heal: (_, node) => healZone(node),
 };
 
 /** @param {?(Error & {status?: number})} error `null` removes the complaint. */

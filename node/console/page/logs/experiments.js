@@ -1,11 +1,11 @@
 // The faults of a node, and the experiments that take several orders: a reshard under load, and an unequal election.
 
 import { check, mayHaveEffect, order, sleep } from '../api.js';
-import { endFaults, inject, untilHealed } from '../injection.js';
+import { inject, untilHealed } from '../injection.js';
 import { cluster } from '../model.js';
 import { MINUTE, SECOND } from '../words.js';
-import { FAULT_MS } from './producer.js';
 import { isCutOff, leaderOf } from './replica.js';
+import { FAULT_MS, cut, endZoneFaults, otherZones, zoneOf } from './zones.js';
 
 /** @import { Failure } from '../api.js' */
 /** @import { Producer } from './producer.js' */
@@ -23,13 +23,6 @@ const LOOK_MS = 3 * SECOND;
 /** How long a node may take to report its own cut. */
 const REPORT_MS = 10 * SECOND;
 
-/** @type {(node: string) => string} */
-const zoneOf = (node) => cluster.zones.find(({ id }) => id === node).az;
-/** @type {(node: string) => string[]} */
-const otherZones = (node) => cluster.firsts.map(({ az }) => az).filter((az) => az !== zoneOf(node));
-
-/** @type {(az: string, from?: string[]) => Promise<unknown>} */
-export const cut = (az, from = otherZones(az)) => inject({ do: 'inject', az, order: { fault: 'partition', az: from, for_ms: FAULT_MS } });
 /** @type {(az: string) => Promise<unknown>} */
 export const slow = (az) => inject({ do: 'inject', az, order: { fault: 'slow_disk', delay_ms: SYNC_MS, for_ms: FAULT_MS } });
 
@@ -120,6 +113,6 @@ export async function electUnequally(producer) {
     throw stopped('experiment', error);
   } finally {
     // Once the user has healed something on this page, the faults that remain are the user's.
-    if (isUnhealed()) await Promise.all((isComplete ? [laggard] : [laggard, leader]).map(endFaults));
+    if (isUnhealed()) await Promise.all((isComplete ? [laggard] : [laggard, leader]).map(endZoneFaults));
   }
 }

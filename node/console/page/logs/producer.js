@@ -3,16 +3,16 @@
 
 import { failure, mayHaveEffect, order, sleep } from '../api.js';
 import { inject } from '../injection.js';
-import { MINUTE, SECOND, capital } from '../words.js';
+import { SECOND, capital } from '../words.js';
 import { ownerOf } from './family.js';
 import { returnNumbers, takeNumbers } from './numbers.js';
 import { areUnreachable, leaderOf, letterOf } from './replica.js';
+import { FAULT_MS, cutNeighbors } from './zones.js';
 
 /** @import { Shard } from './family.js' */
 /** @import { Put } from './replica.js' */
 /** @import { Watch } from './watch.js' */
 
-export const FAULT_MS = 5 * MINUTE;
 const PUTS_AFTER_CUT = 2;
 const CHECK_MS = 30;
 /** Longer than the deadline of a put. */
@@ -178,9 +178,17 @@ export class Producer {
   async #send({ id, number }, cutsOff) {
     const { stream, family, history } = this.watch;
     const count = cutsOff ? PUTS_AFTER_CUT : 1;
-    const put = { id, number, node: this.#target(cutsOff), shard: this.shard.id };
-    const body = { ...put, stream, cut_off_ms: cutsOff ? FAULT_MS : null, hash_key: family.key };
+    const put = { id, number };
+    try {
+      put.node = this.#target(cutsOff);
+      put.shard = this.shard.id;
+      if (cutsOff) await cutNeighbors(put.node);
+    } catch (error) {
+      returnNumbers(this.watch, number, count);
+      throw error;
+    }
 
+    const body = { ...put, stream, cut_off_ms: cutsOff ? FAULT_MS : null, hash_key: family.key };
     const request = cutsOff ? inject(body, 'probe') : order('probe', body);
     const error = await request.then(() => null, (reason) => reason);
     if (error?.cause.kind === 'number_taken') return this.#send(this.#newPut(count), cutsOff);
