@@ -29,7 +29,7 @@ pub(super) enum Unwanted {
 
 /// What a scan has seen of the logs, by which it judges files that are named like their rotations.
 struct Logs {
-    /// The paths that have kept their file, with its content, for a while.
+    /// The paths that have kept their file, with the lines that were read of it, for a while.
     steady: BTreeSet<PathBuf>,
     /// The directories in which a file of the pattern has come or gone.
     changed: BTreeSet<PathBuf>,
@@ -183,7 +183,8 @@ impl Files {
         let is_steady = |tail: &&Tail| {
             let is_recent =
                 tail.found > self.terms.started && scan.now < tail.found + RECENT_MILLIS;
-            tail.presence == Presence::Listed && !tail.cursor.is_empty() && !is_recent
+            // A few bytes of an unfinished first line may well be those of the next content too.
+            tail.presence == Presence::Listed && !tail.cursor.is_unread() && !is_recent
         };
         let earlier = self.tails.range(..scan.first_new).map(|(_, tail)| tail);
         let steady = earlier.filter(is_steady).map(|tail| tail.path.clone()).collect();

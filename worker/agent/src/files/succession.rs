@@ -48,11 +48,21 @@ struct Departures {
 
 impl Files {
     pub(super) fn find_successors(&mut self, scan: &mut Scan) {
+        // The exact copy of a gzip file is not decompressed. If another copy has got that file's
+        // position, this one has yet to be compared with the rest of the gone content.
+        let has_spare_copy = self.grant_claims(scan);
+        if has_spare_copy {
+            self.grant_claims(scan);
+        }
+    }
+
+    /// Returns whether the exact copy of a gone gzip file has been left without a predecessor.
+    fn grant_claims(&mut self, scan: &mut Scan) -> bool {
         let candidates = self.candidates(scan);
         if candidates.is_empty() {
-            return;
+            return false;
         }
-        let Some(departures) = self.departures(scan) else { return };
+        let Some(departures) = self.departures(scan) else { return false };
 
         let mut claims = Vec::new();
         let mut undecided = Vec::new();
@@ -66,9 +76,11 @@ impl Files {
             }
         }
 
-        let chosen = choose(claims);
+        let packed = claims.iter().filter(|claim| claim.is_packed_copy);
+        let mut spare_copies = BTreeSet::from_iter(packed.map(|claim| claim.successor));
         let mut new_ranks = BTreeMap::new();
-        for claim in chosen {
+        for claim in choose(claims) {
+            spare_copies.remove(&claim.successor);
             match self.take_over(&claim, scan) {
                 Ok(true) => new_ranks.entry(claim.successor).or_insert(claim.gone),
                 Ok(false) => continue,
@@ -101,6 +113,7 @@ impl Files {
         for (rank, earlier) in new_ranks {
             self.move_up(rank, earlier, scan);
         }
+        !spare_copies.is_empty()
     }
 
     /// The files that have changed, and if content has gone, all that are unread.

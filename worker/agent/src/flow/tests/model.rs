@@ -16,9 +16,9 @@ use super::*;
 /// The pattern reaches the last one only through a symbolic link.
 const LOGS: [&str; 3] = ["east.log", "west.log", "pods/0.log"];
 /// Seeds that have found rare faults.
-const PINNED: [u64; 31] = [
-    101, 184, 196, 211, 220, 234, 319, 321, 323, 441, 518, 536, 621, 661, 734, 740, 778, 825, 830,
-    847, 915, 935, 969, 975, 1091, 1347, 1765, 2007, 2059, 2181, 2335,
+const PINNED: [u64; 33] = [
+    101, 184, 196, 211, 220, 234, 319, 321, 323, 441, 518, 536, 621, 661, 734, 740, 778, 817, 825,
+    830, 847, 857, 915, 935, 969, 975, 1091, 1347, 1765, 2007, 2059, 2181, 2335,
 ];
 
 #[test]
@@ -32,7 +32,8 @@ fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
         };
         std::panic::catch_unwind(run).is_err()
     };
-    let failed: Vec<u64> = seeds.chain(PINNED).filter(fails).collect();
+    let pinned = PINNED.into_iter().filter(|_| number("TRISTREAM_SEED").is_none());
+    let failed: Vec<u64> = seeds.chain(pinned).filter(fails).collect();
     assert!(failed.is_empty(), "repeat one of these with TRISTREAM_SEED: {failed:?}");
 }
 
