@@ -19,6 +19,8 @@ use tokio::time::{Instant, sleep};
 
 /// A false lag is told for this long, so that it meets the reader whose lag is judged.
 const FALSE_LAG_TIME: Duration = Duration::from_secs(2);
+const EARLIER_SHARD: &str = "shardId-000000000002";
+const LATER_SHARD: &str = "shardId-000000000003";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lie {
@@ -29,7 +31,10 @@ pub(super) enum Lie {
     Invent,
     WrongNumber,
     HiddenChild,
-    WrongShard,
+    /// An acknowledgment names a later shard, whose own numbers are all higher.
+    LaterShard,
+    /// It names an earlier shard, whose readers never reach its number.
+    EarlierShard,
     FalseLag,
     SwapInCall,
 }
@@ -38,7 +43,7 @@ impl Lie {
     /// Whether it is told about what is stored, whenever that is read. The others are told about a
     /// call, as it happens.
     pub(super) fn is_about_storage(self) -> bool {
-        !matches!(self, Lie::WrongShard | Lie::FalseLag | Lie::SwapInCall)
+        !matches!(self, Lie::LaterShard | Lie::EarlierShard | Lie::FalseLag | Lie::SwapInCall)
     }
 }
 
@@ -225,12 +230,15 @@ impl State {
             self.victim = Some(ack["SequenceNumber"].clone());
         }
 
-        let lies = self.lie == Some(Lie::WrongShard) && self.first_told.is_none();
-        if lies {
-            let [one, other] = ["shardId-000000000003", "shardId-000000000002"];
-            ack["ShardId"] = json!(if ack["ShardId"] == one { other } else { one });
-        }
-        lies
+        let real = ack["ShardId"].as_str().expect("a shard");
+        let named = match self.lie {
+            _ if self.first_told.is_some() => return false,
+            Some(Lie::LaterShard) if real < LATER_SHARD => LATER_SHARD,
+            Some(Lie::EarlierShard) if real > EARLIER_SHARD => EARLIER_SHARD,
+            _ => return false,
+        };
+        ack["ShardId"] = json!(named);
+        true
     }
 
     /// The reader gets no records, and will ask for them again.

@@ -53,7 +53,8 @@ lies! {
     a_dropped_record: Drop breaks SURVIVE, loses 1;
     a_changed_record: Change breaks SURVIVE, loses 1;
     a_wrong_sequence_number: WrongNumber breaks SURVIVE, loses 1;
-    a_wrong_shard: WrongShard breaks SURVIVE, loses 1;
+    a_wrong_later_shard: LaterShard breaks SURVIVE, loses 1;
+    a_wrong_earlier_shard: EarlierShard breaks SURVIVE, loses 1;
     a_repeated_record: Repeat breaks "order_within_shard", loses 0;
     two_reordered_records: Reorder breaks "order_within_shard", loses 0;
     an_invented_record: Invent breaks "no_phantom_records", loses 0;
@@ -70,7 +71,10 @@ async fn is_always_found(lie: Lie, expected: Expected) -> anyhow::Result<()> {
         let (cluster, liar) = Box::pin(start(flags)).await?;
         for occasion in occasions {
             let result = run_with_lie(&cluster, &liar, lie, occasion).await;
-            let checked = result.and_then(|result| check(&cluster, &result, &expected, occasion));
+            let checked = result.and_then(|result| match (lie, occasion) {
+                (Lie::EarlierShard, Occasion::EarlyRound) => check_unreached_record(&result),
+                _ => check(&cluster, &result, &expected, occasion),
+            });
             checked.with_context(|| format!("{lie:?}, {occasion:?}"))?;
         }
     }
@@ -129,6 +133,14 @@ async fn run_with_lie(
     let out = chaos.finish(1).await;
     ensure!(liar.has_told(), "the lie was never told: {out:?}");
     Ok(serde_json::from_str(&out?)?)
+}
+
+/// The run waits a minute for a reader to reach the record, which may have expired by the final
+/// read. It then cannot count as lost, but its place was wrong in any case.
+fn check_unreached_record(result: &Value) -> anyhow::Result<()> {
+    ensure!(result["failed_checks"]["tips_are_fresh"].is_u64(), "{result}");
+    ensure!(result["losses"]["lost"].as_u64() <= Some(1), "{result}");
+    Ok(())
 }
 
 fn check(
