@@ -16,7 +16,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 /// The log line of a node that has handed a shard to its preferred leader. No metric counts this.
-const LEADER_MOVED: &str = "leadership transferred to the preferred leader";
+const LEADER_MOVED: &str = "asked the preferred leader to take over";
 
 /// The log line of a leader that takes another node for one that runs on an older copy of its disk.
 const MEMORY_LOST: &str = "a node has lost data";

@@ -305,6 +305,11 @@ fn hot_key(group: &wire::GroupStatus) -> Option<String> {
 
 /// The replicas on current nodes that lag, by name; `-` if there is none.
 fn lag(group: &wire::GroupStatus, names: &BTreeMap<u64, &str>) -> String {
+    // Only a leader knows the replicas, and one that is elected during the collection is not asked.
+    if group.leader != 0 && group.replicas.is_empty() {
+        return "?".to_owned();
+    }
+
     let describe = |replica: &wire::ReplicaStatus| {
         let name = names.get(&replica.node)?;
         // A new leader knows nothing of a replica until that has responded.

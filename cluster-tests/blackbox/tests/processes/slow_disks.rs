@@ -57,7 +57,7 @@ fn transfers(cluster: &Cluster) -> anyhow::Result<usize> {
     let mut count = 0;
     for zone in ZONES {
         let log = std::fs::read_to_string(cluster.data_dir().join(zone).join("node.log"))?;
-        count += log.matches("leadership transferred to the preferred leader").count();
+        count += log.matches("asked the preferred leader to take over").count();
     }
     Ok(count)
 }

@@ -134,6 +134,15 @@ fn the_lag_of_a_replica_that_its_leader_has_not_heard_from_is_unknown() {
     assert_eq!(lag(&group, &names), "az-b ?, az-c 119");
 }
 
+#[test]
+fn the_lag_of_a_group_that_only_a_follower_has_reported_is_unknown() {
+    let mut group = wire::GroupStatus { leader: 2, ..Default::default() };
+    assert_eq!(lag(&group, &BTreeMap::new()), "?");
+
+    group.replicas.push(wire::ReplicaStatus { node: 2, matched: 7, lag: 0 });
+    assert_eq!(lag(&group, &BTreeMap::new()), "-");
+}
+
 /// Node 4 has replaced node 3, and votes only in the metadata group so far.
 fn moving() -> wire::ClusterStatusResponse {
     let mut status = status("orders");

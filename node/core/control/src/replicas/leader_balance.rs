@@ -252,12 +252,12 @@ async fn run(
         match transfer(group).await {
             Ok(Ok(())) => {
                 let companions = balance.companions(&misplaced, Instant::now());
-                tracing::info!(%group, %to, more = companions.len(), "leadership transferred to the preferred leader");
+                tracing::info!(%group, %to, more = companions.len(), "asked the preferred leader to take over");
                 // One that fails stays misplaced, and is tried again.
                 futures::future::join_all(companions.into_iter().map(transfer)).await;
             }
             Ok(Err(error)) => {
-                tracing::info!(%group, %to, error = format!("{error:#}"), "a leader transfer was refused");
+                tracing::info!(%group, %to, error = format!("{error:#}"), "a leader transfer failed");
                 balance.refused(Instant::now());
             }
             // `judge` finds out whether the transfer succeeded.
