@@ -24,6 +24,10 @@ pub(super) fn check(recording: &Recording, creations: &[(LineNumber, u64)]) -> a
     }
 
     let history = &recording.history;
+    if is_of_chaos(history) {
+        return Ok(());
+    }
+
     let has_parents = parenthood(history);
     let mut firsts = Map::default();
     for (event, fact) in history.facts().enumerate() {
@@ -49,6 +53,12 @@ pub(super) fn check(recording: &Recording, creations: &[(LineNumber, u64)]) -> a
         }
     }
     Ok(())
+}
+
+/// `chaos` creates its stream under a new name, so the cluster is at fault for its numbers.
+fn is_of_chaos(history: &History) -> bool {
+    let mut notes = history.asides().iter().map(|aside| &aside.note);
+    notes.any(|note| matches!(note, Note::Run(head) if head.kind == "chaos"))
 }
 
 /// Whether each shard that a list or a note names has parents.

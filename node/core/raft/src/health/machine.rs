@@ -191,7 +191,7 @@ impl Machine {
             };
 
             if state != before.unwrap_or(State::Direct) {
-                let text = self.peer_reason(peer, link, before, state);
+                let text = self.peer_reason(peer, link, before, state, now);
                 let is_warning = matches!(state, State::Relayed(_));
                 actions.push(Action::Report { text, is_warning });
             }

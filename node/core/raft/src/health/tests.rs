@@ -263,6 +263,20 @@ fn a_node_that_was_paused_waits_for_pulses_before_it_detects_failures() {
 }
 
 #[test]
+fn a_node_that_was_paused_for_long_blames_itself_for_the_silence() {
+    let mut world = World::new(FAST);
+    world.ms += 12_000;
+    world.tick();
+
+    let texts = world.reports.iter().map(|(_, text)| text);
+    let losses = Vec::from_iter(texts.filter(|text| text.starts_with("lost")));
+    assert!(!losses.is_empty());
+    for loss in losses {
+        assert!(loss.contains("this node itself did not run"), "{loss}");
+    }
+}
+
+#[test]
 fn every_change_has_its_reason() {
     let mut world = World::new(FAST);
     world.wires = [CUT; 3];

@@ -18,11 +18,17 @@ impl Machine {
         link: &Link,
         before: Option<State>,
         state: State,
+        now: Instant,
     ) -> String {
         let name = &peer.name;
+        let own_pause = self.pause_within(self.limits.late, now);
         match state {
             State::Down if link.contact.responded.is_none() => {
                 format!("lost {name}, because its port refuses connections")
+            }
+            State::Down if !own_pause.is_zero() => {
+                let seconds = own_pause.as_secs();
+                format!("lost {name}, because this node itself did not run for {seconds} s")
             }
             State::Down => {
                 format!(
