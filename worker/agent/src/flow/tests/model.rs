@@ -32,7 +32,9 @@ fn every_line_arrives_once_and_whole_or_is_reported_as_lost() {
         };
         std::panic::catch_unwind(run).is_err()
     };
-    let pinned = PINNED.into_iter().filter(|_| number("TRISTREAM_SEED").is_none());
+
+    let is_replay = number("TRISTREAM_SEED").is_some();
+    let pinned = if is_replay { Vec::new() } else { PINNED.to_vec() };
     let failed: Vec<u64> = seeds.chain(pinned).filter(fails).collect();
     assert!(failed.is_empty(), "repeat one of these with TRISTREAM_SEED: {failed:?}");
 }
